@@ -26,7 +26,7 @@ from node.protocol.timing import Timing
 Positive = Annotated[float, Field(gt=0, le=86_400)]
 
 PATHS = ("data_dir", "private_key", "pre_receive", "tls_certificate", "tls_key", "hook_key", "ssh_host_keys")
-"""Settings that are relative to the folder of the file."""
+"""Settings whose paths are relative to the folder of the configuration file."""
 
 _SSH_URL = re.compile(r"ssh://(?:[\w.-]+@)?(?:[\w.-]+|\[[0-9A-Fa-f:]+\])(?::([0-9]{1,5}))?/?", re.ASCII)
 
@@ -465,9 +465,9 @@ class Config(BaseSettings):
         dotenv_settings: PydanticBaseSettingsSource,
         file_secret_settings: PydanticBaseSettingsSource,
     ) -> tuple[PydanticBaseSettingsSource, ...]:
-        """Arguments, then the environment, then the TOML file that ``from_file`` names."""
+        """Arguments take precedence over the environment, which takes precedence over the TOML file given to ``from_file``."""
         path = settings_cls.model_config.get("toml_file")
-        source = TomlConfigSettingsSource(settings_cls, toml_file=None)  # its own reader takes only plain UTF-8
+        source = TomlConfigSettingsSource(settings_cls, toml_file=None)  # pydantic's reader accepts only plain UTF-8
         source.init_kwargs = read_toml(path) if isinstance(path, Path) else {}
         return (init_settings, env_settings, source)
 
@@ -586,7 +586,7 @@ class Config(BaseSettings):
         return self
 
     def _reached_from_elsewhere(self) -> Iterator[tuple[str, bool]]:
-        """Addresses of nodes that are not on loopback, and whether they are over TLS."""
+        """Yields the node addresses that are not on loopback, and whether each uses TLS."""
         if not _is_loopback(self.host):
             yield f"host = {self.host}", self.tls_certificate is not None
         for member in self.members:
@@ -624,7 +624,7 @@ class Config(BaseSettings):
 
     @property
     def signed_cluster(self) -> str:
-        """The cluster name used in envelopes. Open nodes and nodes with access control reject each other's envelopes."""
+        """The cluster name in envelopes. It differs without access control, so open and secured nodes reject each other."""
         return self.cluster if self.access == "tokens" else f"{self.cluster}+open"
 
     @property
@@ -633,7 +633,7 @@ class Config(BaseSettings):
 
     @cached_property
     def hosts(self) -> frozenset[str]:
-        """The names by which clients may call this node, besides IP addresses."""
+        """The host names by which clients may address this node, in addition to IP addresses."""
         urls = (*self.urls.values(), self.client_url, *(f"http://{name}" for name in ("localhost", *self.host_names)))
         names = {urlsplit(url).hostname or "" for url in urls}
         return frozenset(names | {name.encode("idna").decode() for name in names})

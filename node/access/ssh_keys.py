@@ -28,12 +28,12 @@ class Key(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     """An SSH key as stored in a record."""
 
     key: str
-    """The line of its ``.pub`` file."""
+    """The key as one line of a ``.pub`` file."""
     may: Literal["read", "write"] = "write"
     ends: date | None = None
-    """The last day on which it works (UTC)."""
+    """The last day on which the key works (UTC)."""
     by: str = ""
-    """The account and token that added the key. That person may have the private key."""
+    """The account and token that added the key. Whoever added it may have the private key."""
     refs: tuple[str, ...] = ()
     """The patterns of the refs that the key may write. Empty means any ref."""
 
@@ -62,7 +62,7 @@ def fingerprint_of_line(line: str) -> str:
 
 
 def public_key(text: str) -> str:
-    """The content of a ``.pub`` file without its comment. Raises ``ValueError``, which never repeats the text."""
+    """Returns a ``.pub`` file's content without the comment. Raises ``ValueError``, whose message never quotes ``text``."""
     if "PRIVATE KEY" in text or text.startswith("PuTTY-User-Key-File"):
         raise ValueError("this is a private key, which you must not share: give the file whose name ends in .pub")
     if "BEGIN SSH2 PUBLIC KEY" in text:
@@ -78,14 +78,14 @@ def public_key(text: str) -> str:
 
 
 def _check(line: str) -> None:
-    # Every command imports this file, and few need the library.
+    # Imported here because every command imports this module, and few of them need the library.
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
     from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_ssh_public_key
 
     try:
         key = load_ssh_public_key(line.encode())
-        # A key in a non-canonical encoding would have a different fingerprint than its client shows.
+        # A key in a non-canonical encoding would get a fingerprint that differs from the one that the SSH client shows.
         whole = line.startswith("sk-") or key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode() == line
     except (ValueError, UnsupportedAlgorithm, NotImplementedError):
         whole = False

@@ -1,6 +1,6 @@
 """H6: follows one credential through the changes of its holder's record, to tell an expiry from a revocation.
 
-History names only a credential's label. A label may pass to another credential, and a rotated token gets a new label.
+History identifies a credential only by its label. A label can be reused for another credential, and rotation relabels a token.
 """
 
 from datetime import datetime, timedelta
@@ -17,11 +17,11 @@ class Held(NamedTuple):
 
     label: str
     value: Token | Key | Job | str
-    """A string is the subject of a company login."""
+    """The credential itself. For a company login, it is the OIDC subject as a string."""
 
     @property
     def identity(self) -> tuple[str, ...]:
-        """What a client must show. It stays when the credential is renamed or its limits are edited."""
+        """What a client must present to authenticate. Renaming the credential or editing its limits does not change it."""
         match self.value:
             case Token(sha256=sha256):
                 return "token", sha256
@@ -33,7 +33,7 @@ class Held(NamedTuple):
                 return "login", self.label, subject
 
     def within(self, record: Record | None) -> "Held | None":
-        """This credential in another version of the record. Jobs may share an identity, so a job must keep its label."""
+        """Finds this credential in another version of the record. Jobs may share an identity, so their labels must match."""
         if isinstance(self.value, Job):
             found = held(record, self.label)
             return found if found and found.identity == self.identity else None
@@ -45,9 +45,9 @@ def held(record: Record | None, label: str) -> Held | None:
 
 
 def expired(credential: Held, before: Record | None, after: Record | None, at: datetime) -> Token | None:
-    """Returns the token if this change removes it only because it has expired, as the creation of another token does.
+    """Returns the token if this change removes it only because it has expired. Creating a token purges the expired ones.
 
-    That creation goes by the cluster's clock, but history has the time of one node's. Any other removal is deliberate, and
+    The purge uses the cluster's clock, whereas history records one node's clock. Any other removal is deliberate, and
     counts as a revocation even after the expiry."""
     value = credential.value
     if not isinstance(value, Token) or credential.within(after):
@@ -58,9 +58,9 @@ def expired(credential: Held, before: Record | None, after: Record | None, at: d
 
 
 def successor(credential: Held, before: Record | None, after: Record | None) -> Held | None:
-    """What stands for the credential after a change. ``None``: the change has revoked it.
+    """Returns the credential as it is after a change, or ``None`` if the change revoked it.
 
-    A second rotation replaces ``laptop~``. That is no revocation, so the token that takes its place stands for it."""
+    A second rotation replaces ``laptop~``. That is not a revocation, so the token that now has this label is returned."""
     if found := credential.within(after):
         return found
     rotated = held(before, credential.label.removesuffix("~")) if credential.label.endswith("~") else None

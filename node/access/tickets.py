@@ -1,5 +1,5 @@
-"""A ticket lets git-lfs read, or read and write, one repository for an hour. It names a credential, which is looked up at each
-request like any other. Only the Git LFS endpoints accept tickets."""
+"""A ticket gives git-lfs read or read-write access to one repository for an hour. It refers to a credential, which is checked
+on every request as usual. Only the Git LFS endpoints accept tickets."""
 
 from node.access.rules import Credential, Right
 from node.access.signed import Form, Sign, Verify
@@ -12,7 +12,8 @@ _FORM = Form("ticket", 5)
 
 
 def issue(by: Credential, repository: RepoId, right: Right, cluster: str, node: NodeId, now_s: int, sign: Sign) -> str:
-    """Returns a ticket for a token, SSH key or operator; otherwise empty, as it must not outlast a login or another ticket."""
+    """Returns a ticket for a token, SSH key or operator. Returns an empty string for a login or another ticket, because a
+    new ticket could outlast them."""
     if by.only or not (by.sha256 or by.key or by.operator):
         return ""
     words = by.sha256, by.key, by.operator or "", repository, right.name

@@ -1,6 +1,6 @@
 """Tokens: random secrets that identify their holder. A secret is shown once; only its SHA-256 is stored.
 
-A secret has 192 random bits, so it needs neither salt nor a slow hash, and guesses need not be counted.
+A secret has 192 random bits, so it needs neither a salt nor a slow hash, and failed attempts need no rate limit.
 """
 
 from base64 import urlsafe_b64encode
@@ -25,11 +25,11 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
     may: Literal["read", "write", "all"] = "write"
     """The token's scope, which never exceeds its holder's rights. ``all`` also covers settings and other tokens."""
     ends: date | None = None
-    """The last day on which it works (UTC), or ``None`` if there is no such day."""
+    """The last day on which the token works (UTC), or ``None`` if no last day is set."""
     by: str = ""
-    """The account and token that created this token. That person may know the secret."""
+    """The account and token that created this token. Whoever created it may know the secret."""
     expires_at: Annotated[datetime, msgspec.Meta(tz=True)] | None = None
-    """The exact end of a lifetime that was given in minutes."""
+    """The exact expiry time, for a token whose lifetime was given in minutes."""
     refs: tuple[str, ...] = ()
     """The patterns of the refs that the token may write. Empty means any ref."""
 
@@ -44,7 +44,7 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
 
 def new_secret(random: bytes) -> str:
-    """``random`` is ``RANDOM_BYTES`` unpredictable bytes."""
+    """Formats a secret. ``random`` must consist of ``RANDOM_BYTES`` unpredictable bytes."""
     return "gqt_" + urlsafe_b64encode(random).decode()
 
 
@@ -53,10 +53,10 @@ def sha256_of(secret: str) -> str:
 
 
 def added(name: str, token: Token, old: Token | None, now: datetime) -> dict[str, object]:
-    """The merge patch for a record's ``tokens``. A token that is replaced works until the end of tomorrow, as ``laptop~``."""
+    """Returns the merge patch that adds a token. A replaced token is renamed, as in ``laptop~``, and works through tomorrow."""
     tokens = {name: token}
     if old is not None:
         tomorrow = now.date() + timedelta(days=1)
         tokens[f"{name}~"] = msgspec.structs.replace(old, ends=min(old.ends or tomorrow, tomorrow))
-    # Include every field: one that the patch omits would keep its value from an earlier token of that name.
+    # Include every field, because an omitted field would keep its value from an earlier token with the same name.
     return {each: msgspec.structs.asdict(kept) for each, kept in tokens.items()}

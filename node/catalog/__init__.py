@@ -1,1 +1,1 @@
-"""The lists of repositories and nodes in ``gitquorum/access``, and their changes, as pure functions."""
+"""The lists of repositories and nodes in ``gitquorum/access``, and the pure functions that change them."""

@@ -1,4 +1,4 @@
-"""The changes to the list of nodes, as pure functions. Each returns the new list, or raises and says what to do."""
+"""Pure functions that change the list of nodes. Each returns the new list, or raises an error that suggests what to do."""
 
 import re
 from collections.abc import Mapping
@@ -17,13 +17,13 @@ ZONE_PATTERN = r"^[A-Za-z0-9._-]{0,63}$"
 REGION_PATTERN = r"^[a-z][a-z0-9-]{0,31}$"
 """A region's name has to fit into ref names and repository ids."""
 ACTIVE_MIN = 3
-"""A drain leaves this many active nodes if ``replicas`` is ``all``."""
+"""If ``replicas`` is ``all``, a drain must leave at least this many active nodes."""
 
 Value = TypeVar("Value")
 
 
 class NodeChangeRefused(Exception):
-    """The change does not fit the state of the cluster. Nothing was changed."""
+    """The change is not allowed in the cluster's current state. Nothing was changed."""
 
 
 class NodeAbsent(NodeChangeRefused):
@@ -38,7 +38,7 @@ def member(nodes: NodeList, node: NodeId) -> NodeRecord:
 
 
 def add(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
-    """Lists a node as joining. Repeating it with the same address and key changes nothing."""
+    """Adds a node in the joining state. Adding it again with the same address and key changes nothing."""
     known = nodes.nodes.get(node)
     if known is not None and (known.url, known.public_keys) == (record.url, record.public_keys):
         return nodes
@@ -47,14 +47,14 @@ def add(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
 
 
 def invite(nodes: NodeList, node: NodeId, invitation: Invitation, now_s: int) -> NodeList:
-    """Replaces an earlier invitation for that name, and drops the expired ones."""
+    """Adds an invitation, replacing any earlier one for the same name, and drops expired invitations."""
     _check_new(nodes, node, invitation.record)
     valid = {name: each for name, each in nodes.invitations.items() if each.expires_at_s >= now_s}
     return replace(nodes, invitations={**valid, node: invitation})
 
 
 def activate(nodes: NodeList, node: NodeId) -> NodeList:
-    """Marks a joining or gone node as active, after it has been reached."""
+    """Marks a node in the state ``joining`` or ``gone`` as active, once the other nodes have reached it."""
     if node not in nodes.having("joining", "gone"):
         return nodes
     return replace(_in_state(nodes, node, "active"), invitations=_without(nodes.invitations, node))
@@ -94,7 +94,7 @@ def stop_draining(nodes: NodeList, node: NodeId) -> NodeList:
 
 
 def remove(nodes: NodeList, node: NodeId) -> NodeList:
-    """Removes a node that, as the caller has checked, votes on nothing. One that never became active leaves no record."""
+    """Removes a node. The caller has checked that it is not a voter. A node that never became active leaves no record."""
     if node in nodes.invitations or node in nodes.having("joining"):
         return replace(nodes, nodes=_without(nodes.nodes, node), invitations=_without(nodes.invitations, node))
     if node in nodes.having("removed"):
@@ -114,7 +114,7 @@ def update(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
 
 
 def set_replicas(nodes: NodeList, replicas: int | None) -> NodeList:
-    """Sets the number of replicas. It may exceed the number of nodes: each then has a copy until the cluster grows."""
+    """Sets the number of replicas. If that exceeds the number of nodes, every node stores a copy until the cluster grows."""
     if replicas is not None and not 1 <= replicas <= MEMBERS_MAX:
         raise RecordRefused(f"the number of replicas must be between 1 and {MEMBERS_MAX}, or all")
     return replace(nodes, replicas=replicas)
@@ -127,7 +127,7 @@ def set_read_replicas(nodes: NodeList, count: int) -> NodeList:
 
 
 def set_home(nodes: NodeList, region: str) -> NodeList:
-    """Makes another region the home region. If there is no other region, a new name renames the home region."""
+    """Makes ``region`` the home region. In a cluster with only one region, an unknown name renames that region."""
     _check_region(region)
     if region == nodes.home:
         return nodes

@@ -20,8 +20,6 @@ NodeStanding = Literal["joining", "active", "draining", "gone", "removed"]
 
 
 class NodeRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One node."""
-
     url: str
     public_keys: tuple[str, ...] = ()
     retired_keys: tuple[str, ...] = ()
@@ -31,7 +29,7 @@ class NodeRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
     region: str = ""
     """The node's region. Empty means the cluster's home region."""
     former_urls: tuple[str, ...] = ()
-    """Addresses that an operator has replaced. A ``members`` setting that still has one of them is overridden."""
+    """Addresses that an operator has replaced. If the ``members`` setting still lists one of them, ``url`` is used instead."""
 
     def address(self, configured: str | None) -> str:
         return self.url if configured is None or configured in self.former_urls else configured
@@ -43,7 +41,7 @@ class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     record: NodeRecord
     """The future node's record. It has no key, because the machine generates its own."""
     public_key: str
-    """The private half is in the text that ``node add`` prints."""
+    """The matching private key is in the invitation text that ``node add`` prints."""
     expires_at_s: int
 
 
@@ -51,7 +49,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     """The nodes of a cluster, and how many of them store each repository."""
 
     version: int
-    """Counts the changes. 0: there is no list yet, and this value stands for the ``members`` setting."""
+    """Increases with each change. 0 means that no list is stored yet, and this object represents the ``members`` setting."""
     nodes: Mapping[NodeId, NodeRecord]
     founders: tuple[NodeId, ...]
     """The first voters of ``gitquorum/access``, and of every repository that is older than the list."""
@@ -59,7 +57,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     """The number of voters per repository. ``None`` means all active nodes."""
     invitations: Mapping[NodeId, Invitation] = {}
     home: str = UNNAMED_HOME
-    """The region that votes on ``gitquorum/access``, and on every repository that names no other."""
+    """The region whose nodes vote on ``gitquorum/access``, and on every repository that has no home region of its own."""
     read_replicas: int = 1
     """How many nodes of each other region keep a copy of a repository."""
 
@@ -76,12 +74,12 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def supersedes(self, other: "NodeList") -> bool:
         """Whether this is a later list of the same cluster (I5).
 
-        The higher version wins, unless it lacks a member: a founder that was rolled back may have raised its version since.
+        The higher version wins, unless that list lacks a member: a rolled-back founder may have increased its version since.
         """
         return not other.has_admitted_more(self) and (self.version > other.version or self.has_admitted_more(other))
 
     def has_admitted_more(self, other: "NodeList") -> bool:
-        """Whether it has a node that the other list lacks. Only a node that is still joining can leave a list."""
+        """Whether this list has an admitted node that the other lacks. Only joining nodes are ever dropped from a list."""
         return not self.admitted <= other.nodes.keys()
 
     @property
@@ -97,7 +95,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         return (record and record.region) or self.home
 
     def within(self, region: str, *states: NodeStanding) -> tuple[NodeId, ...]:
-        """Like ``having``, in one region."""
+        """Like ``having``, but limited to one region."""
         return tuple(node for node in self.having(*states) if self.region_of(node) == region)
 
 

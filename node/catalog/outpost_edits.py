@@ -2,7 +2,7 @@
 
     starting ──▶ active ──▶ removing ──▶ erased, or abandoned if an operator accepts the loss
 
-The settings are in home's listing. The outpost has a listing of its own, which gives it an id and voters but no name.
+The settings are in the home repository's listing. The outpost has its own listing, which gives it an id and voters but no name.
 """
 
 from hashlib import sha256
@@ -37,7 +37,7 @@ def erased(access: Snapshot, home: RepoId, outpost: Outpost, step: Transition) -
 
 
 def abandoned(lists: Lists, home: RepoId, outpost: Outpost) -> Tags:
-    """Abandons an outpost, which needs none of its voters. If they return, its folders stay on their disks."""
+    """Abandons an outpost. This works without the outpost's voters. If they return, its folders stay on their disks."""
     own = lists.get(outpost.id)
     assert own is not None, "both listings are written together"
     return _with(lists, home, outpost.region) | naming.listed(lists, outpost.id, replace(own, state="abandoned"))

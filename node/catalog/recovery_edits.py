@@ -30,14 +30,14 @@ def successor_id(repository: str, seed: str) -> RepoId:
 
 
 def may_succeed(later: str, earlier: str) -> bool:
-    """Whether ``later`` has the form that one or more recoveries give to the ID ``earlier``."""
+    """Whether ``later`` looks like an ID that was derived from ``earlier`` by one or more recoveries."""
     suffix = f"-[0-9a-f]{{{SUFFIX_DIGITS}}}"
     shortened = "(-[0-9a-f]*)?" if len(later.partition("/")[2]) == SEGMENT_MAX else ""
     return bool(re.fullmatch(f"{re.escape(successor_prefix(earlier)[:-1])}({suffix})*{shortened}{suffix}", later))
 
 
 def former_names(lists: Lists, repository: RepoId) -> list[str]:
-    """The names that lead to this ID. This reads the whole list."""
+    """Returns the names that resolve to this ID. It scans the whole list."""
     return [key for key, entry in lists.entries.items() if (entry.leads_to or key) == repository]
 
 
@@ -55,7 +55,7 @@ def abandoned(lists: Lists, repositories: Iterable[RepoId]) -> Tags:
 
 
 def succeeded(lists: Lists, old_id: RepoId, new_id: RepoId, names: Iterable[str]) -> Tags:
-    """Abandons ``old_id`` in favor of ``new_id``. Settings and hooks go by name, so they stay as they are."""
+    """Abandons ``old_id`` in favor of ``new_id``. Settings and hooks are keyed by name, so they need no change."""
     before, new = _listing(lists, old_id), _listing(lists, new_id)
     tags = abandoned(lists, [old_id])
     tags |= listed(lists.updated(tags), new_id, replace(before, nodes=new.nodes, placed_by=new.placed_by, pending=False))

@@ -1,7 +1,7 @@
 """How a message names a repository that an operator may have to act on.
 
-A name can pass to another repository, and some repositories have none. So the text includes ``--id ID`` as the commands accept
-it, unless the name and the ID are the same and the repository is live.
+A name can be reused for another repository, and some repositories have no name. So the text includes the option ``--id ID``,
+unless the repository is live and its name equals its ID.
 """
 
 from node.catalog.repositories import Lists, State
@@ -23,6 +23,6 @@ def reference(repository: str, name: str, state: State) -> str:
 
 
 def reference_in(lists: Lists, repository: str) -> str:
-    """Like ``reference``, from the lists. An outpost is shown under the name of its home."""
+    """Like ``reference``, but looks up the name and state. An outpost is shown under the name of its home repository."""
     listing = lists.get(repository)
     return reference(repository, lists.name_of(lists.home_id(repository)), listing.state if listing else "live")

@@ -1,10 +1,10 @@
 """The list of repositories and the cluster's own records, as stored in ``gitquorum/access``.
 
-A repository's id never changes. It is its first name in lower case, with a random suffix if another repository has that id. Ids
+A repository's id never changes. It is the original name in lower case, plus a random suffix if that id is already taken. Ids
 and names share one set of tags, so one compare-and-set decides who gets a name. A repository that was never renamed has one
 entry, and all such entries with the same first voters share one blob.
 
-Cluster records are opaque here. The list of nodes is one of them.
+This module treats cluster records, such as the list of nodes, as opaque blobs.
 """
 
 from collections.abc import Mapping
@@ -26,7 +26,7 @@ from node.protocol.model.table import Table
 ENTRY_PREFIX, CLUSTER_PREFIX = LIST_PREFIXES = "refs/tags/list/", "refs/tags/cluster/"
 
 ENABLED = "lists/enabled"
-"""A cluster record with the ids of the founding members. Once it exists, every creation writes its entry first (N1)."""
+"""A cluster record with the founding members' ids. Once it exists, each repository is listed before it is created (N1)."""
 COMPLETE = "lists/complete"
 """A cluster record. Once it exists, an id without an entry is not a repository."""
 TRASH_DAYS = "trash-days"
@@ -51,7 +51,8 @@ class Transition(_Strict, frozen=True):
     by: str
     at_ms: int
     version: int
-    """The list version that the transition was computed from. A label with a higher version in the repository covers it."""
+    """The list version that the transition was computed from. If the repository's last label has a higher version, this
+    transition needs no further label."""
     key: str | None = None
     """The client's ``Idempotency-Key``."""
 
@@ -83,40 +84,40 @@ Writes = Literal["cut-off", "always"]
 
 
 class Outpost(_Strict, frozen=True):
-    """A repository without a name that takes a region's pushes for another one, its home."""
+    """An unnamed repository that accepts one region's pushes on behalf of another repository, which is called its home."""
 
     region: str
     id: RepoId
     writes: Writes = "cut-off"
     policy: Policy = "keep-both"
     state: Literal["starting", "active", "removing"] = "starting"
-    """Clients use the outpost only while it is active: from when it has received home's refs until removal begins (H11)."""
+    """Clients use the outpost only while it is active, which is after it has received home's refs and before removal (H11)."""
 
 
 class Listing(_Strict, frozen=True):
-    """One repository. It is never removed from the list (N1)."""
+    """The listing of one repository. A listing is never removed from the list (N1)."""
 
     nodes: tuple[NodeId, ...]
-    """Its first voters."""
+    """The repository's first voters."""
     name: str = ""
     """The name as its owner spells it. It is not stored if it equals the id."""
     state: State = "live"
     placed_by: str = ""
-    """The id that decides its placement, if not its own."""
+    """The id that determines the repository's placement, if that is not the repository's own id."""
     home: str = ""
-    """The region that votes on it, if not the cluster's home region."""
+    """The region whose nodes vote on the repository, if that is not the cluster's home region."""
     follows: str = ""
-    """The id that its first name previously resolved to."""
+    """The id of the predecessor: the repository to which this repository's first name used to resolve."""
     last: Transition | None = None
     pending: bool = False
     """Whether the label for ``last`` may be missing. Until it is written, the previous name stays reserved (N5)."""
     settings: RepositoryRecord | None = None
     """The repository's settings, kept here while it is in the trash."""
     until_ms: int = 0
-    """When it is erased, if it is in the trash."""
+    """For a repository in the trash, the time at which it will be erased."""
     outposts: tuple[Outpost, ...] = ()
     outpost_of: str = ""
-    """The id of its home, if it is or was an outpost."""
+    """If the repository is or was an outpost, the id of its home repository."""
 
     def outpost_in(self, region: str) -> Outpost | None:
         return next((each for each in self.outposts if each.region == region), None)
@@ -127,7 +128,7 @@ class Listing(_Strict, frozen=True):
 
     @property
     def key(self) -> RepoId:
-        """Its name in lower case."""
+        """The repository's name in lower case."""
         return RepoId(self.name.lower())
 
 
@@ -138,7 +139,7 @@ class Entry(_Strict, frozen=True):
     leads_to: str = ""
     """The id that this name resolves to, if it differs from the name."""
     revision: int = 0
-    """Rises with each write, so that a compare-and-set never mistakes a later value for an earlier one."""
+    """Increases with each write, so that a compare-and-set never mistakes a later value for an earlier one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,10 +150,10 @@ class Resolved(RepositoryName):
     asked: RepositoryName
     """The name that the client gave. Errors mention only this name, because the current one may be private."""
     unconfirmed: bool = False
-    """Whether the name may since have moved to another repository, and no majority was reachable to confirm it."""
+    """True if the name may now belong to another repository, because no majority was reachable to confirm the lookup."""
     has_outposts: bool = False
     outpost: Outpost | None = None
-    """The outpost that serves this request. ``id`` is then its id."""
+    """The outpost that serves this request, if any. ``id`` is then the outpost's id."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "key", self.id)
@@ -168,7 +169,7 @@ class Lists:
     complete: bool = False
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Lists":
-        """Returns a copy with the changed tags applied; ``None`` deletes. Raises ``ValueError`` for an unreadable entry."""
+        """Returns a copy with the tags updated, or deleted if ``None``. Raises ``ValueError`` for an unreadable entry."""
         decode = cache(_ENTRY.decode)
         entries: dict[str, Entry | None] = {}
         records: dict[str, bytes | None] = {**self.cluster}
@@ -203,7 +204,7 @@ class Lists:
         return RepoId(self.entries.get(key, NO_ENTRY).leads_to or key)
 
     def name_of(self, repository: str, default: str = "") -> str:
-        """The present name of an id, or its last one."""
+        """Returns the current name of the repository with this id, or the last name that it had."""
         listing = self.entries.get(repository, NO_ENTRY).listing if self.enabled else None
         return (listing.name or repository) if listing else (default or repository)
 
@@ -217,7 +218,7 @@ class Lists:
         return RepoId((listing and listing.outpost_of) or repository)
 
     def outpost(self, repository: str) -> Outpost | None:
-        """The settings of the outpost with this id, until it is removed."""
+        """Returns the settings of the outpost with this id, or ``None`` once the outpost has been removed."""
         home = self.get(self.home_id(repository))
         return next((each for each in home.outposts if each.id == repository), None) if home else None
 
@@ -227,7 +228,7 @@ class Lists:
         return Resolved(name.owner, name.name, register.repository, name) if self.enabled else name
 
     def holder(self, name: str) -> RepoId | None:
-        """The live repository whose present name this is."""
+        """Returns the live repository that currently has this name."""
         listing = self.get(repository := self.id_of(name))
         return repository if listing and listing.state == "live" and listing.key == name.lower() else None
 
@@ -237,7 +238,8 @@ class Lists:
         return listing.state == "live" if listing else not self.complete or repository == REGISTER.key
 
     def subject(self, repository: str) -> RepoId:
-        """Returns the name whose rights apply to an id (N4). If deleted, only its owner's apply: the name may be reused."""
+        """Returns the name whose rights apply to an id (N4). For a deleted repository only the owner's rights apply, because
+        its name may be reused."""
         listing = self.entries.get(repository, NO_ENTRY).listing
         if listing and listing.outpost_of:
             return self.subject(listing.outpost_of)
@@ -264,7 +266,7 @@ def requested_name(name: RepositoryName) -> RepositoryName:
 
 
 def folder_of(name: RepositoryName) -> str:
-    """The ``Register.name`` of a new repository: its id, spelled like its name if they are the same."""
+    """The ``Register.name`` of a new repository. It is the id, with the name's capitalization if the two otherwise match."""
     return str(name) if str(name).lower() == name.key else name.key
 
 
@@ -274,7 +276,7 @@ def is_right(tag: str) -> bool:
 
 
 def entry_tag(key: str) -> RefName:
-    """Returns the tag of an entry. Dots are escaped, because no part of a ref may begin with one and no ref end in one."""
+    """Returns the tag of an entry. Dots are escaped, because git forbids them at the start of a component or end of a ref."""
     escaped = key.replace("/.", "/%2E")
     return RefName(ENTRY_PREFIX + (escaped[:-1] + "%2E" if escaped.endswith(".") else escaped))
 

@@ -43,7 +43,7 @@ class Unfinished(Exception):
 
 
 def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: str, *, reuse: bool = True) -> Tags:
-    """Lists a new repository (N1), which inherits no settings. With ``reuse`` it continues the id, voters and versions of an
+    """Lists a new repository (N1), which inherits no settings. With ``reuse``, it takes over the id, voters and version of an
     erased repository of the same name. Raises ``NameTaken`` and ``Unfinished``."""
     lists, repository = access.lists, name.key
     _check_free(lists, name)
@@ -70,7 +70,7 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
     settings = _carried(_settings(access, before), before, name, keep_access=keep_access)
     after = dataclasses.replace(access, records={**access.records, name.key: settings or RepositoryRecord()})
     for hook_name, hook in access.hooks.items():
-        # A hook reveals the new name to its creator, who may have no right to know it.
+        # A hook would reveal the new name to the hook's creator, who may have no right to know that name.
         if before.key in hook.repos and (hook.by == OPERATOR or any(rights(after, hook.by, name.key))):
             repos = dict.fromkeys(name.key if each == before.key else each for each in hook.repos)
             tags[tag_of(hook_name)] = encode(replace(hook, repos=tuple(repos)))
@@ -78,7 +78,7 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
 
 
 def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
-    """Trashes a repository, which removes its outposts, or erases it (N6). Raises ``Unfinished`` and ``RecordRefused``."""
+    """Trashes a repository and removes its outposts, or erases it (N6). Raises ``Unfinished`` and ``RecordRefused``."""
     before = _settled(access.lists, repository)
     if before.outposts and step.action == "erased":  # their pushes must reach home first (H11)
         regions = ", ".join(each.region for each in before.outposts)
@@ -95,7 +95,8 @@ def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
 
 
 def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition) -> Tags:
-    """Restores a repository from the trash, except keys and tokens now held elsewhere. Raises ``NameTaken``, ``Unfinished``."""
+    """Restores a repository from the trash, without the keys and tokens that now belong to another holder. Raises
+    ``NameTaken`` and ``Unfinished``."""
     before = _settled(access.lists, repository)
     _check_free(access.lists, name)
     after = replace(before, name=str(name), state="live", settings=None, until_ms=0, last=step, pending=True)
@@ -110,7 +111,7 @@ def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: 
 
 
 def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:
-    """Completes ``step`` after its label, and after the deletion if it erases. Returns no tags if another node did so first."""
+    """Completes ``step`` once its label is written and any erasure is done. Returns no tags if another node completed it."""
     listing = lists.get(repository)
     if listing is None or not listing.pending or listing.last != step:
         return {}
@@ -130,7 +131,7 @@ def listed(lists: Lists, repository: RepoId, listing: Listing) -> Tags:
 
 
 def touched(lists: Lists, name: str) -> Tags:
-    """Rewrites the entry along with a change of settings, so that this conflicts with a concurrent rename or deletion (N4)."""
+    """Rewrites the entry when settings change, so that the change conflicts with a concurrent rename or deletion (N4)."""
     repository = lists.holder(name)
     return {entry_tag(repository): msgspec.json.encode(_next(lists, repository))} if repository else {}
 

@@ -1,10 +1,10 @@
 """A small synchronous HTTP client for the nodes of a cluster. Each request has one JSON response, and is bounded.
 
-It uses only the standard library, because importing urllib3 would slow down every short command; ``transfers`` uses that
-for long ones. Proxy settings in the environment do not apply.
+It uses only the standard library, because importing urllib3 would slow down every short command. Long transfers use urllib3
+through ``transfers``. Proxy settings in the environment are ignored.
 
-All requests of a command have the same caller: its wallet (``credential_store.py``) knows the secret for each address. Without
-a wallet, as in tests of an open cluster, nothing is sent.
+All requests of a command have the same caller, whose wallet (``credential_store.py``) supplies the secret for each address.
+Without a wallet, as in tests of an open cluster, no credential is sent.
 """
 
 import json
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 TIMEOUT_S = 10.0
-"""Longer than a write's deadline with its abort, so that the node's own answer comes first."""
+"""Must exceed a write's deadline plus the time to abort it, so that the node answers before the client gives up."""
 
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 
@@ -93,7 +93,7 @@ class NodeAnswer:
 
     @property
     def reason(self) -> str:
-        """The reason in a problem document, for people."""
+        """The human-readable reason in a problem document."""
         if isinstance(self.body, dict):
             said = self.body.get("detail") or self.body.get("problem") or self.body.get("title") or self.body.get("message")
             if said:
@@ -112,7 +112,7 @@ def request(
     unknown: bool = False,
     verify: bool = True,
 ) -> NodeAnswer:
-    """Sends one request. With ``unknown``, it sends no credential. ``verify=False`` accepts any certificate and sends no
+    """Sends one request. If ``unknown`` is set, it sends no credential. ``verify=False`` accepts any certificate and sends no
     credential either; it is meant for messages that are signed and encrypted.
 
     Raises:
@@ -191,7 +191,7 @@ def at_once(call: Callable[[Item], Result], items: Sequence[Item]) -> list[Resul
 
 
 def first_alive(urls: Iterable[str], timeout_s: float = 2.0, *, local: bool = True) -> str:
-    """Returns the first node that answers. ``local`` is whether ``gitquorum up`` would start these nodes.
+    """Returns the first node that answers. ``local`` is whether these nodes belong to a cluster that ``gitquorum up`` starts.
 
     Raises:
         CommandError: UNAVAILABLE.
@@ -222,5 +222,5 @@ def refuse(answer: NodeAnswer, what: str) -> CommandError:
     if answer.status == 401:
         said = f"{said} {WHERE_TOKENS_ARE}"
     elif answer.status == 404 and answer.body.get("title", said) != said:
-        said = f"{answer.body['title']}. {said}"  # the reason alone may be mere advice
+        said = f"{answer.body['title']}. {said}"  # the reason alone may only give advice, without the cause
     return CommandError(f"{what}: {said}", code)

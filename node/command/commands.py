@@ -13,7 +13,7 @@ LIKELY_MEANT = {
     "restore": "gitquorum restore FOLDER",
     "help": "gitquorum backup --help",
 }
-"""Words that users may mistake for subcommands of ``backup``. Treating one as a folder would copy all repositories there."""
+"""Words that users may mistake for subcommands of ``backup``. Taken as a folder name, such a word would start a full backup."""
 
 
 class _BackupGroup(LazyGroup):

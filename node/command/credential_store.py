@@ -1,10 +1,10 @@
 """Chooses the credential to send to each address, so that a node can identify the caller.
 
-- **An operator's secret**, if this user can read a node's private key. It goes only to the nodes of that cluster, each at its
-  own address: ``--node http://elsewhere`` must not collect it.
-- Elsewhere the token in ``GITQUORUM_TOKEN``, that of ``gitquorum login``, or the password that git has stored for the address.
+- **An operator's secret**, if this user can read a node's private key. It is sent only to the known addresses of that
+  cluster's nodes, so that ``--node http://elsewhere`` cannot capture it.
+- Otherwise, in this order: ``GITQUORUM_TOKEN``, the token from ``gitquorum login``, or git's stored password for the address.
 
-Nothing here is on a command line, where ``ps`` would show it.
+No secret is passed on a command line, where ``ps`` would show it.
 """
 
 import os
@@ -22,7 +22,7 @@ from node.common.text.files import read_toml
 
 TOKEN_VARIABLE = "GITQUORUM_TOKEN"
 RENEWED_AFTER_S = 240.0
-"""An operator's secret is valid for ten minutes. The remaining time allows for clock skew."""
+"""An operator's secret is valid for ten minutes. Renewing it earlier leaves a margin for clock skew."""
 GIT_TIMEOUT_S = 10.0
 
 Address = tuple[str, str]
@@ -41,7 +41,7 @@ class CredentialStore:
         self._peers: dict[str, str | None] = {}
 
     def add_peer(self, url: str, entry: str | None) -> None:
-        """The node at ``url`` was named by another node. It gets the token for ``entry``, or none."""
+        """Registers a node that another node has listed. Requests to ``url`` use the token for ``entry``, if that is given."""
         self._peers[url] = entry
 
     def secret(self, url: str) -> str:
@@ -53,7 +53,7 @@ class CredentialStore:
         if cluster is None or node is None:
             return self.own(url)
         if self._home.exists and processes.running(node) is None:
-            return ""  # any process that listens there now is not this node
+            return ""  # the node is down, so any listener there is another process
         return "" if _is_open(cluster) else self.operator(node.id) or self.own(url)
 
     def sign_in_code(self, url: str) -> str:
@@ -74,7 +74,7 @@ class CredentialStore:
             return self._own[url]
 
     def operator(self, to: str = "") -> str:
-        """Returns a secret that only the node ``to`` accepts, signed with the first readable node key. Empty without a key."""
+        """Returns a secret that only the node ``to`` accepts, signed with the first readable node key, if there is any."""
         with self._lock:
             made_at, secret = self._signed.get(to, (float("-inf"), ""))
             if time.monotonic() - made_at > RENEWED_AFTER_S:
@@ -93,7 +93,7 @@ class CredentialStore:
         removed = listed.having("removed") if listed else ()  # the other nodes refuse their keys
         for node in sorted(cluster.nodes, key=lambda each: each.id in removed) if cluster else ():
             if not node.key.resolve().is_relative_to(self._home.folder.resolve()):
-                continue  # a folder from elsewhere may hold a link to a key of another cluster
+                continue  # an untrusted folder may contain a symlink to another cluster's key
             try:
                 key = read_private(node.key)
             except KeyRefused:
@@ -151,7 +151,7 @@ def _address(url: str) -> Address:
 
 
 def _is_open(cluster: Cluster) -> bool:
-    """Whether its nodes are configured without access control."""
+    """Whether the cluster's nodes are configured without access control."""
     for node in cluster.nodes:
         try:
             return read_toml(node.config).get("access") == "open"

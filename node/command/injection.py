@@ -15,11 +15,11 @@ from node.command.output import Output
 
 Function = Callable[..., object]
 _LAST = (Apply, Yes, At, Json)
-"""The shared options, in the order in which they end a command's help."""
+"""The shared options, in the order in which they appear at the end of a command's help."""
 
 
 def callback_for(function: Function) -> Callable[..., None]:
-    """Returns a function whose signature has only what typer parses, and which calls ``function``."""
+    """Returns a wrapper around ``function`` whose signature contains only the parameters that typer parses."""
 
     def callback(**given: Any) -> None:
         resume_collection()

@@ -15,7 +15,7 @@ from typer.main import get_command
 
 
 class LazyGroup(TyperGroup):
-    """A group whose commands are given as ``module:function``, relative to this package, or as finished commands."""
+    """A group whose commands are given as ``module:function``, relative to this package, or as command objects."""
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings | {"no_args_is_help": True, "rich_markup_mode": "rich"})
@@ -38,7 +38,7 @@ class LazyGroup(TyperGroup):
 def resume_collection() -> None:
     """Turns garbage collection back on after the imports, and exempts everything loaded so far.
 
-    Modules live as long as the process. Scanning them costs a tenth of startup time, and later stalls a node's event loop.
+    Modules live as long as the process. Scanning them takes a tenth of the startup time, and would later stall the event loop.
     """
     if not gc.isenabled():
         gc.freeze()
@@ -54,7 +54,7 @@ class _Commands(UserDict[str, Any]):
 
 
 def _load(name: str, entry: str) -> Any:
-    from node.command.injection import callback_for  # listing the commands does not need it
+    from node.command.injection import callback_for  # not needed just to list the commands
 
     module, _, function = entry.partition(":")
     app = typer.Typer(add_completion=False, rich_markup_mode="rich")

@@ -37,7 +37,7 @@ At = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class From:
-    """Marks a command's parameter as the result of ``function``, whose own parameters the command gains (``injection.py``)."""
+    """Marks a parameter as the result of ``function``. The command gains that function's parameters (``injection.py``)."""
 
     function: Callable[..., object]
 
@@ -52,7 +52,7 @@ class Settings:
 
     @property
     def uses_login(self) -> bool:
-        """Whether to use a login. A named folder never does, so that a typo cannot send a command to another cluster."""
+        """Whether to use a saved login. With an explicit folder it is never used, so a typo cannot select another cluster."""
         return not (self.home_is_named or self.home.exists)
 
 
@@ -85,9 +85,9 @@ def url_of(context: typer.Context, node: At) -> str:
 
 
 def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool = False) -> Home:
-    """The cluster to use: that of a URL in ``--node`` or GITQUORUM_NODE, else the local one, else that of the last login.
+    """Chooses the cluster. A URL in ``--node`` or GITQUORUM_NODE comes first, then the local cluster, then the last login.
 
-    ``partial``: one node is enough if the user may not list the others.
+    With ``partial``, a single node is enough if the user may not list the other nodes.
     """
     chosen: Settings = context.obj
     url = next((node_url(each) for each in (node, os.environ.get("GITQUORUM_NODE")) if each and "://" in each), None)
@@ -155,7 +155,7 @@ def _prompt(question: str, action: str) -> bool:
 
 
 def _run_by_script() -> bool:
-    """Whether make or a shell script started this command. They pass their terminal on, but expect no question.
+    """Whether make or a shell script started this command. Both pass on their terminal, but do not expect a prompt.
 
     An interactive shell puts each command into a process group of its own; a script does not.
     """

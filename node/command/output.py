@@ -25,15 +25,15 @@ class Exit(IntEnum):
     OK = 0
     """Done, or nothing had to be done."""
     FAILED = 1
-    """Not done, for the printed reason."""
+    """The command failed, for the reason that it printed."""
     USAGE = 2
     """The command line is wrong, or does not fit the existing cluster."""
     NOT_FOUND = 3
     """No such node, repository or transaction."""
     UNAVAILABLE = 4
-    """No node answers, or the quorum was not reached. Certainly not done; a retry is safe."""
+    """No node answers, or no quorum was reached. The request certainly had no effect, so a retry is safe."""
     UNKNOWN = 5
-    """Sent, but the outcome is not known yet; query the transaction."""
+    """The request was sent, but its outcome is not known yet. Query the transaction to find out."""
 
 
 class CommandError(Exception):
@@ -52,12 +52,12 @@ class _PlainConsole(Console):
 
 
 class Output:
-    """Prints a command's output. ``as_json``: the result is one JSON document on stdout."""
+    """Prints a command's output. With ``as_json``, the result is one JSON document on stdout."""
 
     def __init__(self, as_json: bool = False) -> None:
         self.as_json = as_json
         self._err = _PlainConsole(stderr=True, highlight=False, soft_wrap=True)
-        # A pipe has no width. Each row is one line there, however long it is, so that grep works.
+        # A pipe has no width, so rows are never wrapped there. That keeps grep working.
         self._out = _PlainConsole(highlight=False, soft_wrap=True, width=None if sys.stdout.isatty() else PIPE_WIDTH)
 
     def progress(self, line: str) -> None:
@@ -78,7 +78,7 @@ class Output:
             yield
 
     def result(self, data: Any, human: RenderableType | None = None) -> None:
-        """Prints ``data`` as JSON if requested, otherwise ``human`` (nothing if there is none)."""
+        """Prints ``data`` as JSON if that was requested. Otherwise it prints ``human``, if given."""
         if self.as_json:
             sys.stdout.write(json.dumps(data, indent=2) + "\n")
             sys.stdout.flush()
@@ -107,5 +107,5 @@ def facts(pairs: Mapping[str, object]) -> Table:
 
 
 def _cell(value: object) -> Text:
-    """Formats a cell. Line feeds are escaped too, so that a value cannot pass for another row."""
+    """Formats a cell. Line feeds are escaped too, so that a value cannot be mistaken for another row."""
     return Text("–" if value is None or value == "" else printable(str(value)))

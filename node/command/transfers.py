@@ -29,7 +29,7 @@ class Connection:
     def request(
         self, method: str, path: str, headers: Mapping[str, str], body: bytes | Iterable[bytes] | None = None
     ) -> Iterator[BaseHTTPResponse]:
-        """Yields the unread response; a truncated body gives a short ``read(size)``. Network errors raise ``NodeSilent``."""
+        """Yields the unread response. Network errors raise ``NodeSilent``; a truncated body only shortens ``read(size)``."""
         try:
             response = self._pool.urlopen(
                 method,

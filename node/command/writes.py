@@ -1,8 +1,8 @@
 """Sends a write through the REST API. The exit code reports which of three outcomes it had:
 
 0   committed
-4   aborted: certainly not done, so try again
-5   unknown: it is being settled. A write without an answer is unknown, too
+4   aborted: the write certainly had no effect, so try again
+5   unknown: the write is still being settled, or the node did not answer
 """
 
 import secrets

@@ -26,7 +26,7 @@ class Batcher:
         self._timer: asyncio.TimerHandle | None = None
 
     async def join(self) -> WriteBatch:
-        """Returns when the write may be submitted. The caller calls ``ended`` when it has its outcome."""
+        """Returns when the write may be submitted. The caller must call ``ended`` once the write has an outcome."""
         loop = asyncio.get_running_loop()
         if self._next is None:
             batch, due_at = WriteBatch(), self._last.released_at + WAIT_S

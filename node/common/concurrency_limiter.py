@@ -2,15 +2,15 @@
 rest.
 
 A bounded number of requests run, and a bounded number wait for a bounded time. The rest get ``Busy`` at once and may retry. One
-repository may take only its share of both limits, so a burst on it leaves room for the others: requests whose repository has
-room overtake those whose repository is at its limit.
+repository may use only its share of both limits, so a burst on one repository leaves room for the others. Requests whose
+repository has room overtake requests whose repository is at its limit.
 
-The next turn goes to the client that holds the fewest; ties go to the longest wait. So a build farm gets all turns while it is
-alone, but another client's request does not queue behind the whole farm. A client is a short string
+The next turn goes to the client with the fewest turns, or on a tie to the longest waiter. So a build farm gets all turns while
+it is alone, but another client's request does not queue behind the whole farm. A client is identified by a short string
 (``access.rules.client_of``). Unknown clients share the empty string, and may fill the whole queue.
 
-No turn is held during client I/O: packs are received before it (``storage/git/receive/quarantine.py`` has its own turns for
-that), and answers are sent after it. Uploads of large files are the exception, and have a limiter of their own.
+No turn is held during client I/O. Packs are received before the turn (``storage/git/receive/quarantine.py`` limits that
+separately), and answers are sent after the turn. Uploads of large files are the exception, and have their own limiter.
 """
 
 import asyncio
@@ -41,8 +41,8 @@ class ConcurrencyLimiter:
     def __init__(
         self, what: str, *, at_once: int, at_once_each: int, waiting: int, wait_s: float, each: str = "repository"
     ) -> None:
-        """``at_once_each`` and half of ``waiting`` are one repository's share. One client may fill half of the node's queue,
-        and half of each repository's. ``each`` names what a key stands for, if that is not a repository."""
+        """One repository may run ``at_once_each`` requests and fill half of the queue. One client may fill half of the node's
+        queue, and half of each repository's queue. ``each`` names what a key stands for, if that is not a repository."""
         self._each = each
         self._what = what
         self._at_once = at_once
@@ -66,7 +66,7 @@ class ConcurrencyLimiter:
         return Load(self._working, len(self._waiters), self._at_once, self.refused)
 
     def check(self, key: RepoId, client: str = "") -> None:
-        """Raises ``Busy`` if a request would be refused now, so that the caller does not read it in vain."""
+        """Raises ``Busy`` if a request would be refused now, so that the caller can avoid reading the request's body."""
         if self._free(key):
             return
         if self._waiting_by_key[key] >= self._waiting_each:
@@ -102,7 +102,7 @@ class ConcurrencyLimiter:
     async def _acquire(self, key: RepoId, client: str) -> None:
         self.check(key, client)
         if self._free(key):
-            # This jumps no queue: any waiter is blocked by its own repository's share, or it would be running.
+            # This does not jump the queue: any waiter is blocked by its own repository's share, or it would be running.
             self._enter(key, client)
             return
         waiter = _Waiter(key, client, asyncio.get_running_loop().create_future())
@@ -138,7 +138,7 @@ class ConcurrencyLimiter:
             self._dequeue(waiter)
             self._enter(waiter.key, waiter.client)
             waiter.turn.set_result(None)
-        _decrement(self._by_client, client)  # last, so that this client ranks behind others that now hold equally few
+        _decrement(self._by_client, client)  # do this last, so that this client loses a tie with other clients
 
     def _next(self) -> _Waiter | None:
         """The next waiter among those whose repository has room."""

@@ -1,6 +1,6 @@
 """Plain counters that a node's components update, and that ``node/telemetry`` reads on demand.
 
-Counting takes one call or none, and no lock: CPython switches threads only at calls and jumps.
+Counting costs at most one function call. It needs no lock, because CPython switches threads only at calls and jumps.
 """
 
 from bisect import bisect_left

@@ -11,14 +11,14 @@ from enum import Enum
 
 
 class FaultPoint(Enum):
-    """Where a process can be made to die."""
+    """The points at which a test can kill the process."""
 
     BEFORE_DECISION = "before-decision"
-    """The coordinator has counted a quorum; nothing of the decision is written or sent."""
+    """The coordinator has counted a quorum, but has neither written nor sent its decision."""
     BEFORE_COMMIT_SENT = "before-commit-sent"
     """The coordinator's decision has taken effect, but it is not written, and no peer has received it."""
     AFTER_ACCEPT = "after-accept"
-    """A voter has accepted durably; its vote is not sent."""
+    """A voter has durably accepted the change, but has not sent its vote."""
 
 
 class Faults:

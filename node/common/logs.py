@@ -1,4 +1,4 @@
-"""Logs: one JSON object a line on standard error, the libraries' own records included.
+"""Logs one JSON object per line to standard error, including the log records of libraries.
 
 No request fails because of the log (W4): a line that cannot be written is dropped and counted. ``Throttle`` limits the lines
 that a client can cause.
@@ -21,7 +21,7 @@ from structlog.typing import EventDict, Processor
 from node.common.log_aliases import former_name
 
 FILE_BYTES_MAX = 16 * 1024**2
-"""A larger file is renamed to ``….1``, replacing the previous one."""
+"""A log file that grows beyond this size is renamed with the suffix ``.1``, replacing the previous such file."""
 
 LINES_PER_S = 20
 
@@ -34,7 +34,7 @@ class Tally:
     """The log statistics that the metrics report."""
 
     fault_at: float = 0.0
-    """When the last error with a traceback was logged. Each of them is a bug of this program."""
+    """When the last error with a traceback was logged. Every such error is a bug in this program."""
     dropped: int = 0
 
 
@@ -105,7 +105,7 @@ class Throttle:
 
 
 class _Output:
-    """Standard error, without a buffer: a full disk must not keep half a line for later."""
+    """Unbuffered standard error. With a buffer, a full disk could leave half a line to be written later."""
 
     def __init__(self, file: Path | None) -> None:
         self._file = file
@@ -132,7 +132,7 @@ class _Output:
         """Does nothing, because there is no buffer."""
 
     def _rotate(self, file: Path) -> None:
-        """Rotates the file. After a failure, the next attempt comes when it has grown by ``FILE_BYTES_MAX`` again."""
+        """Rotates the file. If that fails, it is retried once the file has grown by another ``FILE_BYTES_MAX``."""
         self._bytes = 0
         with suppress(OSError):
             if file.exists():

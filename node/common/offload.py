@@ -10,5 +10,5 @@ T = TypeVar("T")
 
 
 async def offloaded(items: Sized, work: Callable[[], T]) -> T:
-    """Runs ``work`` in a thread, unless ``items`` are so few that a thread would cost more."""
+    """Runs ``work`` in a thread, unless there are so few ``items`` that the thread would cost more than the work."""
     return work() if len(items) <= INLINE_MAX else await asyncio.to_thread(work)

@@ -1,8 +1,8 @@
 """Background tasks: ``Supervisor`` restarts tasks that fail, ``Tasks`` ends all tasks of one owner.
 
-A background task ends silently at the first unexpected exception, and its work stops until the node restarts: no failure
-detector, no scrub. ``Supervisor`` starts it again after a pause, logs the traceback (not every time), and reports it in /health
-for as long as it fails.
+An unsupervised task dies silently at its first unexpected exception, and its work (such as failure detection or the scrub)
+stops until the node restarts. ``Supervisor`` restarts the task after a pause, logs the traceback (rate-limited), and reports
+the task in /health for as long as it fails.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ class Supervisor:
 
     @property
     def problem(self) -> str:
-        """Describes the most recent task failure for /health, or is empty."""
+        """Describes the most recent task failure for /health. It is empty if no task has failed recently."""
         now = self._clock.now()
         fresh = {what: fault for what, fault in self._faults.items() if now - fault.at < SHOWN_S}
         if not fresh:
@@ -73,7 +73,7 @@ class Tasks:
     """A set of tasks that one owner cancels together. Their exceptions are logged, so that they do not go unnoticed."""
 
     def __init__(self, **about: object) -> None:
-        """``about`` goes into the log."""
+        """``about`` holds extra fields for the log lines."""
         self._running: set[asyncio.Task[Any]] = set()
         self._about = about
 

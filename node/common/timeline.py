@@ -23,7 +23,7 @@ Row = tuple[str, str, str, str]
 
 
 class Step(NamedTuple):
-    """A phase, or with ``vote`` one voter's part in ``prepare``. ``at_ms`` is when it began."""
+    """A phase, or one voter's share of ``prepare`` if ``vote`` is set. ``at_ms`` is when the step began."""
 
     name: str
     at_ms: float
@@ -33,7 +33,7 @@ class Step(NamedTuple):
 
 
 def steps(body: Body) -> Iterator[Step]:
-    """Yields each phase, and after ``prepare`` each voter that answered."""
+    """Yields a step for each phase. ``prepare`` is followed by a step for each voter that answered."""
     at_ms = 0.0
     for phase, ms in body["phases_ms"].items():
         yield Step(phase, at_ms, ms)
@@ -60,7 +60,7 @@ def picture(body: Body) -> Iterator[Row]:
 
 
 def _own_and_peers(body: Body) -> tuple[list[Body], list[Body]]:
-    """Returns the coordinator's and the peers' timed votes, the latter in order of arrival."""
+    """Returns the coordinator's votes and the peers' votes that have timings. The peers' votes are in order of arrival."""
     timed = sorted((vote for vote in body.get("votes", ()) if vote.get("after_ms") is not None), key=lambda v: v["after_ms"])
     return [v for v in timed if v["node_id"] == body["node_id"]], [v for v in timed if v["node_id"] != body["node_id"]]
 
@@ -77,14 +77,14 @@ def _remark(vote: Body, body: Body) -> str:
 
 
 def _late(vote: Body, body: Body) -> str:
-    """Describes a vote that came after the decision. A quorum decides, and the answer then waits briefly for other votes."""
+    """Describes a vote that came after the decision. Once a quorum has decided, the answer waits briefly for other votes."""
     if body["outcome"] != "committed":
         return "too late"
     return "delayed only the answer" if vote in _waited_for(body) else "decided without it"
 
 
 def _waited_for(body: Body) -> list[Body]:
-    """Returns the peer that delayed the client most: the last of the quorum, or the last of all if the answer waited longer."""
+    """Returns the peer that delayed the client most: the one that completed the quorum, or the last one the answer awaited."""
     _, peers = _own_and_peers(body)
     in_time = [vote for vote in peers if not vote["after_decision"]]
     return in_time[-1:] if in_time and in_time[-1]["after_ms"] >= body["phases_ms"].get("answer", 0.0) else peers[-1:]
@@ -100,7 +100,7 @@ def _parts(vote: Body, body: Body) -> dict[str, float]:
 
 
 def causes(body: Body) -> list[str]:
-    """One sentence for each voter that refused; then one for each long wait, the longest first."""
+    """Returns one sentence for each voter that refused, and then one for each long wait, starting with the longest."""
     waits = [*_slow_phases(body), *_slow_voters(body)]
     refusals = [vote for vote in body.get("votes", ()) if vote["vote"] == "refused"]
     return [

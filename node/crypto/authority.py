@@ -1,7 +1,7 @@
 """The files of the cluster's own certificate authority.
 
-``ca.pem`` lists the authorities that clients trust: one, or during a rotation the old one and then the new one. ``ca.key`` has
-their private keys, in any order. So a key can be stored before its authority is listed, and dropped afterwards.
+``ca.pem`` lists the authorities that clients trust: normally one, or the old and then the new during a rotation. ``ca.key`` has
+their private keys, in any order. So a key can be stored before its authority is listed, and kept until after it is unlisted.
 """
 
 import re
@@ -89,10 +89,10 @@ def read_authorities(folder: Path) -> list[Authority]:
 
 
 def write_authorities(authorities: Sequence[Authority], certificate_file: Path, key_file: Path, *, switch: bool) -> None:
-    """Makes these the authorities of a node, and renews its certificate if none of them has issued it.
+    """Installs these authorities on a node, and renews the node's certificate if none of them issued it.
 
-    With ``switch``, the certificate must come from the last one. ``ca.pem`` changes only after everything that depends on it,
-    so an interrupted call shows as not done. Raises ``KeyRefused`` and ``OSError``.
+    With ``switch``, the last authority must have issued it. ``ca.pem`` is written after all the files that depend on it, so
+    an interrupted call is detected as incomplete. Raises ``KeyRefused`` and ``OSError``.
     """
     folder = certificate_file.parent
     stored = _read_keys(folder)
@@ -119,7 +119,7 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
 
 
 def _read_keys(folder: Path) -> bytes:
-    """Returns the CA's keys, if there are any. A node that only serves needs none, and the Helm chart gives it none."""
+    """Returns the CA's private keys, if any. A node does not need them to serve, and the Helm chart does not provide them."""
     try:
         return b"".join(map(private_pem, _keys_in(read_text(folder / CA_KEY, errors="replace").encode())))
     except (OSError, ValueError):

@@ -11,7 +11,7 @@ AUTHORITY_NAME = "gitquorum CA"
 
 
 def issued_by_cluster(certificate: bytes) -> bool:
-    """Whether a PEM certificate names an issuer that ``gitquorum init`` has made."""
+    """Whether a PEM certificate's issuer is a CA that ``gitquorum init`` created."""
     try:
         return x509.load_pem_x509_certificate(certificate).issuer.rfc4514_string().startswith(f"CN={AUTHORITY_NAME} ")
     except ValueError:

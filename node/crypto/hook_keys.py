@@ -23,7 +23,7 @@ class HookKeys:
         self._keys = read_hook_keys(path)
 
     def current(self) -> tuple[bytes, ...]:
-        """Reads the files again if they have changed. If they cannot be used, the keys from before stay in use."""
+        """Rereads the files if they have changed. If they are unusable, the previous keys stay in use."""
         if (seen := self._state()) != self._seen:
             self._seen = seen
             try:
@@ -53,7 +53,7 @@ def read_hook_keys(path: Path) -> tuple[bytes, ...]:
 
 
 def write_hook_keys(path: Path, keys: Sequence[bytes]) -> None:
-    """Writes the keys. An interruption loses none, and never pairs one with an abandoned successor. Raises ``OSError``."""
+    """Writes the keys. An interruption never loses a key or pairs it with an abandoned successor. Raises ``OSError``."""
     successor = successor_of(path)
     if successor.exists() and successor.read_bytes().strip() not in keys:
         remove_file(successor)
@@ -65,5 +65,5 @@ def write_hook_keys(path: Path, keys: Sequence[bytes]) -> None:
 
 
 def fingerprint(key: bytes) -> str:
-    """Tells keys apart, and reveals nothing else about them. Empty if there is no key."""
+    """Returns a value that identifies the key without revealing it, or an empty string if there is no key."""
     return hmac.digest(key, b"fingerprint", "sha256").hex()[:16] if key else ""

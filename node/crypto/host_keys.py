@@ -1,6 +1,6 @@
 """The cluster's SSH host keys: one file that is the same on all nodes.
 
-It has a pair of private keys in OpenSSH's format: Ed25519, and ECDSA for Java clients that know no other. During a rotation a
+It holds a pair of private keys in OpenSSH's format: Ed25519, and ECDSA for Java clients that lack Ed25519. During a rotation a
 second pair follows. The first pair signs; the second is announced, so that clients can store it.
 """
 
@@ -43,7 +43,7 @@ def new_host_keys() -> tuple[HostKey, ...]:
 
 
 def new_pair() -> str:
-    """The content of a new file."""
+    """Generates the content of a new host key file."""
     return "".join(key.private for key in new_host_keys())
 
 
@@ -89,7 +89,7 @@ class HostKeys:
 
     @property
     def mismatch(self) -> str:
-        """Why clients must not see these keys, or empty if they may (S8)."""
+        """Returns why these keys must not be presented to clients, or an empty string if they may be (S8)."""
         told = {peer: set(keys) for peer, keys in self.peers.items() if keys}
         if not told or any(keys.issuperset(self.fingerprints[: len(PAIR)]) for keys in told.values()):
             return ""

@@ -1,7 +1,7 @@
 """How a new machine and the node that invited it authenticate each other, over a connection that neither trusts.
 
-The invitation holds a one-time signing key and the inviter's public keys. The machine signs its own new public key with the
-former. The inviter answers with the cluster's settings and shared keys, encrypted to that new key (a libsodium sealed box) and
+The invitation holds a one-time key and the inviter's public keys. The machine signs its new public key with the one-time key.
+The inviter answers with the cluster's settings and shared keys, encrypted to the new key (a libsodium sealed box) and
 signed. So an eavesdropper learns no secret, a replay yields nothing readable, and the machine needs no CA.
 """
 

@@ -1,8 +1,8 @@
 """How a command on one node's machine reads and changes the shared keys of another node.
 
 The connection is not trusted, because a removed machine has the CA's key and can pose as any node. So the request carries no
-token: the command signs it with its node's key. Secrets in it are encrypted to the key of the node that it is for. That node
-signs its answer, and encrypts it to a key that the command has made for this one request.
+token. Instead, the command signs it with the local node's key, and encrypts any secrets to the recipient's key. The recipient
+signs its answer, and encrypts it to a key that the command generated for this one request.
 
 A replayed request yields nothing readable, and a change applies only to the keys that it was made for.
 """
@@ -24,14 +24,14 @@ Sign = Callable[[bytes], bytes]
 
 
 class KeyRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Asks a node for its shared keys, and may change them first."""
+    """Asks a node for its shared keys, optionally after applying a change to them."""
 
     sender: str
     recipient: str
     answer_key: str
     """The public key to encrypt the answer to."""
     change: bytes = b""
-    """An encrypted ``KeyChange``, or empty."""
+    """An encrypted ``KeyChange``. It is empty if the request only reads the keys."""
     signature: bytes = b""
 
     @property
@@ -43,7 +43,7 @@ class KeyRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Address(msgspec.Struct, frozen=True):
-    """Where a member is, and how it is recognized."""
+    """A member's URL, and the public keys that identify it."""
 
     url: str
     public_keys: tuple[str, ...]
@@ -56,7 +56,7 @@ class KeyAnswer(msgspec.Struct, frozen=True):
     public_key: str
     """The key to encrypt changes to."""
     key_file: tuple[int, int, int] | None
-    """The ``state_of`` its private key's file. It tells the node's folder from a copy."""
+    """The ``state_of`` value of the node's private key file. It distinguishes the node's folder from a copy of that folder."""
     members: dict[str, Address]
     """The members, as a majority confirmed them after the request arrived."""
 

@@ -1,7 +1,7 @@
-"""``gitquorum group add | list | set | remove``: groups, which are sets of accounts with a role each.
+"""``gitquorum group add | list | set | remove``: manages groups. A group is a set of accounts, each with a role.
 
-A member's role applies to the repositories that the group owns. A name is never reused, so that old grants do not pass to
-others.
+A member's role applies to the repositories that the group owns. A name is never reused, so that a new group cannot inherit
+old grants.
 """
 
 from typing import Annotated, Any, Literal

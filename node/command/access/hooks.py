@@ -1,4 +1,4 @@
-"""``gitquorum hook add | list | test | remove``: webhooks, by REST."""
+"""``gitquorum hook add | list | test | remove``: manages webhooks through the REST API."""
 
 from typing import Annotated, Any, Literal
 
@@ -13,7 +13,7 @@ from node.protocol.model.names import NameRefused
 
 LIST_COMMAND = "gitquorum hook list"
 TEST_S = 20.0
-"""Longer than a node waits for a receiver."""
+"""Must exceed the time that a node waits for the webhook's receiver."""
 
 Name = Annotated[str, typer.Argument(help="Name of the hook.", metavar="NAME")]
 Url = Annotated[str, typer.Argument(help="URL of the receiver. hook_targets in node.toml must list its origin.", metavar="URL")]

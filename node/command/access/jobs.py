@@ -45,13 +45,13 @@ def show(url: str, name: str, output: Output) -> None:
 def admit(
     url: str, name: str, job: str, output: Output, *, issuer: str | None, subject: str | None, claims: Sequence[str], may: str
 ) -> None:
-    """Replaces the job of that name."""
+    """Grants access to a job, replacing any job with the same name."""
     if issuer is None or subject is None:
         raise CommandError(f"specify the job: gitquorum repo job {name} {job} ISSUER SUBJECT", Exit.USAGE)
     wanted = dict(claim.partition("=")[::2] for claim in claims)
     if not all(wanted.values()):
         raise CommandError("--claim needs a name and a value: --claim repository_id=456", Exit.USAGE)
-    old = dict.fromkeys(_jobs(url, name).get(job, {}).get("claims", {}))  # a merge patch would keep them
+    old = dict.fromkeys(_jobs(url, name).get(job, {}).get("claims", {}))  # a merge patch would keep the old claims
     _set(url, name, job, {"issuer": issuer, "sub": subject, "claims": {**old, **wanted}, "may": may}, output)
 
 

@@ -1,4 +1,4 @@
-"""``gitquorum access log``: who changed which right, and when. One line for each setting that changed."""
+"""``gitquorum access log``: shows who changed which right, and when. It prints one line for each changed setting."""
 
 from collections.abc import Iterator
 from typing import Annotated, Any
@@ -63,7 +63,7 @@ def _settings(record: Record) -> dict[str, Any]:
     """Flattens a record into settings by name. Each entry for a holder or a ref is a separate setting."""
     found: dict[str, Any] = {}
     for name, value in record.items():
-        if name == "tokens":  # without its hash, a token can be an empty dict, just like a protection
+        if name == "tokens":  # without its hash, a token can be an empty dict, and look like a protection rule
             found |= {f"token {each}": {"may": "write", **token} for each, token in value.items()}
         elif isinstance(value, dict):
             found |= {f"{ONE_OF.get(name, name)} {each}": setting for each, setting in value.items()}

@@ -1,4 +1,4 @@
-"""Access records by REST: reads those that the caller may edit, and changes them by merge patches (``node/access/edit.py``)."""
+"""Reads the access records that the caller may edit, and changes them with merge patches (``node/access/edit.py``)."""
 
 import json
 from collections.abc import Iterator, Mapping
@@ -126,13 +126,13 @@ def change(url: str, patch: dict[str, Any], failed: str, *, check_with: str) -> 
 
 
 def check_kind(url: str, name: str, kind: str) -> None:
-    """Raises ``CommandError`` if a user is mistaken for a group, or the reverse. An unlisted record passes, so that a record
-    which the node cannot read can still be removed."""
+    """Raises ``CommandError`` if a user is mistaken for a group, or vice versa. An unlisted record passes the check, so
+    that an unreadable record can still be removed."""
     found = records(url).get(name, {}).get("kind", kind)
     if found not in (kind, "removed"):
         raise CommandError(f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND)
 
 
 def owned_by(url: str, owner: str) -> list[str]:
-    """Returns the repositories under an account's or group's name. They may be older than the account or group."""
+    """Returns the repositories under an account's or group's name. They may predate the account or group."""
     return [repo["repo_id"] for repo in list_repos(url, REPOSITORIES_MAX)[0] if repo["repo_id"].lower().startswith(f"{owner}/")]

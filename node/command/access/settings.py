@@ -92,7 +92,7 @@ def edit_command(
 
 
 def edit(url: str, name: str, output: Output, settings: Mapping[str, object], default_branch: str | None) -> None:
-    """Only what is given is changed. The default branch comes first, because a wrong one is refused."""
+    """Changes only the given settings. The default branch is set first, because the node may refuse it."""
     repository = repository_name(name)
     wanted = {key: value for key, value in settings.items() if value is not None}
     if not wanted and default_branch is None:
@@ -151,7 +151,7 @@ def protect(
 
 
 def show_protected(url: str, name: str, output: Output) -> None:
-    """Shows the repository's own rules, and those that every repository has."""
+    """Shows the repository's own rules, and the rules that apply to every repository."""
     always: dict[str, Any] = {"HEAD": {}, "refs/tags/*": {}}
     found: dict[str, Any] = {**always, **record(url, repository_key(name)).get("protect", {})}
     rules = {refs: {"push": ["write"], "force": ["admin"], **rule} for refs, rule in found.items()}

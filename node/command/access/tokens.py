@@ -1,6 +1,6 @@
 """``gitquorum token create | list | rotate | revoke | operator``: secrets that identify an account or a repository.
 
-A secret is printed once. It is all that goes to stdout, so ``TOKEN=$(gitquorum token create ci)`` works. The rest of the line
+A secret is printed once. Only the secret goes to stdout, so ``TOKEN=$(gitquorum token create ci)`` works. The rest of the line
 goes to stderr.
 """
 
@@ -22,7 +22,7 @@ from node.command.output import CommandError, Exit, Output, table
 from node.command.writes import settled, write
 
 FIRST = "first"
-"""The token that comes with an account."""
+"""The name of the token that is created together with an account."""
 ACCOUNT_DAYS = 365
 
 Name = Annotated[str, typer.Argument(help="Name of the token, for example laptop.", metavar="NAME")]
@@ -47,7 +47,7 @@ class Holder:
 
     name: str
     given: bool = True
-    """Whether the command line names it. Otherwise it is the user who runs the command."""
+    """Whether the command line names the holder. If not, the holder is the user who runs the command."""
 
     @property
     def option(self) -> str:
@@ -200,9 +200,9 @@ def revoke_command(
 
 
 def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
-    """Revokes a token together with its predecessor, which would otherwise work for a day."""
+    """Revokes a token together with its predecessor, which would otherwise keep working for a day."""
     failed, check_with = f"{holder.name}'s token {name} still works", f"gitquorum token list{holder.option}"
-    left, said = made_by(url, f"{holder.name}/{name}")  # first, because this request may use the revoked token
+    left, said = made_by(url, f"{holder.name}/{name}")  # do this first: it may need the token to be revoked
     if not change(url, {holder.name: {"tokens": {name: None, f"{name}~": None}}}, failed, check_with=check_with):
         raise CommandError(f"{holder.name} has no token {name}; see: {check_with}", Exit.NOT_FOUND)
     result = {"revoked": f"{holder.name}/{name}", "left": left}
@@ -211,7 +211,7 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
 
 def revoke_all(url: str, holder: Holder, output: Output) -> None:
     failed, check_with = f"{holder.name}'s tokens still work", f"gitquorum token list{holder.option}"
-    left, said = made_by(url, holder.name)  # first, because this request may use one of the revoked tokens
+    left, said = made_by(url, holder.name)  # do this first: it may need one of the tokens to be revoked
     with suppress(CommandError, NodeSilent):  # ``made_by`` has already reported the error
         if records(url).get(holder.name, {}).get("keys"):
             said.append(f"SSH keys still work, and a token may have added one; see: gitquorum key list{holder.option}")
@@ -221,7 +221,7 @@ def revoke_all(url: str, holder: Holder, output: Output) -> None:
 
 
 def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
-    """Revokes the tokens of all accounts and repositories. This user's go last, because the command needs one of them."""
+    """Revokes the tokens of all accounts and repositories. The caller's are revoked last, because the command uses one."""
     who = request(url, "GET", "/whoami")
     if not who.ok:
         raise refuse(who, "nothing was done")

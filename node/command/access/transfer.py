@@ -28,7 +28,7 @@ FILE_BYTES_MAX = 64 * 1024**2
 VALUE_LENGTH_MAX = 60
 
 CLOSING = (("disabled", True), ("archived", True), ("admin", None), ("public", None))
-"""Patch entries that only revoke access. Most other removals, such as of a rule or a token's expiry, widen access."""
+"""Patch entries that only revoke access. Most other removals widen access, such as removing a rule or a token's expiry."""
 GIVING = ("tokens", "keys", "links", "jobs", "grants", "members")
 """Fields in which removing a whole entry only revokes access."""
 
@@ -97,7 +97,7 @@ def _living(everything: dict[str, Record]) -> dict[str, Record]:
 def possible_of(
     wanted: dict[str, Record], there: AbstractSet[str], removed: AbstractSet[str]
 ) -> tuple[dict[str, Record], list[str]]:
-    """Returns the records that can be restored, and the names that cannot: missing repositories and removed names."""
+    """Returns the records that can be restored, and the names of those that cannot (missing repositories, removed names)."""
     left_out = [name for name in wanted if name in removed or ("/" in name and name not in there)]
     return {name: _without(each, removed) for name, each in wanted.items() if name not in left_out}, left_out
 
@@ -117,7 +117,7 @@ def _without(record: Record, removed: AbstractSet[str]) -> Record:
 
 
 def steps_of(patch: Record, before: dict[str, Record]) -> list[Record]:
-    """Splits a patch into requests. If it needs several, lockouts come first, and accounts before records that name them."""
+    """Splits a patch into requests. If there are several, revocations go first, and accounts precede records that name them."""
     steps = list(portions(dict(sorted(patch.items(), key=lambda item: _order(*item))), before))
     if len(steps) == 1:
         return steps
@@ -137,7 +137,7 @@ def _revocations(patch: Record) -> Record:
 
 
 def _dry_run_steps(steps: list[Record], before: dict[str, Record]) -> None:
-    """Applies the steps to a copy with the node's own rules, so that a mistake in the file cannot stop an import halfway."""
+    """Tries the steps on a copy, using the node's own rules, so that a mistake in the file cannot stop an import halfway."""
     copy = Snapshot().updated({tag_of(name): json.dumps(each).encode() for name, each in before.items()})
     for step in steps:
         try:
@@ -168,7 +168,7 @@ def _read(file: Path) -> dict[str, Record]:
 
 
 def _check_admin(url: str) -> None:
-    """Requires a cluster admin. Other callers see only some records, which would be mistaken for all of them."""
+    """Requires a cluster admin. Other callers see only some records, and that subset would be mistaken for the full set."""
     answer = get(url, "/whoami")
     if not answer.ok:
         raise refuse(answer, "access records cannot be read")

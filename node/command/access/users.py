@@ -1,4 +1,4 @@
-"""``gitquorum user add | list | link | unlink | disable | enable | remove``: accounts, which are people and bots.
+"""``gitquorum user add | list | link | unlink | disable | enable | remove``: manages the accounts of people and bots.
 
 The name of a removed account cannot be reused, because old grants must not pass to a new holder.
 """
@@ -29,7 +29,7 @@ def add(
     admin: Annotated[bool, typer.Option("--admin", help="Make the account a cluster admin.")] = False,
 ) -> dict[str, Any]:
     """Add an account, and print its first token once."""
-    # If an earlier run stopped before it created the token, this one completes it.
+    # If an earlier run stopped before it created the token, this run finishes the job.
     account = owner_name(name)
     if not change(url, {account: {"kind": "user"}}, f"{account} was not added", check_with=LIST_COMMAND) and not _is_blank(
         url, account, admin
@@ -41,7 +41,7 @@ def add(
     if admin:
         set_admin(url, account, True)
     token = tokens.issue(url, account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS)
-    older = _owned_by(url, account)  # never an error: the secret is not shown again
+    older = _owned_by(url, account)  # must not raise, because the secret is shown only once
     lines = [
         f"{account} can use git now. Git will ask for",
         f"  Username: {account}",
@@ -55,7 +55,7 @@ def add(
 
 
 def _is_blank(url: str, account: str, admin: bool) -> bool:
-    """Whether the account has nothing that a new one would lack. Then it is safe to treat it as new."""
+    """Whether the account is indistinguishable from a new account. If so, it is safe to treat it as new."""
     everything = records(url)
     if everything.pop(account, None) not in ({"kind": "user"}, {"kind": "user", "admin": admin}):
         return False

@@ -48,7 +48,7 @@ PAGE = 256
 
 @dataclass(frozen=True, slots=True)
 class AuditFilter:
-    """Which changes are shown. All are checked."""
+    """Selects the changes to show. All changes are verified, even those that are not shown."""
 
     since_ms: float = float("-inf")
     until_ms: float = float("inf")
@@ -113,7 +113,7 @@ def audit(
 
 
 def proofs_for(config: Config, nodes: NodeList | None, earlier: Sequence[Sequence[str]] = ()) -> Proofs:
-    """``nodes`` comes from the audited disk, so it is trusted only where ``members`` cannot identify the founders."""
+    """``nodes`` comes from the audited disk, so it is trusted only if the ``members`` setting cannot identify the founders."""
     if nodes and config.existing_cluster:
         Output().warning(f"{config.me} has existing_cluster set, so the founders and keys in its nodes.json are trusted too")
         (proofs := Proofs(config, earlier)).trust(nodes)
@@ -125,7 +125,7 @@ def proofs_for(config: Config, nodes: NodeList | None, earlier: Sequence[Sequenc
 
 
 def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: AuditFilter, writer: Writer, disk: Line) -> int:
-    """Returns how many entries are not proven."""
+    """Writes the audit, and returns the number of entries that failed verification."""
     rights, flaws = Rights(), 0
     proofs.read_lists(db, read)
     wanted = replace(wanted, ids=ids_with_name(proofs.lists, wanted.repository))
@@ -161,7 +161,7 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
 
 
 def _changes_rights(change: Change) -> bool:
-    """A change without a ``value`` is from release c5eb477, where anyone could create a repository of this name."""
+    """Ignores changes without a ``value``. They are from release c5eb477, where anyone could create ``gitquorum/access``."""
     return change.repository == REGISTER.key and change.kind is ChangeKind.UPDATE and bool(change.value)
 
 
@@ -212,7 +212,7 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
 
 
 def _of_record(change: RecordChange) -> Line:
-    """Describes a record change in words, and includes the records for programs. Secrets are omitted."""
+    """Describes a record change in words, and also includes the records in machine-readable form. Secrets are omitted."""
     before, after = (None if record is None else for_logs(record, hashes=True) for record in (change.before, change.after))
     common = _line(change.at_ms, change.actor, change.node, REGISTER.key, change.version)
     said = "" if change.problem else "; ".join(words(before, after))  # the hash reveals that a token has a new secret

@@ -39,7 +39,7 @@ def _settings(key: str, blob: bytes | None) -> dict[str, str]:
 
 
 def elsewhere(db: sqlite3.Connection, lists: Lists) -> list[str]:
-    """The ids of the listed repositories, deleted ones included, whose history this journal lacks."""
+    """Returns the ids of the listed repositories, including deleted ones, whose history is not in this journal."""
     stored = "SELECT 1 FROM registers WHERE repository = ? AND version > 0"
     return sorted(key for key, entry in lists.entries.items() if entry.listing and not db.execute(stored, (key,)).fetchone())
 

@@ -6,7 +6,7 @@ requires the keys of a quorum. The journal's own checksums are ignored, because 
 Trust starts at the configured members. The proven history of ``gitquorum/access`` adds the keys of later nodes and the first
 voters of each repository, and each proven handover names the next voters (P12).
 
-This cannot detect that the newest changes were removed together with their repository's row. Other nodes still have them.
+The checks cannot detect that the newest changes were removed along with their repository's row. Other nodes still have them.
 """
 
 import sqlite3
@@ -34,7 +34,7 @@ ReadBlobs = Callable[[Collection[Oid]], Mapping[Oid, bytes]]
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """One row of history: a proven change, or the reason why it is not trusted."""
+    """One row of history: either a proven change, or the reason why the row is not trusted."""
 
     repository: str
     version: int
@@ -46,7 +46,7 @@ class Proofs:
     """Checks certificates with the public keys of a configuration, retired ones included."""
 
     def __init__(self, config: Config, earlier: Iterable[Sequence[str]] = ()) -> None:
-        """``earlier`` lists former member sets. No other voters are trusted, or one node could claim to be its own quorum."""
+        """``earlier`` lists former member sets. Trusting any other voters would let one node claim to be a quorum."""
         sets = [config.voters, *(VoterSet.of(map(NodeId, names)) for names in earlier)]
         self.lists = Lists()
         self._founders = sets
@@ -66,7 +66,7 @@ class Proofs:
             known += [key for key in map(read_public, (*record.public_keys, *record.retired_keys)) if key not in known]
 
     def read_lists(self, db: sqlite3.Connection, read: ReadBlobs) -> None:
-        """Call it before ``changes``: a node may learn of a repository before it learns of its entry."""
+        """Call this before ``changes``, because a node may learn of a repository before it learns of its list entry."""
         _unpack(db)
         oids = {}
         for row in self._checked(db, db.execute(_VERSIONS, (REGISTER.key,))):
@@ -78,7 +78,7 @@ class Proofs:
         self.lists = Lists().updated({tag: blobs[oid] for tag, oid in oids.items() if oid in blobs})
 
     def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
-        """Yields the changes in the order this node learned of them, but none before its base. Memory use is constant."""
+        """Yields the changes in the order this node learned of them, but never before their base. Memory use is constant."""
         _unpack(db)
         return self._checked(db, db.execute(_ORDER))
 
@@ -118,10 +118,10 @@ class Proofs:
         return certificate.flaw(voters, self._verify) or ""
 
     def _unproven_by_later(self, db: sqlite3.Connection, change: Change, believed: Sequence[VoterSet]) -> str:
-        """Proves a change without a certificate by the certificate of a later change, which names it as its base."""
+        """Proves a change that has no certificate, using the certificate of a later change that builds on it."""
         position, later = change.position, change
         for version in count(position.version + 1):
-            if handover := later.handover:  # new voters can prove their own appointment only if their majority is no smaller
+            if handover := later.handover:  # new voters may vouch for this only if their majority is at least as large
                 if (
                     handover.old not in believed
                     or handover.objection(handover.old)
@@ -152,7 +152,7 @@ def gaps(db: sqlite3.Connection) -> Iterator[Checked]:
 
 
 def _unpack(db: sqlite3.Connection) -> None:
-    """Makes the view ``changes`` over plain and compressed history (K7), once. SQLite keeps it in a temporary file."""
+    """Creates the view ``changes`` over plain and compressed history (K7) if needed. SQLite keeps it in a temporary file."""
     if db.execute("SELECT 1 FROM sqlite_temp_schema WHERE name = 'changes'").fetchone():
         return
     db.execute("BEGIN")
@@ -168,7 +168,7 @@ _COLUMNS = "sequence, repository, version, change, certificate"
 _ORDER = """
     SELECT repository, version FROM changes GROUP BY repository, version
     ORDER BY MAX(MAX(sequence)) OVER (PARTITION BY repository ORDER BY version), repository, version"""
-"""A change that was downloaded late has a lower sequence than its base."""
+"""Sorting by sequence alone would not do: a change that was downloaded late can have a lower sequence than its base."""
 _VERSIONS = "SELECT DISTINCT repository, version FROM changes WHERE repository = ? ORDER BY version"
 _ONE = "SELECT change, certificate FROM changes WHERE repository = ? AND version = ?"
 _GAPS = """

@@ -30,7 +30,7 @@ class Rights:
                 self._made_ms[token.sha256] = min(change.at_ms, self._made_ms.get(token.sha256, change.at_ms))
 
     def accounts(self) -> Iterator[dict[str, Any]]:
-        """The accounts with their grants. Each account is also an admin of what is named under it."""
+        """Yields the accounts with their grants. Each account is also an admin of the repositories under its name."""
         records, given = self._now(), dict[str, list[str]]()
         for name, record in records.items():
             where = (

@@ -16,7 +16,7 @@ from node.common.text.printable import printable
 FIELDS = ("time", "who", "node", "repository", "version", "what", "change", "problem")
 
 _FORMULA = re.compile(r'(^|;)([\s"]*[-+=@])')
-"""Where a spreadsheet would begin a formula. In many locales it splits cells at semicolons, even inside quotes."""
+"""Matches where a spreadsheet would start a formula. In many locales, semicolons split cells even inside quotes."""
 
 Line = Mapping[str, Any]
 
@@ -28,8 +28,6 @@ class Writer(Protocol):
 
 
 class Text:
-    """Writes human-readable text."""
-
     def __init__(self) -> None:
         self._output = Output()
 

@@ -1,12 +1,12 @@
-"""``gitquorum backup``: a snapshot of each repository, and the packs and large files that the folder lacks.
+"""``gitquorum backup``: saves a snapshot of each repository, along with the packs and large files that the folder lacks.
 
-Each repository is as it was at one moment of the run; no two need share a moment. The access records are read before and after.
-A repository whose record has changed in between is read again: old refs must not get the rights of a later repository.
+Each repository is captured at its own point in time. The access records are read before and after the repositories. If a
+repository's record changed in between, the repository is read again, so that old refs never get a later repository's rights.
 
 Repositories are saved by id, with the names that they had in the last read of the access records. The trash is left out.
-An outpost is read before its home, so a push that travels home meanwhile is in at least one of them.
+An outpost is read before its home, so a push that is forwarded home in the meantime is in at least one of the two snapshots.
 
-A repository that cannot be read does not stop the others. The backup names it, and the command fails.
+If a repository cannot be read, the others are still saved. The backup lists it as missed, and the command fails.
 """
 
 from collections.abc import Iterable
@@ -33,7 +33,7 @@ from node.protocol.model.register import Register
 SNAPSHOTS_MAX = 20
 """How many snapshots to try for a repository whose packs are replaced while they are copied."""
 ROUNDS_MAX = 5
-"""The most passes over repositories whose access records keep changing."""
+"""The maximum number of passes over repositories whose access records keep changing."""
 MISSED_IN_A_ROW_MAX = 10
 """This many failures in a row indicate a problem with the node or the cluster rather than with the repositories."""
 
@@ -110,7 +110,7 @@ class Run:
             changes = self._source.changes(REGISTER.key, since, version)
             moved = {update.ref for change in changes for request in change.requests for update in request.updates}
             relisted = {key: listing for key in map(key_of, moved) if key and (listing := self._lists.get(key))}
-            names |= {key for key, listing in relisted.items() if listing.follows in names}  # it replaces one of them
+            names |= {key for key, listing in relisted.items() if listing.follows in names}  # successors of those repositories
             if not (due := {name for name in names if name in relisted or tag_of(self._lists.subject(name)) in moved}):
                 break
             due |= names & {self._lists.home_id(name) for name in due}
@@ -148,7 +148,7 @@ class Run:
             try:
                 self._save(name)
             except CommandError as error:
-                in_a_row += not self._lists.outpost(name)  # its region may be cut off
+                in_a_row += not self._lists.outpost(name)  # outposts do not count: their region may be cut off
                 if in_a_row == MISSED_IN_A_ROW_MAX or error.code is Exit.USAGE:
                     raise
                 self._output.warning(f"missed {error}")
@@ -162,7 +162,7 @@ class Run:
         before, failed = self._saved.get(name), None
         had = None
         if before:
-            with suppress(Damaged):  # it is copied again
+            with suppress(Damaged):  # a damaged snapshot is copied again
                 had = saved_value(self._folder, name, before, self._source.signers)
         for _ in range(SNAPSHOTS_MAX):
             found = self._source.snapshot(name, had) if self._is_wanted(name) else None
@@ -211,7 +211,8 @@ class Run:
         return lacking
 
     def _other_cluster(self, name: RepoId) -> CommandError:
-        """Refuses a cluster that lost its disks (it would remember a deletion), lest ``--keep`` remove the last copy."""
+        """Returns the error that refuses a cluster which has lost its disks (an intact one would remember a deletion). Without
+        this refusal, ``--keep`` could remove the last copy."""
         path = self._folder.path
         return CommandError(
             f"{path} has a version of {name} that this cluster never had. A restored cluster, or another one, needs a new "

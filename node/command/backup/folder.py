@@ -1,16 +1,16 @@
 """The backup folder: its files, checksums and lock. This module does not communicate with nodes.
 
-    gitquorum-backups-1          empty: says what this folder is; the lock
+    gitquorum-backups-1          an empty file that marks the folder and serves as its lock
     backups/000007.json          one backup: the public keys, and the snapshot of each repository
     files/3f/3f9a….snapshot      a repository's value, last change and certificate
     files/c0/c04e….pack, .idx    as git reads them
     files/9d/9d41….lfs           a large file
-    partial/                     what is being written
+    partial/                     files that are being written
 
 Everything in ``files`` is named by its SHA-256, and gets that name only when it is complete and synced. The backup's own file
 is renamed last, so an interrupted backup is never listed, and the next one reuses its files.
 
-Each backup has its own format, which is the level of its cluster. An older program refuses the newer backups in a folder, and
+Each backup has its own format version, which equals its cluster's level. An older program refuses a folder's newer backups, but
 can still restore the earlier ones.
 """
 
@@ -45,7 +45,7 @@ _FILE = re.compile(r"files/[0-9a-f]{2}/[0-9a-f]{64}\.(pack|idx|snapshot|lfs)")
 
 
 class Damaged(Exception):
-    """A file of the folder is missing, or not what was written."""
+    """A file in the folder is missing, or its content differs from what was written."""
 
     def __init__(self, file: str, flaw: str) -> None:
         super().__init__(f"{file} {flaw}")
@@ -71,7 +71,7 @@ class Backup:
     repositories: dict[RepoId, Saved]
     """The saved repositories by id."""
     missed: dict[RepoId, str]
-    """Why each unreadable repository was missed. ``repositories`` keeps its snapshot from the previous backup, if any."""
+    """The reason why each unreadable repository was missed. ``repositories`` keeps its previous snapshot, if there is one."""
 
     @property
     def contents(self) -> str:
@@ -80,11 +80,11 @@ class Backup:
         return f"{count} repositor{'y' if count == 1 else 'ies'}" + " and the accounts" * (REGISTER.key in self.repositories)
 
     unsure: tuple[RepoId, ...]
-    """Repositories whose access records may not match the moment of their refs. These records are never restored."""
+    """Repositories whose access records may be from a different time than their refs. These records are never restored."""
     names: dict[RepoId, str] = field(default_factory=dict)
-    """The repository names by id. Empty if the cluster had no list of repositories, so that ids were names."""
+    """The repository names by id. It is empty if the cluster had no list of repositories, in which case the ids are names."""
     outposts: dict[RepoId, tuple[RepoId, str]] = field(default_factory=dict)
-    """Those of ``repositories`` that are outposts, with the id of their home and their region."""
+    """Maps each saved outpost to its home repository's id and the outpost's region."""
 
     def key_of(self, repository: RepoId) -> RepoId:
         """Returns the repository's name in lower case."""
@@ -141,7 +141,7 @@ class Folder:
         raise Damaged(file, "does not match its checksum")
 
     def files(self) -> Iterator[str]:
-        """Yields the files that a backup may have written. Symlinks are not followed, so ``--keep`` removes nothing else."""
+        """Yields the files that a backup may have written. Symlinks are not followed, so ``--keep`` deletes no other files."""
         found = (file for file in self.path.glob("files/*/*") if not file.parent.is_symlink())
         return filter(_FILE.fullmatch, (str(file.relative_to(self.path)) for file in found))
 
@@ -180,7 +180,7 @@ class Folder:
         """Makes a backup visible, after all its files are durable. Returns its number."""
         for folder in (*self.path.glob("files/*"), self.path / "files", self.path):
             fsync(folder)
-        with suppress(PermissionError):  # an unreadable parent means that this command did not create the folder
+        with suppress(PermissionError):  # if the parent is unreadable, this command cannot have created the folder
             fsync(self.path.resolve().parent)
         number, content = max(self.numbers(), default=0) + 1, msgspec.json.encode(backup)
         self._write([msgspec.json.encode(_Sealed(sha256(content).hexdigest(), msgspec.Raw(content), level))])

@@ -1,7 +1,7 @@
-"""Decides whether a repository of the cluster is the one that a backup has saved, or only has its name.
+"""Decides whether a repository in the cluster is the one that a backup saved, or merely has the same name.
 
-Neither a name nor an ID proves it. A name passes on after a rename or a deletion, and the ID of an erased repository is used
-again for the next one of its name. A recovery, in turn, continues a repository under another ID.
+Neither the name nor the ID is proof. A name can be reused after a rename or a deletion, and an erased repository's ID is reused
+for the next repository with the same name. Conversely, a recovery continues a repository under a different ID.
 """
 
 from contextlib import suppress
@@ -17,7 +17,7 @@ from node.protocol.model.register import Register
 
 
 class Identity:
-    """``same_cluster``: the backup was made of this cluster. Methods raise ``CommandError`` and ``NodeSilent``."""
+    """``same_cluster`` is whether the backup is of this cluster. Methods raise ``CommandError`` and ``NodeSilent``."""
 
     def __init__(self, source: Source, folder: Folder, backup: Backup, *, same_cluster: bool) -> None:
         self._source = source
@@ -38,7 +38,7 @@ class Identity:
         return any(change.position == saved for change in changes)
 
     def was_restored(self, saved_id: RepoId, creation_key: str) -> bool:
-        """Whether the repository with this key was restored from another backup of the saved one."""
+        """Whether the repository with this creation key was restored from another backup of the saved repository."""
         digest = creation_key.removeprefix(RESTORE_KEY_PREFIX).partition("-")[0]
         name = self._backup.key_of(saved_id)
         return creation_key.startswith(RESTORE_KEY_PREFIX) and not {(saved_id, digest), (name, digest)}.isdisjoint(
@@ -46,7 +46,7 @@ class Identity:
         )
 
     def renamed(self) -> dict[RepoId, RepoId]:
-        """On the cluster that was backed up: the present names of the saved repositories that have another one by now."""
+        """Returns the current names of the saved repositories that were renamed since. Applies only to the original cluster."""
         backup, now = self._backup, self._source.names() if self._same_cluster else {}
         found = {}
         for saved_id in backup.repositories:
@@ -59,7 +59,7 @@ class Identity:
         return found
 
     def state(self, saved_id: RepoId) -> str:
-        """Returns the current state of the repository with this ID, or an empty string on another cluster."""
+        """Returns the current state of the repository with this ID, or an empty string if this is a different cluster."""
         return self._states.get(saved_id, "")
 
     @cached_property
@@ -69,7 +69,7 @@ class Identity:
 
     @cached_property
     def _digests(self) -> set[tuple[RepoId, str]]:
-        """The digests of all snapshots in the folder, paired with both ID and name."""
+        """The digests of all snapshots in the folder. Each is listed under both the repository's ID and its name."""
         found = set[tuple[RepoId, str]]()
         for number in self._folder.numbers():
             with suppress(Damaged):

@@ -1,4 +1,4 @@
-"""The objects of one saved repository, for stock git: a temporary repository whose packs are links into the folder."""
+"""Makes a saved repository's objects readable by stock git, through a temporary repository that links to the saved packs."""
 
 import os
 import subprocess

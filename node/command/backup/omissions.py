@@ -20,7 +20,7 @@ _FLAGS = {"public": "public access", "archived": "archived flag", "about": "desc
 def omissions(
     saved: Mapping[str, Record], present: Mapping[str, Record], repositories: Collection[str], *, accounts: bool
 ) -> Iterator[str]:
-    """Covers ``repositories`` and their webhooks; with ``accounts``, also all accounts, groups and other webhooks."""
+    """Checks ``repositories`` and their webhooks. With ``accounts``, it also checks all accounts, groups and other webhooks."""
     patterns = {pattern for name in repositories for pattern in patterns_of(name)}
     for name, record in sorted(saved.items()):
         if name.startswith(PREFIX):

@@ -1,7 +1,7 @@
 """Restores conflict refs, and the pushes that a repository's outposts had not yet sent home.
 
-A restore writes as a client, which may write neither. So both become ordinary refs below ``refs/recovered/``, for a person to
-merge. The outposts themselves are not restored.
+A restore writes as an ordinary client, which may not write either kind of ref. So both are restored below ``refs/recovered/``,
+for a person to merge. The outposts themselves are not restored.
 """
 
 from collections.abc import Mapping
@@ -15,7 +15,8 @@ from node.protocol.model.register import Register
 
 
 def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
-    """Adds the unsent refs of ``outposts`` (by region). If receipts differ, home may be older, so every difference counts."""
+    """Adds the unsent refs of ``outposts``, which is keyed by region. If the receipts differ, home's snapshot may be the older
+    one, so every ref that differs is added."""
     refs: dict[RefName, Ref | None] = {ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES)}
     refs |= {recovered_ref(ref): home.refs[ref] for ref in refs if ref.startswith(CONFLICTS_PREFIX)}
     packs, files = home.packs, home.files

@@ -1,4 +1,4 @@
-"""Verifies snapshots before any use. Nodes send them, and the folder stores them, with one page per line."""
+"""Verifies snapshots before they are used. A snapshot has one page per line, both in transit and in the folder."""
 
 from collections.abc import Iterable
 

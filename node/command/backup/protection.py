@@ -1,7 +1,7 @@
 """Restores the repository settings that grant no access: branch protection, the archived flag and the description.
 
-They can be written only after the refs, because they may forbid the restore's own pushes. Until then an interim record
-reserves the protected refs for admins. It also tells the next run that an interrupted restore still has to replace it.
+These settings may forbid the restore's own pushes, so they are written after the refs. Until then, an interim record reserves
+the protected refs for admins. If the restore is interrupted, the next run recognizes the interim record and replaces it.
 """
 
 from collections.abc import Collection, Mapping
@@ -14,7 +14,7 @@ IN_PROGRESS = "Restore in progress"
 
 
 class Protections:
-    """``saved`` and ``present`` are access records by name. Rules keep only roles and the ``trusted`` accounts and groups."""
+    """``saved`` and ``present`` are access records by name. Restored rules may name only roles and ``trusted`` names."""
 
     def __init__(self, url: str, saved: Mapping[str, Record], present: Mapping[str, Record], trusted: Collection[str]) -> None:
         self._url = url
@@ -23,11 +23,11 @@ class Protections:
         self._final = as_stored({name: _restrictions(record, names) for name, record in saved.items() if "/" in name})
 
     def wrote(self, name: str) -> bool:
-        """Whether the cluster's record is exactly one that a restore writes."""
+        """Whether the cluster's record is identical to a record that a restore would write."""
         return bool(self._final.get(name)) and self._present.get(name) in (self._interim(name), self._final[name])
 
     def begin(self, name: str, *, created: bool) -> None:
-        """Call it before the first push. Settings that an admin has made since an earlier run stay."""
+        """Call this before the first push. It preserves settings that an admin has made since an earlier run."""
         if created:
             self._present.pop(name, None)
         if self._final.get(name) and name not in self._present:

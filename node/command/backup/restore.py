@@ -1,10 +1,10 @@
 """``gitquorum restore``: creates the repositories that a cluster lacks, pushes their refs, and uploads their large files.
-Each one's branch protection follows, and accounts come last. The result lists everything that was left out.
+Branch protection is restored after each repository, and accounts come last. The result lists everything that was left out.
 
-Each repository begins a new history. The ``Idempotency-Key`` of its creation names the snapshot, so a retry recognizes it. The
-retry adds only refs that no change has touched since. It never moves a ref, and never brings a deleted one back.
+Each repository starts a new history. It is created with an ``Idempotency-Key`` that names the snapshot, so a retry recognizes
+it. A retry adds only refs that no change has touched since. It never moves a ref, and never brings back a deleted ref.
 
-A saved repository whose name belongs to another one (``identity.py``) is not restored, and the command fails.
+If a different repository now has a saved repository's name (``identity.py``), the saved one is skipped and the command fails.
 """
 
 import secrets
@@ -171,7 +171,7 @@ class Run:
         return self._begun - self.failed.keys()
 
     def others(self) -> set[str]:
-        """The cluster's own repositories."""
+        """The repositories in the cluster that do not come from the backup."""
         names = {each: name for each, name in self._source.names().items() if name not in self._begun and not _is_system(name)}
         return {name for each, name in names.items() if name in self.existing or self._source.snapshot(each)}
 
@@ -234,7 +234,7 @@ class Run:
         return True
 
     def _keep(self, name: RepoId, found: Register, creation_key: str) -> None:
-        """Leaves an existing repository as it is. Raises ``CommandError`` unless it is the saved one."""
+        """Leaves an existing repository unchanged. Raises ``CommandError`` unless it is the repository that was saved."""
         saved_id = self.ids[name]
         if self._new_name:
             raise CommandError("this name is in use: choose another one for --as")

@@ -1,8 +1,8 @@
 """Restores accounts and rights. Rights refer to names, and on another cluster a name may belong to another person.
 
-- **The cluster that was backed up** keeps its records, which are newer. It never gives a name to somebody else.
-- **A new cluster** gets the saved records. It has no repositories of its own, and at most one account: an admin, who stays.
-- **Any other cluster** keeps its records too. It gets no repository that would belong to one of its accounts or groups.
+- **The cluster that was backed up** keeps its records, which are newer. It never reassigns a name to another person.
+- **A new cluster** gets the saved records. It has no repositories of its own, and at most one account: an admin, who is kept.
+- **Any other cluster** keeps its records too. A repository is not restored if one of its accounts or groups would own it.
 
 Branch protection is restored on all three (``protection.py``).
 """
@@ -30,12 +30,12 @@ from node.protocol.model.ids import RepoId
 
 
 class Rights:
-    """The saved records, and those of the cluster when the restore begins. Raises ``Damaged`` and ``CommandError``."""
+    """The saved records, and the cluster's records at the start of the restore. Raises ``Damaged`` and ``CommandError``."""
 
     def __init__(
         self, source: Source, folder: Folder, backup: Backup, *, trust_names: bool = False, moved: tuple[str, str] | None = None
     ) -> None:
-        """``moved``: the saved name of the one repository to restore, and the name that it gets."""
+        """``moved`` is the saved name and the new name, if a single repository is restored under another name."""
         self._trust_names = trust_names
         self._source = source
         self._unsure = set(map(backup.key_of, backup.unsure))
@@ -63,7 +63,7 @@ class Rights:
             for name, record in self._present.items()
             if record != self._wanted.get(name) and not self.protections.wrote(name)
         }
-        """Records that no earlier try of this restore has written."""
+        """The cluster's records that were not written by an earlier attempt at this restore."""
 
     @property
     def _is_new(self) -> bool:
@@ -116,7 +116,7 @@ class Rights:
                 yield "webhook secrets are not in a backup: signatures change unless every node has the old hook.key"
 
     def _leave_out_taken_keys(self) -> list[str]:
-        """Drops SSH keys that have another holder here: the new cluster's admin may have added an old account's key (S3)."""
+        """Drops SSH keys that have another holder here. The new cluster's admin may have added an old account's key (S3)."""
         holders = {
             fingerprint_of_line(key["key"]): name
             for name, each in self._present.items()
@@ -135,7 +135,7 @@ class Rights:
     def _named(self) -> set[str]:
         """Returns the records that must not be written: an admin may have changed or removed them since the last run.
 
-        These are all that the cluster has ever had, except those with only the two writes of ``Protections``.
+        These are all records that the cluster has ever had, except those that only ``Protections`` has written (at most twice).
         """
         found = self._source.snapshot(REGISTER.key)
         changes = self._source.changes(REGISTER.key, found[0].deleted_at_version, found[0].position.version) if found else ()
@@ -154,7 +154,7 @@ def _saved(folder: Folder, backup: Backup) -> dict[str, Record]:
 
 
 def _is_same(source: Source, backup: Backup) -> bool:
-    """Whether the cluster's records descend from the saved ones. A name or a key would not tell: both outlive the disks."""
+    """Whether the cluster's records descend from the saved records. Its name and keys prove nothing: they survive disk loss."""
     saved, found = backup.repositories.get(REGISTER.key), source.snapshot(REGISTER.key)
     if saved is None or found is None or found[0].position.version < (version := saved.position.version):
         return False

@@ -28,14 +28,14 @@ from node.service.repositories.snapshot_reports import LISTED, Signers
 
 SILENCE_S = 30.0
 PAUSES_S = (0.0, 0.25, 1.0, 2.0)
-"""The delay before each retry. The first is zero, for a connection that the node has closed as idle."""
+"""The delay before each retry. The first retry is immediate, in case the node has merely closed an idle connection."""
 PIECE_BYTES = 256 * 1024
 
 Got = TypeVar("Got")
 
 
 class Source:
-    """The node that is backed up or restored to. Methods raise ``CommandError`` if it refuses, and ``NodeSilent``."""
+    """The node to back up or restore to. Methods raise ``CommandError`` if it refuses, and ``NodeSilent`` if it is silent."""
 
     def __init__(self, url: str, *, local: bool = False) -> None:
         """With ``local``, reads the node's own copies, however stale they are."""
@@ -60,7 +60,7 @@ class Source:
         return int(msgspec.json.decode(self._get("", "cannot read the cluster level", self._all)).get("level", LOWEST))
 
     def repositories(self) -> set[RepoId]:
-        """All ids, deleted ones included. Without a list this takes a majority: one node may have missed a creation."""
+        """Returns all ids, even deleted ones. Without a list it queries a majority, as one node may have missed a creation."""
         found: set[RepoId] = set()
         needed, refusals = len(self.signers.keys) // 2 + 1, dict[str, str]()
         for member in self.signers.keys:
@@ -75,7 +75,7 @@ class Source:
         raise CommandError(f"{said}\n{refusals.popitem()[1]}", Exit.UNAVAILABLE)
 
     def _known(self, member: NodeId) -> Iterator[RepoId]:
-        """Yields the repositories that a member knows. One that changes meanwhile moves to the end, so none is skipped."""
+        """Yields a member's repositories. A repository that changes during paging moves to the end, so none is skipped."""
         since, more = 0, True
         while more:
             page = msgspec.json.decode(self._get(f"/{member}?since={since}", member, self._all), type=SummaryPage)
@@ -100,7 +100,8 @@ class Source:
         return found[0] if found else None
 
     def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, bytes] | None:
-        """Returns the verified register and its bytes, or ``unless`` and no bytes if unchanged, or ``None`` if absent."""
+        """Returns the verified register and its bytes, or ``None`` if the repository does not exist. If the register still
+        equals ``unless``, the bytes are empty."""
         try:
             query = f"?unless={unless.position.digest}" if unless else ""
             content = self._get(f"/{repository}{query}", repository, self._all)
@@ -119,7 +120,7 @@ class Source:
             raise CommandError(f"{repository}: {error}; check the node with: gitquorum verify --id {repository}") from error
 
     def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
-        """Yields the changes after version ``since`` up to ``until``, a version that this node has already reported."""
+        """Yields the changes after version ``since`` up to version ``until``, which this node must already have reported."""
         while since < until:
             lines = self._get(f"/{repository}/changes?since={since}&limit={min(16, until - since)}", repository, self._all)
             if not lines:

@@ -1,6 +1,7 @@
 """``gitquorum backup verify``: reads every byte of the folder, and proves every snapshot. It needs no cluster.
 
-The public keys come from the folder too, so this detects only accidents. Comparing ``keys`` with the cluster's finds forgery.
+The public keys also come from the folder, so this detects only accidental damage. To detect forgery, compare ``keys`` with the
+cluster's keys.
 """
 
 from dataclasses import dataclass, field
@@ -43,7 +44,7 @@ def verify(path: BackupFolder, output: Output) -> None:
 
 
 class _Verification:
-    """Reads each file once, however many backups name it."""
+    """Reads each file only once, even if several backups refer to it."""
 
     def __init__(self, folder: Folder, progress: Progress) -> None:
         self.damages: dict[str, Damage] = {}

@@ -1,4 +1,4 @@
-"""Determines which nodes of a cluster work, and what is blocked by the others.
+"""Determines which nodes of a cluster work, and what is blocked by the nodes that do not.
 
 ``doctor`` builds its advice on this, and a waiting command uses it to detect that waiting will not help.
 """
@@ -27,7 +27,7 @@ class Availability:
         self._statuses = {node.id: state for node, state in statuses.items()}
         self._health = {name: state["health"] or {} for name, state in self._statuses.items()}
         self.working = sorted(self._standing("member"), key=lambda name: not self._health[name].get("write_ready"))
-        """The members that answer, beginning with those that can write."""
+        """The members that answer. Those that can write come first."""
 
     @classmethod
     def of(cls, home: Home) -> "Availability":
@@ -38,7 +38,7 @@ class Availability:
 
     @cached_property
     def listed(self) -> nodes.Listed | None:
-        """The list of nodes, if a working node shows it."""
+        """The list of nodes, if a working node returns it."""
         for name in self.working[:2]:
             with suppress(CommandError):
                 return nodes.survey(self.by_id[name].url)
@@ -62,12 +62,12 @@ class Availability:
 
     @property
     def rejoining(self) -> list[str]:
-        """The members that run, but have lost their data."""
+        """The members that are running but have lost their data."""
         return [name for name in self._standing("new", "rejoining") if name in self.having("active", "draining", "gone")]
 
     @property
     def unlisted(self) -> list[str]:
-        """The new nodes that wait to be added."""
+        """The new nodes that are waiting to be added."""
         return [name for name in self._standing("new") if name not in self.members]
 
     @property
@@ -84,12 +84,12 @@ class Availability:
         """The repositories that have too few working voters. A voter that has only missed a heartbeat still counts."""
         found: list[Stored] = []
         if self.working:
-            with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list them
+            with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list stranded repositories
                 found = stranded(self.by_id[self.working[0]].url)
         return [each for each in found if len(self.intact(each)) < majority(len(each.voters))]
 
     def intact(self, repository: Stored) -> list[str]:
-        """Its voters that answer, and have not lost it. A survivor with an old copy may name a voter that was removed."""
+        """The repository's voters that answer and still have its data. An outdated copy may list voters that were removed."""
         missing = {*self.silent, *self.rejoining, *repository.unrestored}
         return [node for node in repository.voters if node in self.members and node not in missing]
 
@@ -101,7 +101,8 @@ class Availability:
         return all(each.id != REGISTER.key for each in self.stranded)
 
     def cannot_rejoin(self, node: str) -> str:
-        """Why this node cannot finish rejoining unless other nodes return or an operator accepts a loss; or empty."""
+        """Returns why the node cannot finish rejoining until other nodes return or an operator accepts a loss. Returns an
+        empty string if nothing blocks it."""
         if (health := self._health[node]).get("standing") == "stopped":
             return str(health["standing_reason"])
         if not self.working and health.get("standing") in ("new", "rejoining"):

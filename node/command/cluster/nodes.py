@@ -20,12 +20,12 @@ from node.command.rotation.exposure import after_removal
 
 PATH = "/-/nodes"
 TIMEOUT_S = 600.0
-"""The first change lists every repository, and a removal checks every one."""
+"""The timeout is long because the first change adds every repository to the list, and a removal checks every repository."""
 SURVEY_TIMEOUT_S = 30.0
 JOIN_TIMEOUT_S = 120.0
 POLL_S = 0.5
 STUCK_S = 30.0
-"""Longer than a node takes to restart."""
+"""Must exceed the time that a node takes to restart."""
 ADD_TRIES = 5
 
 Listed = dict[str, Any]
@@ -135,12 +135,12 @@ def survey(url: str) -> Listed:
 
 
 def resolve(url: str, name: str) -> str:
-    """``2`` stands for ``node-2``, unless it is an id itself."""
+    """Expands ``2`` to ``node-2``, unless a node has the id ``2``."""
     return f"node-{name}" if name.isdecimal() and all(each["node_id"] != name for each in survey(url)["nodes"]) else name
 
 
 def add(url: str, body: Mapping[str, Any]) -> None:
-    """The request is idempotent, so it is repeated if a busy cluster misses a deadline."""
+    """The request is idempotent, so it is retried if a busy cluster misses a deadline."""
     for left in reversed(range(ADD_TRIES)):
         try:
             _call(url, "POST", PATH, f"cannot add {body['node_id']}", body)
@@ -201,7 +201,7 @@ def set_home(
 
 
 def warn_of_small_region(listed: Listed, drained: str, output: Output) -> None:
-    """Only the home region refuses to shrink below its number of replicas."""
+    """Warns if a region becomes smaller than its number of replicas. Only in the home region is such a drain refused."""
     region = next(each["region"] for each in listed["nodes"] if each["node_id"] == drained)
     members = [each for each in listed["nodes"] if each["region"] == region]
     left = len([each for each in members if each["state"] == "active"])
@@ -231,7 +231,7 @@ def watch(url: str, output: Output) -> Listed:
     """Returns when nothing is left to move. Interrupting it does not stop the moves.
 
     Raises:
-        CommandError: UNAVAILABLE if nothing has moved for a while, and something keeps the rest from moving.
+        CommandError: UNAVAILABLE if nothing has moved for a while and the remaining moves are blocked.
     """
     shown, before, changed_at = "", list[str](), time.monotonic()
     while not (listed := survey(url))["settled"]:
@@ -252,8 +252,9 @@ def watch(url: str, output: Output) -> Listed:
 
 
 def _obstacle(url: str, listed: Listed) -> str:
-    """Returns what blocks the moves, or nothing if a large repository may still be in transit. A draining node may be down."""
-    with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list them
+    """Returns what blocks the moves, or an empty string if a large repository may still be in transit. A draining node
+    that is down does not count as an obstacle."""
+    with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list stranded repositories
         if lost := stranded(url):
             return f"{counted(len(lost), 'repository has', 'repositories have')} no majority, such as {lost[0].reference}"
     unwell = [each for each in listed["nodes"] if each["problem"] and (each["reachable"] or each["state"] == "active")]

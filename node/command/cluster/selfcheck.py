@@ -1,7 +1,7 @@
-"""Checks with stock git that the cluster works: pushes one commit to one node, clones from another, compares.
+"""Checks with stock git that the cluster works: pushes a commit to one node, clones from another, and compares the two.
 
 The repository ``gitquorum/selfcheck`` is kept; each run adds one commit to it. Git runs without the user's configuration,
-credentials and proxies, so that a failure is the cluster's. It gets this command's secret in its environment, because every
+credentials and proxies, so any failure lies with the cluster. The secret is passed in git's environment, because every
 user of the machine can see a command line.
 """
 

@@ -32,7 +32,7 @@ def known_hosts(urls: Annotated[list[str], From(_urls)], output: Output) -> None
 
 
 def _fetch_lines(url: str) -> list[str] | str:
-    """A node's lines, or why it has none."""
+    """Returns a node's ``known_hosts`` lines, or the reason why there are none."""
     try:
         answer = get(url, "/-/ssh")
     except NodeSilent as error:

@@ -1,8 +1,8 @@
 """The cluster's current state: every node's process and health, the broker, every repository's version on every node.
 
-Nodes are asked in parallel, each with its own time limit, so one that hangs delays the answer only by that limit. The first
-node that answers lists the repositories, and asks the others for them (``GET …/replicas``). All reads are ``local``: the state
-of a cluster must be visible even without a majority. A cluster that is down is a state, not an error.
+Nodes are queried in parallel, each with its own timeout, so a hung node delays the result by at most that timeout. The first
+node that answers lists the repositories, and collects their versions (``GET …/replicas``). All reads are ``local``: the state
+of a cluster must be visible even without a majority. If the cluster is down, that is reported as its state, not as an error.
 """
 
 from typing import Any
@@ -51,7 +51,7 @@ def status(home: PartialCluster, output: Output) -> dict[str, Any]:
 
 
 def node_statuses(home: Home) -> list[dict[str, Any]]:
-    """A remote user may have no route to some members. ``seen_by`` then names a node that does reach them."""
+    """A remote user may be unable to reach some members. ``seen_by`` then names a node that can reach them."""
     nodes = at_once(node_status, home.load().nodes)
     if isinstance(home, RemoteHome):
         links = [(node["id"], peer) for node in nodes for peer in (node["health"] or {}).get("peers", ())]
@@ -93,7 +93,7 @@ def node_status(node: ClusterNode) -> dict[str, Any]:
 
 
 def broker_status(home: Home, cluster: Cluster) -> dict[str, Any]:
-    """The broker as seen by this command. Each node's health has the node's view."""
+    """The broker's state as seen by this command. Each node's own view of the broker is in its health report."""
     choice = cluster.broker
     running = brokers.broker_of(home, cluster).running() if choice.kind != "direct" else None
     return {
@@ -117,7 +117,7 @@ def _reported_broker(nodes: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 def _repositories(urls: list[str]) -> tuple[list[dict[str, Any]], bool]:
-    """(each repository with its version on every node, whether there are more). Lists may differ while a node catches up."""
+    """Returns the repositories with their version on each node, and whether more exist. A lagging node's list may differ."""
     if not urls:
         return [], False
     try:
@@ -128,7 +128,7 @@ def _repositories(urls: list[str]) -> tuple[list[dict[str, Any]], bool]:
     except CommandError as error:
         if error.code is not Exit.UNAVAILABLE:
             raise
-        return [], True  # the node's own row says why, for example that it is rejoining
+        return [], True  # the node's own row shows the reason, for example that it is rejoining
     return [
         {**repo, "replicas": answer.body.get("replicas", []) if answer.ok else []}
         for repo, answer in zip(found, asked, strict=True)

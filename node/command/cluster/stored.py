@@ -1,4 +1,4 @@
-"""Reads ``/-/stored`` and ``/-/stranded``: repositories by ID, in any state.
+"""Reads ``/-/stored`` and ``/-/stranded``, which describe repositories by ID, whatever their state.
 
 The functions raise ``CommandError`` and ``NodeSilent``.
 """
@@ -13,7 +13,7 @@ from node.command.repo.repositories import repository_name
 from node.recovery.reports import Stored, StoredPage
 
 TIMEOUT_S = 120.0
-"""A page may wait for several nodes that have just stopped answering."""
+"""The timeout is long because one page may have to wait for several nodes that have just stopped answering."""
 
 
 def stored(url: str, repository: str) -> Stored:
@@ -26,7 +26,7 @@ def stored(url: str, repository: str) -> Stored:
 
 
 def stranded(url: str, voter: str = "") -> list[Stored]:
-    """All repositories that have no majority, and those that ``voter`` votes on, in the order in which to recover them."""
+    """Returns the repositories that have lost their majority, plus those that ``voter`` votes on, in recovery order."""
     found: list[Stored] = []
     after: str | None = ""
     while after is not None:

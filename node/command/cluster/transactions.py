@@ -34,7 +34,7 @@ def show(
     ] = None,
 ) -> dict[str, Any]:
     """Show the outcome of a transaction, its votes, its timing, and the node that settled it."""
-    # Only the id, repository and base of a URL are used: the node that it names may be gone, and gets no token.
+    # Only the URL's id, repository and base are used. The node in the URL may be gone, and is never sent a token.
     txn, repo, base = _parts(transaction, repo, base) if "/transactions/" in transaction else (transaction, repo, base)
     try:
         check_txn_id(txn)

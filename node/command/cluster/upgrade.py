@@ -63,7 +63,7 @@ def finalize(urls: Annotated[Sequence[str], From(_urls)], output: Output, confir
 
 
 def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
-    """Prefers a node that is as new as this program. During a rolling upgrade, others lack the route or the new level."""
+    """Prefers a node as new as this program, because in a rolling upgrade older nodes lack the route or the new level."""
     failures, code = [], Exit.UNAVAILABLE
     older = []
     for url in urls:
@@ -89,7 +89,7 @@ def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
 
 
 def _corrected(state: dict[str, Any]) -> dict[str, Any]:
-    """A node calls the cluster finalized at the highest level that it knows, even if other members support a higher one."""
+    """Corrects an old node's report: it claims "finalized" at its own highest level, even if others support a higher level."""
     level = max(member["supported_level"] or LOWEST for member in state["members"])
     if state["state"] != "finalized" or level <= state["supported_level"]:
         return state

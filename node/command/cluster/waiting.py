@@ -1,4 +1,4 @@
-"""Waits for a node to serve. It reports what the node is waiting for, and fails early if that needs an operator."""
+"""Waits until a node serves. Reports what the node is waiting for, and fails early if an operator has to step in."""
 
 import time
 from collections.abc import Callable
@@ -10,7 +10,7 @@ from node.command.output import CommandError, Exit, Output
 
 POLL_S = 0.1
 NEWS_TIMEOUT_S = 30.0
-"""The wait fails after this long without a new reason. A rejoining node reports how many repositories it still needs."""
+"""The wait fails if the node reports no new reason for this long. A rejoining node's reason counts the repositories left."""
 WAIT_S_MAX = 600.0
 PROGRESS_S = 15.0
 """How often a long wait prints its reason."""
@@ -26,9 +26,9 @@ def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] 
     while True:
         try:
             ready = get(node.url, "/readyz", timeout_s=3.0)
-            if ready.ok or ready.body.get("type") == "/problems/access-unknown":  # the others may be started after it
+            if ready.ok or ready.body.get("type") == "/problems/access-unknown":  # the other nodes may start later
                 return
-            if (reason := f": {ready.reason}") not in reasons:  # failing attempts repeat their reasons in turn
+            if (reason := f": {ready.reason}") not in reasons:  # a node that keeps failing cycles through its reasons
                 reasons.add(reason)
                 news_at = time.monotonic()
         except NodeSilent:

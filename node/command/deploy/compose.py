@@ -2,23 +2,23 @@
 
     .env                       beside compose.yaml: where the secrets are, who may read them, ports; no secret in it
     .gitquorum-compose/        mode 0700
-      passwords.json           of the broker's users          ┐ the sources: made once, never again
-      node-1/hook.key ssh.key  of webhooks, and of SSH        │
+      passwords.json           the broker users' passwords    ┐ the sources, which are generated only once
+      node-1/hook.key ssh.key  keys for webhooks and SSH      │
       node-1/key.pem           a node's private key           ┘
       node-1/node.toml         its configuration              ┐
-      broker/definitions.json  vhost, users, limits, queues   │ made from the sources, and again if one is removed
+      broker/definitions.json  vhost, users, limits, queues   │ derived from the sources, and recreated if removed
       broker/rabbitmq.conf                                    │
-      broker/erlang.cookie     of the broker cluster          ┘
+      broker/erlang.cookie     the broker cluster's cookie    ┘
       observability/           with --observability: see ``node.command.observability.containers``
 
 Existing files are not changed. Missing ones are made, and missing lines are added at the end of ``.env``. If an option differs
-from an existing setting, the command says so.
+from an existing setting, the command reports that.
 
 The node containers run as the user who runs this command, who can read the private files. If that is root, they run as the
-image's user instead, and the nodes' files are given to that user: a node should not run as root. Symbolic links are refused,
-because root would give away their targets. RabbitMQ's user has a different number in every image. So its two files are readable
-by all in the container, and protected outside by the folder's mode (their passwords are salted hashes). The container's root
-reads the cookie.
+image's user instead, who then owns the nodes' files, because a node should not run as root. Symbolic links are refused, since
+root would change the owner of their targets. RabbitMQ's uid differs between images, so its two files are world-readable in the
+container. On the host, the folder's mode protects them (the passwords in them are salted hashes). The cookie is read by the
+container's root user.
 """
 
 import json
@@ -49,7 +49,7 @@ FOLDER = ".gitquorum-compose"
 NODES = 3
 """The number of nodes in compose.yaml."""
 BROKERS = ("rabbitmq", "rabbitmq-2", "rabbitmq-3")
-"""The host names of its brokers. The first always runs, the others only with the profile."""
+"""The host names of the brokers. The first always runs. The others run only if their Compose profile is enabled."""
 PROFILE = "broker-cluster"
 NODE_PORT = 3001
 """The port that a node listens on inside its container."""
@@ -80,7 +80,7 @@ def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict
     """Makes what is missing in ``project``, the folder of ``compose.yaml``. Prints and returns what was made or extended.
 
     Raises:
-        CommandError: USAGE for invalid options; FAILED if a source is missing from which other files were made.
+        CommandError: USAGE for invalid options; FAILED if other files were derived from a source file that is missing.
     """
     if not (project / "compose.yaml").is_file():
         raise CommandError(f"no compose.yaml in {project}; run it in gitquorum's own folder", Exit.USAGE)
@@ -146,7 +146,7 @@ class _Project:
         return self._made
 
     def kept(self) -> Iterator[str]:
-        """Options that differ from existing settings, one line each. Defaults are ignored."""
+        """Yields one line for each option that differs from an existing setting. Options left at their default are ignored."""
         usual, there = ComposeOptions(), self._settings()
         asked = dict(self._options.images)
         if self._options.base_port != usual.base_port:
@@ -168,7 +168,7 @@ class _Project:
     # ------------------------------------------------------------ existing files
 
     def _check_links(self) -> None:
-        """Refuses symbolic links in place of files that this command writes, gives away or reads."""
+        """Refuses a symbolic link in place of any file that this command reads, writes or changes the owner of."""
         folder = self._home.folder
         files = [self._env, self._home.passwords, folder / "lock"]
         files += [self._broker, *(self._broker / name for name in ("definitions.json", "rabbitmq.conf", "erlang.cookie"))]
@@ -180,7 +180,7 @@ class _Project:
                 raise CommandError(f"{path} is a symbolic link; replace it with a regular file or folder")
 
     def _check_env(self) -> None:
-        """Refuses an empty value. Compose would send the user to this command, which would not fill it."""
+        """Refuses empty or wrong values. Compose would tell the user to run this command, which never changes a value."""
         there = self._settings()
         uid, secrets_in = there.get("GITQUORUM_UID"), there.get("GITQUORUM_SECRETS")
         if uid is not None and not re.fullmatch(r"[0-9]{1,10}", uid):
@@ -203,7 +203,7 @@ class _Project:
                 raise CommandError(f"{source} is missing, and {made_from[0]} was made from it: restore it")
 
     def _kind(self) -> Kind:
-        """The kind of the queues: from existing configurations, or else as requested."""
+        """Returns the queue kind in the existing configurations, or the requested kind if there are none yet."""
         wanted: Kind = "quorum" if self._options.broker_cluster else "classic"
         for place in self._cluster.nodes:
             if place.config.exists():
@@ -322,7 +322,7 @@ class _Project:
             head = "# Made by gitquorum init --compose, which only adds what is missing; see docs/containers.md."
             write_private_text(
                 self._env, "\n".join([head, *lines]) + "\n", 0o644
-            )  # no secret is in it, and Docker's users need it
+            )  # this file holds no secret, and every Docker user needs to read it
         else:
             text = read_text(self._env)
             text += "" if text.endswith("\n") or not text else "\n"
@@ -350,7 +350,7 @@ def rabbitmq_conf(kind: Kind) -> Iterator[str]:
         yield "cluster_formation.peer_discovery_backend = classic_config"
         for number, host in enumerate(BROKERS, start=1):
             yield f"cluster_formation.classic_config.nodes.{number} = rabbit@{host}"
-        # A broker without a majority must not serve: its quorum queues cannot, and the nodes should try another one.
+        # A broker without a majority must stop serving: its quorum queues do not work, so the nodes should try another broker.
         yield "cluster_partition_handling = pause_minority"
 
 

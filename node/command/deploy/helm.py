@@ -54,7 +54,7 @@ class Values(BaseModel):
 def init_helm(
     parent: Path, target: str, pods: int, urls: list[str], cluster: str, output: Output, removed: Sequence[str] = ()
 ) -> dict[str, str]:
-    """``target`` is NAMESPACE/RELEASE, and ``urls`` has the URL for clients, if any. Raises ``CommandError``."""
+    """``target`` is NAMESPACE/RELEASE, and ``urls`` holds the URL for clients, if any. Raises ``CommandError``."""
     check_name(cluster)
     if not (found := _TARGET.fullmatch(target)):
         raise CommandError("--helm takes NAMESPACE/RELEASE in lower case; a release has at most 28 characters", Exit.USAGE)
@@ -105,7 +105,7 @@ def _begin(folder: Path) -> Path:
 
 
 def _write(values: Values, folder: Path, release: str, pods: int, hosts: list[str]) -> None:
-    """Writes the keys, and then the values. If a new pod already has a key, an interrupted run made it, and it is kept."""
+    """Writes the keys, and then the values. If an interrupted run has left a key for a new pod, that key is kept."""
     keys = folder / "keys"
     if authority.in_use(keys) or not (keys / authority.CERTIFICATE).exists():
         authority.issue(keys, hosts)
@@ -141,7 +141,7 @@ def _vacated(values: Values, release: str, removed: Sequence[str]) -> list[int]:
 
 
 def _replace_node(values: Values, folder: Path, pod: str, ordinal: int) -> None:
-    """Gives the pod a new key, and keeps the old one. It can be repeated if the run ends before the values are written."""
+    """Gives the pod a new key, and archives the old key. It is safe to repeat if a run stops before writing the values."""
     key, kept = folder / "keys" / f"{pod}.pem", folder / "removed" / f"{values.nodes_of(pod)[-1]}.pem"
     kept.parent.mkdir(exist_ok=True)
     if not kept.exists():

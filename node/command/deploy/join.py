@@ -1,7 +1,7 @@
-"""``gitquorum node join``: redeems an invitation, and makes the folder of a node, as ``init --url`` does for the first ones.
+"""``gitquorum node join``: redeems an invitation, and creates the node's folder, as ``init --url`` does for the founders.
 
 The private key is written first and ``node.toml`` last, so an interrupted run can be repeated with the same invitation.
-A folder that is complete is left as it is, and counts as done until its node has started.
+A complete folder is left unchanged, and the command reports success, as long as the node has never been started.
 """
 
 import json
@@ -74,7 +74,7 @@ def join(
 
 
 def _made_by_join(place: ClusterNode, invitation: InvitationText) -> bool:
-    """Whether the configuration is that of this node in the inviter's cluster."""
+    """Whether the existing configuration belongs to this node, in the inviter's cluster."""
     try:
         settings = read_toml(place.config)
         keys = {key for member in settings["members"] for key in member["public_keys"]}
@@ -111,7 +111,7 @@ def _configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Out
 
 
 def _post(url: str, request: JoinRequest) -> bytes:
-    """Sends the request without checking the certificate: it holds no secret, and the answer is signed and encrypted."""
+    """Sends the request without verifying the certificate. The request has no secret, and the answer is signed and sealed."""
     parts, connection = urlsplit(url), connection_to(url, TIMEOUT_S, verify=False)
     try:
         connection.request("POST", f"{parts.path}/-/join", msgspec.json.encode(request), {"Content-Type": "application/json"})

@@ -3,7 +3,7 @@
     git1.example.org/        mode 0700
       node.toml              its configuration, which names all nodes
       key.pem                its private key
-      hook.key  ssh.key      the key of webhooks and the host keys of SSH, the same in all folders
+      hook.key  ssh.key      the webhook key and the SSH host keys, the same in all folders
       gitquorum.service      a systemd unit, which root installs outside the folder
       cert.pem  tls.pem      its TLS certificate and key, which the user may replace
       ca.pem  ca.key         the authority that issued them, the same in all folders
@@ -127,7 +127,7 @@ def make_node_folder(folder: Path, output: Output) -> None:
 
 
 def start_commands(folder: Path) -> list[str]:
-    """Returns root's commands to start the node. They copy the unit, because ``systemctl enable PATH`` only links it."""
+    """Returns the commands with which root starts the node. They copy the unit, as ``systemctl enable PATH`` only links it."""
     return [f"install -m 644 {shlex.quote(str(folder / UNIT_FILE))} {UNITS}/", "systemctl enable --now gitquorum"]
 
 

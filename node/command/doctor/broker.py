@@ -1,4 +1,4 @@
-"""Checks the nodes' broker connections. A running broker may still be frozen, blocked by an alarm, or refuse a password."""
+"""Checks the nodes' broker connections. Even a running broker may be frozen, be blocked by an alarm, or refuse a password."""
 
 from node.command.doctor.check import Check, Statuses
 

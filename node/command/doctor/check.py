@@ -13,13 +13,13 @@ Statuses = Mapping[ClusterNode, Mapping[str, Any]]
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """The pushes to one repository that a command gives up."""
+    """The pushes to one repository that a suggested command may discard."""
 
     id: str
     name: str
     """The repository's current name, or ``OWNER/NAME@REGION`` for an outpost."""
     kept_version: int | None = None
-    """Later versions are lost, so 0 means everything. ``None`` means that an outpost loses the pushes it has not sent home."""
+    """All later versions are lost, so 0 means total loss. ``None`` means that an outpost loses its unsent pushes."""
 
     def __str__(self) -> str:
         if self.kept_version is None:
@@ -31,8 +31,6 @@ class Loss:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """The result of one check."""
-
     check: str
     state: str
     """``ok``, ``note`` (it works, but deserves attention) or ``problem``."""
@@ -42,7 +40,7 @@ class Check:
     commands: tuple[str, ...] = ()
     """The commands that apply the fix, in order. Each can be pasted into a shell as it is."""
     may_lose: tuple[Loss, ...] = ()
-    """What the commands give up. A finding whose commands have ``--accept-loss`` must list it."""
+    """The data that the commands may discard. It must be set if the commands include ``--accept-loss``."""
 
 
 def by_answer(statuses: Statuses, field: str) -> dict[Any, str]:

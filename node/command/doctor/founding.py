@@ -14,7 +14,7 @@ from node.storage.reset import former_data
 MANUAL = "docs/recovery.md"
 
 _Reports = dict[str, Mapping[str, Any]]
-"""The health report of each node that shows one."""
+"""The health report of each node that returned one."""
 
 
 def one_cluster(statuses: Statuses) -> list[Check]:
@@ -31,7 +31,7 @@ def one_cluster(statuses: Statuses) -> list[Check]:
 
 
 def data_kept_aside(cluster: Cluster) -> list[Check]:
-    """Pushes that a node accepted for the wrong cluster or history stay on its disk until an operator deletes them."""
+    """Reports pushes that a node accepted for the wrong cluster or history. They are kept until an operator deletes them."""
     fix = f"fetch what you need, and then delete it ({MANUAL}, Data that was kept aside)"
     return [
         Check("kept aside", "note", f"{folder} holds repositories that {node.id} no longer serves", fix)

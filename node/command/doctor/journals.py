@@ -1,4 +1,4 @@
-"""Finds intact journals that were moved aside. Release bc91165 did that when it was started with SQLite older than 3.37."""
+"""Finds intact journals that were moved aside. Release bc91165 moved them aside if SQLite was older than 3.37."""
 
 import sqlite3
 from pathlib import Path
@@ -43,7 +43,7 @@ def _has_rejoined(data: Path) -> bool:
 
 
 def _repositories(data: Path, folder: Path) -> int:
-    """The number of repositories in a member's journal; 0 if it is damaged."""
+    """Returns the number of repositories in a member's journal, or 0 if the journal is damaged."""
     try:
         with copied(data, folder) as db:
             if check_pages(db, "quick_check") or read_member_record(db).state is not MemberState.MEMBER:

@@ -11,7 +11,7 @@ from node.config import Config
 
 
 def large_files(statuses: Statuses) -> list[Check]:
-    """Reports nodes that lack large files, because such a node does not count as a copy of them (L6)."""
+    """Reports nodes that lack large files, because those files then have fewer copies (L6)."""
     checks, wait = [], "do not remove a disk meanwhile; if this persists, gitquorum verify lists the files"
     for count, nodes in by_answer(statuses, "lfs_missing").items():
         if count is None:
@@ -34,10 +34,10 @@ def bucket_works(statuses: Statuses) -> list[Check]:
 
 
 def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
-    """Detects a proxy that refuses large requests, as nginx does from 1 MB. A node refuses the probe with a different error."""
+    """Detects a proxy that refuses large requests, as nginx does above 1 MB. A node's own refusal has a different error."""
     urls: set[str | None] = {home.url} if isinstance(home, RemoteHome) else set()
     for node in cluster.nodes:
-        with suppress(ValueError, OSError):  # ``configurations`` reports that
+        with suppress(ValueError, OSError):  # ``configurations`` reports these errors
             urls.add(Config.from_file(node.config).public_url)
     fix = "raise the proxy's limit: docs/deployment.md, Behind a proxy"
     return [

@@ -1,6 +1,6 @@
 """Checks for outposts whose pushes do not reach home, or whose start or removal is stuck.
 
-A lost majority of an outpost's voters is reported with the other lost voters, together with the commands that accept the loss.
+An outpost that has lost its majority is reported by the recovery check, along with the commands that accept the loss.
 """
 
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ from node.command.repo.repositories import counted
 from node.protocol.outpost_reports import HOME_UNREACHABLE
 
 FAILING_S = 60.0
-"""A reconciler tries again at least every eight seconds. One that has failed for this long is not expected to recover."""
+"""A reconciler retries at least every eight seconds. If it keeps failing for this long, it is not expected to recover."""
 
 _STATES = ("starting", "active", "removing")
 
@@ -34,7 +34,7 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
             views.setdefault(outpost["id"], {})[node] = outpost
     found = []
     for _, seen in sorted(views.items()):
-        # The outpost's own nodes have the newest report. The home region takes over from a region without nodes.
+        # Prefer the reports of the outpost's own nodes, which are the newest. If its region has no nodes, home takes over.
         nodes = [node for node, view in seen.items() if regions[node] == view["region"]] or list(seen)
         outpost = max((seen[node] for node in nodes), key=_weight)
         found += _findings(outpost, max((view["state"] for view in seen.values()), key=_STATES.index), nodes)
@@ -42,19 +42,19 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
 
 
 def _listed(node: ClusterNode) -> list[Shown]:
-    """Only admins of the cluster get the list. Other checks report a node that does not answer."""
+    """Fetches the node's outposts, which only cluster admins may list. Other checks report a node that does not answer."""
     with suppress(NodeSilent, CommandError):
         return pages(node.url, "/-/outposts", "outposts", "the outposts cannot be listed")
     return []
 
 
 def _weight(view: Shown) -> tuple[int, ...]:
-    """Ranks views by how much they report, because a node that has received no report shows no problem."""
+    """Ranks the nodes' views by how much they report, because a node that has received no report would hide a problem."""
     return view["reachable"], bool(view["problem"]), view["unsent_refs"], view["conflicts"]
 
 
 def _findings(outpost: Shown, state: str, nodes: Sequence[ClusterNode]) -> list[Check]:
-    """``nodes`` are those that may reconcile this outpost."""
+    """``nodes`` are the nodes that may reconcile this outpost."""
     name, problem = f"{outpost['repo_id']}@{outpost['region']}", outpost["problem"]
     unsent = f"; {counted(outpost['unsent_refs'], 'ref')} not home" if outpost["unsent_refs"] else ""
     found = _conflicts(outpost, name)
@@ -77,7 +77,7 @@ def _findings(outpost: Shown, state: str, nodes: Sequence[ClusterNode]) -> list[
 
 
 def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[ClusterNode]) -> Check:
-    """Advises raising the limit on the whole region: the reconciling node checks it both ways, and any node may be that one."""
+    """Advises raising the limit in the whole region: any node may be the reconciler, which applies it in both directions."""
     fix = f"set pack_bytes_max = {needed_bytes} on the nodes of {region}, and restart them; it can be lowered again afterwards"
     if any(node.address for node in nodes):
         return _check("problem", detail, fix)

@@ -4,7 +4,7 @@ Recovery has several steps, and each run of ``doctor`` gives the commands for th
 
 1. Fixes that bring a node back come first, because they lose nothing. Other checks propose those.
 2. A node that cannot rejoin by itself is told to copy the data of the working nodes.
-3. Lost nodes are drained. One that the cluster cannot spare is set up again, and then rejoins.
+3. Lost nodes are drained. If the cluster cannot spare a lost node, that node is set up again and rejoins.
 4. Repositories that have lost their majority continue from their newest copy.
 5. The lost nodes are removed.
 """
@@ -33,7 +33,7 @@ AGAIN = "then run doctor again"
 
 
 def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
-    """``blocked``: another finding may bring a node back, so no loss is proposed yet."""
+    """If ``blocked`` is set, fixing another finding may bring a node back, so no command that loses data is proposed yet."""
     if not cluster.members:
         return []
     lost = [name for name in cluster.silent if not _can_start(cluster, name)]
@@ -43,7 +43,7 @@ def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
         later = [*(f"{name} cannot rejoin: {why}" for name, why in stuck.items()), _lost(cluster, lost) if lost else ""]
         fix = f"solve the other problems first, or wait for the nodes that are rejoining; {AGAIN}"
         return [Check("recovery", "problem", detail, fix) for detail in (*later, stranded) if detail]
-    # A repository of which no copy is left cannot be rejoined. It is given up in step 4.
+    # Rejoining cannot restore a repository that has no copy left. Step 4 abandons such a repository.
     voters = {name for each in cluster.stranded if each.source and cluster.has_majority for name in each.unrestored}
     if first := next((name for name in stuck if name in cluster.rejoining or name in voters), None):
         return [_rejoin(cluster, first, stuck[first])]
@@ -64,7 +64,7 @@ def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
 
 
 def full_disk(cluster: Availability, name: str, reason: str, *, may_drain: bool) -> Check:
-    """``may_drain``: nothing else is wrong, so the repositories could move."""
+    """``may_drain`` means that nothing else is wrong, so the repositories could be moved to other nodes."""
     place = cluster.by_id[name]
     detail = f"{name} cannot write: {reason}"
     fix = f"free space in {'its data directory' if place.address else place.data}, and the node resumes by itself"
@@ -105,7 +105,7 @@ def _recover(cluster: Availability, detail: str) -> Check:
 
 
 def _moves(cluster: Availability) -> list[Check]:
-    """Reports single moves and joins that fail although all nodes answer."""
+    """Reports individual moves and joins that fail even though all nodes answer."""
     found = [_not_added(cluster.by_id[name]) for name in cluster.unlisted]
     for name, each in cluster.members.items():
         if each["state"] == "joining" and "reach" in each["problem"]:
@@ -132,7 +132,7 @@ def _not_added(node: ClusterNode) -> Check:
 
 
 def _can_start(cluster: Availability, name: str) -> bool:
-    """Whether its folder is on this machine."""
+    """Whether the node's folder is on this machine."""
     return (place := cluster.by_id.get(name)) is not None and not place.address and not is_lost(place)
 
 
@@ -191,7 +191,7 @@ def _stranded(cluster: Availability) -> str:
 
 
 def _lost_history(cluster: Availability) -> list[Check]:
-    """Reports history that is lost. All members answer, so if no voter can download it, no disk has it."""
+    """Reports lost history. All members answer, so history that no voter can download is not on any disk."""
     lacking: dict[str, dict[str, Copy]] = {}
     for name in cluster.lacking_history:
         with suppress(CommandError, NodeSilent):
@@ -227,7 +227,7 @@ def _is_archived(url: str, name: str) -> bool:
 
 
 def _losses(cluster: Availability, repositories: Sequence[Stored]) -> tuple[Loss, ...]:
-    """A repository loses nothing if every majority of its voters includes an intact one, as with one of two voters."""
+    """A repository loses nothing if every majority of its voters includes an intact voter, as when one of two is lost."""
     return tuple(
         Loss(each.id, f"{each.name}@{each.region}" if each.region else each.reference, each.version)
         for each in repositories

@@ -39,7 +39,7 @@ def _check(progress: Progress) -> Check | None:
 
 
 def _disagreement(progress: Progress, command: str) -> Check:
-    """Proposes the keys that most nodes have, because a node that was down or restored is in the minority."""
+    """Proposes the keys that most nodes have, because a node that was down or restored from a backup is in the minority."""
     detail = f"the nodes disagree about the {TITLES[progress.kind]}: {progress.differences}"
     most, *others = sorted((nodes for keys, nodes in progress.groups.items() if keys), key=len, reverse=True)
     if others and len(others[0]) == len(most):

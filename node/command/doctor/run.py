@@ -132,7 +132,7 @@ def doctor(home: Annotated[Home, From(_cluster_or_folder)], output: Output) -> N
 
 
 def _without_removed(cluster: Cluster) -> tuple[Cluster, list[ClusterNode]]:
-    """Separates the removed nodes from the cluster. They reach no peer, which would look like a network fault."""
+    """Separates the removed nodes from the cluster, because their failure to reach any peer would look like a network fault."""
     listed = newest_list(cluster.nodes)
     removed = [node for node in cluster.nodes if listed and node.id in listed.having("removed")]
     members = tuple(node for node in cluster.nodes if node not in removed)
@@ -159,7 +159,7 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check]) -> list[Ch
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:
-    """Queries the nodes, twice if a link or port is down: a node that has just started needs a heartbeat or two."""
+    """Queries the nodes. Retries once if a peer or port is unreachable, as a newly started node needs a heartbeat or two."""
 
     def query() -> Statuses:
         found = {state["id"]: state for state in node_statuses(home)}

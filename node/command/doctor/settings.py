@@ -51,7 +51,7 @@ def copies_of_messages(cluster: Cluster) -> list[Check]:
 
 
 def cached_rights(cluster: Cluster) -> list[Check]:
-    """Notes a long ``access_max_age_s``: a region that works while cut off also keeps serving users locked out meanwhile."""
+    """Notes a long ``access_max_age_s``: a region that keeps working while cut off also keeps serving revoked users."""
     checks = []
     for node in cluster.nodes:
         with suppress(ValueError, OSError):

@@ -1,4 +1,4 @@
-"""Checks SSH with a key exchange at the address that each node gives its clients."""
+"""Checks SSH by performing a key exchange at the address that each node advertises to its clients."""
 
 import asyncio
 from urllib.parse import urlsplit
@@ -34,7 +34,7 @@ def _probe(node: ClusterNode) -> Check | None:
 
 
 async def _handshake(url: str, known_hosts: list[str]) -> str:
-    """Returns the problem, or empty. Uses none of the user's SSH configuration or keys."""
+    """Returns the problem, or an empty string if there is none. The user's SSH configuration and keys are not used."""
     import asyncssh
 
     parts = urlsplit(url)

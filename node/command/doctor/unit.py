@@ -1,4 +1,4 @@
-"""Checks the systemd unit of the node in this folder. The manual of release 0.3.0 linked it into the service's own folder."""
+"""Checks the systemd unit of this folder's node. The 0.3.0 manual installed it as a link into the service's own folder."""
 
 import re
 import shlex
@@ -12,7 +12,7 @@ MANUAL = "docs/upgrading.md, Replace the systemd unit"
 
 
 def installed_unit(folder: Path) -> list[Check]:
-    """Finds nothing if the unit is absent or unreadable, or starts another folder's node."""
+    """Reports nothing if the unit is absent or unreadable, or if it starts the node of another folder."""
     unit = Path(machines.UNITS, machines.UNIT_FILE)
     try:
         parts = [unit, *sorted(unit.with_name(f"{unit.name}.d").glob("*.conf"))]

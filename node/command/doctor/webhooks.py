@@ -18,7 +18,7 @@ def same_hooks(statuses: Statuses) -> list[Check]:
         return [Check("hook_targets", "problem", differing, "set the same targets in each node.toml, and restart the nodes")]
     files = {}
     for node in statuses:
-        with suppress(ValueError, OSError):  # on another machine, or reported with the configuration
+        with suppress(ValueError, OSError):  # the file is on another machine, or the configuration check reports it
             if (config := Config.from_file(node.config)).hook_targets:
                 files[node] = read_hook_key(config.hook_key)
     causes = {mark: cause for key in files.values() for mark, cause in _resaved(key).items()}
@@ -39,7 +39,7 @@ def same_hooks(statuses: Statuses) -> list[Check]:
 
 
 def _resaved(key: bytes) -> dict[str, str]:
-    """The fingerprints that ``key`` gets when an editor saves it. They reveal the cause on other machines too."""
+    """Returns the fingerprints that ``key`` would have after an editor re-encoded it, to explain a mismatch on any machine."""
     text = decode(key, "hook.key", errors="ignore").strip()
     forms = {"utf-8": "with a byte order mark", "utf-16-le": "as UTF-16", "utf-16-be": "as UTF-16"}
     return {

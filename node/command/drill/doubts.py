@@ -1,9 +1,9 @@
-"""Measures how long pushes stay in doubt: those whose client got ``unknown``, or no answer, are watched until they are settled.
+"""Measures how long pushes stay in doubt. If a client gets ``unknown`` or no answer, its push is watched until it is settled.
 
 A push is settled when a node without a fault confirms it: the change is in that node's history, or ``GET /transactions/{id}``
-there returns an outcome. If the client was cut off, there is no id. Such a push counts as "never committed" once history has
-advanced too far to include it: its coordinator was killed and has forgotten it, and had changes in flight for at most two
-versions beyond those that the others knew. A coordinator that is only paused or cut off may still continue the push. That case
+on that node returns an outcome. A client that was cut off has no id. Its push counts as "never committed" once history has
+advanced too far to include it: the killed coordinator has forgotten the push, and its changes in flight were at most two
+versions ahead of the other nodes. A coordinator that is only paused or cut off may still continue the push. That case
 is decided at the end of the round, when all replicas are equal and none is in doubt.
 """
 
@@ -30,7 +30,7 @@ class PushInDoubt:
 
     pushed: Pushed
     mark: int = 0
-    """The highest version that any watcher reported when the push came into doubt."""
+    """The highest version that any watcher had reported when the push's outcome became unknown."""
     outcome: str = ""
     settled_at: float | None = None
 
@@ -50,7 +50,7 @@ class NodeHistory:
         self.digest = ""
 
     def read(self) -> bool:
-        """Reads all new entries. False if the node did not answer."""
+        """Reads all new entries. Returns False if the node did not answer."""
         with suppress(NodeSilent):
             while True:
                 answer = get(self._target.url, f"{self._path}?since={self.version}&limit=200", REQUEST_TIMEOUT_S, local=True)
@@ -72,7 +72,7 @@ class _Shared:
 
 
 class Doubts(threading.Thread):
-    """Polls ``watchers``, the nodes without a fault. ``forgotten`` names a node that loses its running pushes."""
+    """Polls ``watchers``, the nodes without a fault. ``forgotten`` names the node whose in-flight pushes die with it."""
 
     def __init__(self, watchers: Iterable[Target], repository: str, forgotten: str = "") -> None:
         super().__init__(name="doubts", daemon=True)
@@ -114,11 +114,12 @@ class Doubts(threading.Thread):
                 doubt.outcome, doubt.settled_at = "never committed", now
 
     def end(self) -> None:
-        """Ends watching; returns at once."""
+        """Tells the thread to stop watching, without waiting for it."""
         self._ended.set()
 
     def close(self, equal: bool) -> list[PushInDoubt]:
-        """Stops watching. If ``equal``, all replicas agree and none is in doubt, so a push in no history never committed."""
+        """Stops watching. ``equal`` means that all replicas agree and none is in doubt. A push that is missing from every
+        history has then never committed."""
         self._ended.set()
         self.join(timeout=30)
         self.poll()

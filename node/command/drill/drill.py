@@ -1,7 +1,7 @@
 """``gitquorum drill``: breaks one node of a running cluster at a time while pushes continue, and reports the effects.
 
-Made for staging. The drill starts only if the cluster is healthy, and asks first. It uses a repository of its own, which it
-removes at the end, and touches no other. Each fault affects one node for a bounded time, and is undone whatever happens,
+It is meant for staging. It starts only if the cluster is healthy, and asks for confirmation. It touches only its own
+repository, which it removes at the end. Each fault affects one node for a bounded time, and is undone whatever happens,
 including Ctrl-C and SIGTERM. Only if this command itself is killed (SIGKILL) may a node stay paused or dead. ``gitquorum
 start`` and ``kill -CONT`` repair that; a partition ends by itself.
 
@@ -37,16 +37,16 @@ OWNER = "gitquorum-drill"
 WELL_TIMEOUT_S = 60.0
 ROUNDS_MAX = 100
 HOLD_S_MAX = 50.0
-"""Shorter than the longest partition."""
+"""Must be shorter than the longest partition that a node allows."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The options of a drill. Each fault is injected ``rounds`` times, on successive nodes; ``None`` means once per node."""
+    """The options of a drill. Each fault is injected ``rounds`` times, on successive nodes. The default is once per node."""
 
     rounds: int | None = None
     kinds: tuple[str, ...] = ()
-    """The faults to inject. Empty means all that are possible here."""
+    """The faults to inject. If it is empty, all faults that are possible here are injected."""
     hold_s: float = 5.0
     limits: DrillLimits = field(default_factory=DrillLimits)
 
@@ -224,7 +224,7 @@ def _unhealthy(target: Target, nodes: int) -> str:
 
 
 def _possible(targets: Sequence[Target], wanted: tuple[str, ...]) -> tuple[list[str], dict[str, str]]:
-    """Returns the faults possible on every node, and why the others are not. A fault requested by name must be possible."""
+    """Returns the faults that every node supports, and why the others are skipped. A fault requested by name is required."""
     kinds, skipped = [], {}
     for kind in wanted or KINDS:
         reason = next((reason for target in targets if (reason := why_not(kind, target))), "")

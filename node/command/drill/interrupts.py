@@ -1,6 +1,6 @@
 """Treats Ctrl-C, SIGTERM and SIGHUP alike during a drill, and holds them back while a fault is being undone.
 
-Uses handlers instead of a signal mask or ignored signals: a node that is started meanwhile would inherit those.
+It uses handlers rather than masking or ignoring the signals, because a node started meanwhile would inherit that state.
 """
 
 import signal
@@ -29,7 +29,7 @@ class Interrupts:
 
     @contextmanager
     def held(self) -> Iterator[None]:
-        """A signal that arrives meanwhile is raised at the end of the block, unless the block raises by itself."""
+        """Defers signals until the end of the block. A deferred signal is dropped if the block itself raises."""
         self._held += 1
         try:
             yield

@@ -1,7 +1,7 @@
-"""The pushes of a drill: one after another through one or several nodes, each recorded with its outcome.
+"""Generates a drill's load: pushes one commit after another through one or several nodes, and records each outcome.
 
 A lane is one thread with its own branch, so lanes never make each other's pushes stale. After a push with an unknown outcome,
-the lane continues on a new branch: the state of the old one is not known yet.
+the lane continues on a new branch, because the state of the old branch is not known yet.
 """
 
 import threading
@@ -46,7 +46,6 @@ class Lane(threading.Thread):
                 client.close()
 
     def once(self) -> Pushed:
-        """Makes one push."""
         number = len(self.pushed)
         oid, pack = commit(self._tip, f"{self._branch} {number} {time.time_ns()}\n")
         done = self._clients[number % len(self._clients)].push(self._ref, self._tip, oid, pack)
@@ -59,11 +58,11 @@ class Lane(threading.Thread):
         return done
 
     def end(self) -> None:
-        """Starts no more pushes; returns at once."""
+        """Tells the lane to start no more pushes, without waiting for it."""
         self._ended.set()
 
     def stop(self) -> list[Pushed]:
-        """Returns all pushes once the last one has its answer. Raises ``CommandError`` if there is none in time."""
+        """Waits for the last push to be answered, and returns all pushes. Raises ``CommandError`` on a timeout."""
         self._ended.set()
         self.join(timeout=STOP_TIMEOUT_S)
         if self.is_alive():

@@ -1,6 +1,6 @@
-"""Proves at the end of a drill that every acknowledged push is on every node, and that all replicas are equal for stock git.
+"""Proves at the end of a drill that every acknowledged push is on every node, and that stock git sees identical replicas.
 
-Each node is asked for its own data (``local`` consistency): its history, then a clone of everything by stock git, checked with
+Each node's own data is read (``local`` consistency): first its history, then a full clone by stock git, which is checked with
 ``git fsck --strict``. The proof compares refs, HEAD, version, digest, and the names of all objects.
 """
 

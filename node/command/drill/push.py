@@ -27,16 +27,16 @@ _WHO = b"gitquorum <drill@gitquorum.invalid>"
 
 
 class Fate(Enum):
-    """What a client knows about its push once it has the answer, or knows that there will be none."""
+    """What a client knows about its push once it has received the answer, or knows that no answer will come."""
 
     ACKNOWLEDGED = "acknowledged"
-    """It must never be lost from now on."""
+    """From now on, the push must never be lost."""
     UNKNOWN = "unknown"
     """The node reported an unknown outcome, or the connection broke after the request was sent. The push may still appear."""
     REFUSED = "refused"
     """The push will certainly never appear."""
     UNREACHABLE = "unreachable"
-    """No connection; nothing was sent."""
+    """No connection could be made, so nothing was sent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class Pushed:
 
 
 def commit(parent: str, text: str) -> tuple[str, bytes]:
-    """Returns the id and pack (three objects) of a commit on ``parent`` (``ZERO`` for none) with one file holding ``text``."""
+    """Builds a commit on ``parent`` (``ZERO`` for a root commit) whose only file holds ``text``. Returns its id and pack."""
     blob = Blob.from_string(text.encode())
     tree = Tree()
     tree.add(b"drill.txt", 0o100644, blob.id)
@@ -112,7 +112,7 @@ class Client:
         except NodeSilent as error:
             return (Fate.UNKNOWN, f"no answer: {error.__cause__}") if error.sent else (Fate.UNREACHABLE, str(error.__cause__))
         if answer.status != 200:
-            # A node returns an error status only before it has submitted anything. It reports an unknown outcome with 200.
+            # A node returns an error status only if it has submitted nothing. It reports an unknown outcome with status 200.
             return Fate.REFUSED, f"HTTP {answer.status}: {body[:300].decode('utf-8', 'replace')}"
         return meaning(body)
 

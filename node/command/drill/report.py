@@ -10,7 +10,7 @@ COLUMNS = ("fault", "node", "result", "pushes", "availability", "first push", "s
 
 
 def human(result: dict[str, Any]) -> Group:
-    """One row per round, then the problems, then the proof."""
+    """Formats one row per round, followed by the problems and the result of the proof."""
     proof = result["proof"]
     lines: list[Any] = [table(COLUMNS, [_row(seen) for seen in result["rounds"]]), ""]
     for seen in result["rounds"]:

@@ -1,8 +1,8 @@
-"""One round of a drill: pushes, a fault, its end, and how long everything took.
+"""One round of a drill: injects a fault while pushes run, ends the fault, and measures how long everything took.
 
-Two lanes push all the time: one through the broken node, one in turn through the others, like clients behind a load balancer
-that has noticed the fault. *Availability* is that of the second lane, from the fault until the node is current again:
-acknowledged pushes divided by all that began. The first lane measures doubts: its clients lose their answers.
+Two lanes push continuously. The first uses the broken node, so its clients lose answers and it measures pushes in doubt. The
+second rotates through the other nodes, like a load balancer that has noticed the fault. *Availability* is the share of the
+second lane's pushes that are acknowledged, from the start of the fault until the node has caught up.
 """
 
 import time
@@ -38,7 +38,7 @@ class DrillLimits:
 
     @property
     def settled_s(self) -> float:
-        """Two deadlines: for the first push after a fault, and for the pushes that it left in doubt."""
+        """Twice the deadline. It limits the wait for the first push after a fault, and the time that a push stays in doubt."""
         return 2 * self.deadline_s
 
 
@@ -55,13 +55,13 @@ class Round:
     failures: list[str] = field(default_factory=list)
     """The nodes' error messages for the first few unacknowledged pushes through the other nodes."""
     through_it: dict[str, int] = field(default_factory=dict)
-    """Pushes through the broken node, by outcome; not counted above."""
+    """The pushes through the broken node, by outcome. The fields above do not include them."""
     first_push_s: float | None = None
-    """From the fault to the first acknowledgement of a push that began after it, through another node."""
+    """The time from the fault until another node first acknowledges a push that began after the fault."""
     serves_s: float | None = None
-    """From the request to end the fault until it has ended; for a killed node, until it serves."""
+    """The time from the request to end the fault until the fault has ended, or until a killed node serves again."""
     current_s: float | None = None
-    """From the request to end the fault until the node has applied everything that was committed."""
+    """The time from the request to end the fault until the node has applied everything that was committed."""
     doubts: list[PushInDoubt] = field(default_factory=list)
     pushed: list[Pushed] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
@@ -116,7 +116,7 @@ def run_round(
     say: Callable[[str], None],
     undoing: Callable[[], AbstractContextManager[None]] = nullcontext,
 ) -> Round:
-    """The fault has always ended when this returns or raises; ``undoing`` holds interrupts back meanwhile."""
+    """Runs one round, and always ends the fault, even on an error. ``undoing`` defers interrupts while the fault is undone."""
     seen = Round(fault.kind, fault.target.id)
     hit = fault.target
     doubts = Doubts(others, repository, hit.id if fault.kind == "kill" else "")
@@ -193,7 +193,7 @@ def _judge(seen: Round, limits: DrillLimits, ended_at: float, equal: bool) -> Se
     if not equal:
         problems.append(f"the replicas are not equal {EQUAL_TIMEOUT_S:g} s after the last push")
     for doubt in seen.doubts:
-        # Only a paused or isolated node knows the pushes that it had in progress, so their time counts from its return.
+        # Only the paused or isolated node knows of its in-flight pushes, so their time in doubt counts from its return.
         alone = doubt.pushed.node == seen.node and seen.kind != "kill"
         since = max(doubt.pushed.ended_at, ended_at) if alone else doubt.pushed.ended_at
         if doubt.settled_at is None:
@@ -204,7 +204,7 @@ def _judge(seen: Round, limits: DrillLimits, ended_at: float, equal: bool) -> Se
 
 
 def _until_current(hit: Target, others: Sequence[Target], repository: str) -> float | None:
-    """The moment at which ``hit`` has applied the version that another node had just before, while pushes continue."""
+    """Returns the time when ``hit`` has caught up to a version just read from another node, while pushes continue."""
     give_up_at = time.monotonic() + CURRENT_TIMEOUT_S
     while time.monotonic() < give_up_at:
         wanted = max((version_of(other, repository) or 0 for other in others), default=0)
@@ -216,7 +216,7 @@ def _until_current(hit: Target, others: Sequence[Target], repository: str) -> fl
 
 
 def version_of(target: Target, repository: str) -> int | None:
-    """The version that the node itself has applied; ``None`` if it does not answer."""
+    """Returns the version that the node itself has applied, or ``None`` if the node does not answer."""
     with suppress(NodeSilent):
         answer = get(target.url, f"/repos/{repository}", 5.0, local=True)
         return int(answer.body["version"]) if answer.ok else None
@@ -224,7 +224,7 @@ def version_of(target: Target, repository: str) -> int | None:
 
 
 def all_equal(targets: Sequence[Target], repository: str, timeout_s: float = EQUAL_TIMEOUT_S) -> bool:
-    """Whether every replica becomes current, with one digest, none in doubt."""
+    """Whether all replicas catch up in time, have the same digest, and have no change in doubt."""
     give_up_at = time.monotonic() + timeout_s
     while True:
         replicas: list[dict[str, Any]] = []

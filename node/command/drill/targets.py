@@ -1,10 +1,10 @@
 """The nodes that a drill breaks, and the faults. Every fault that begins is ended, whatever happens in between.
 
-    kill        SIGKILL, then started again with the environment it had      nodes of ``gitquorum up`` on this machine
+    kill        SIGKILL, then a restart with the same environment            nodes of ``gitquorum up`` on this machine
     pause       SIGSTOP, then SIGCONT                                        the same
     partition   ``PUT /drill/isolation`` on the node, which ends by itself   any node started with ``drills = true``
 
-One node at a time: a cluster of three survives one.
+Only one node is broken at a time, because a cluster of three survives only one failure.
 """
 
 import os
@@ -25,7 +25,7 @@ KINDS = ("kill", "pause", "partition")
 HOW_TO_ALLOW = "start its cluster with GITQUORUM_DRILLS=true"
 REQUEST_TIMEOUT_S = 5.0
 ISOLATION_SPARE_S = 10.0
-"""A partition that is not ended lasts this much longer than planned."""
+"""If the drill fails to end a partition, the partition ends by itself this many seconds later than planned."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class Fault(Protocol):
         ...
 
     def end(self) -> None:
-        """Raises ``CommandError`` with the command to type."""
+        """Raises ``CommandError``, whose message includes the command that ends the fault manually."""
         ...
 
 
@@ -75,7 +75,7 @@ class Kill:
 
 
 class Pause:
-    """SIGSTOP and SIGCONT, both to the same process."""
+    """Pauses the node with SIGSTOP, and resumes the same process with SIGCONT."""
 
     kind = "pause"
 
@@ -125,7 +125,7 @@ def why_not(kind: str, target: Target) -> str:
 
 
 def environment(process: psutil.Process) -> dict[str, str]:
-    """The environment that the node was started with, so that its settings stay when it is started again."""
+    """Returns the environment that the node was started with, so that a restart preserves its settings."""
     try:
         return dict(process.environ())
     except psutil.Error:

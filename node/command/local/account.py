@@ -1,7 +1,7 @@
 """Creates the first account of a local cluster: an admin account for the user who runs ``up``.
 
-``cluster.json`` remembers its name, so this happens once. Its token is in ``git-credentials`` (``git_credentials.py``), and is
-made again if it is gone.
+``cluster.json`` records the account's name, so it is created only once. Its token is stored in ``git-credentials``
+(``git_credentials.py``), and is reissued if it goes missing.
 """
 
 import getpass
@@ -21,7 +21,7 @@ OTHERWISE = "first"
 
 
 def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
-    """Makes the account, unless there is one, or the cluster needs none. ``wanted``: the name from the command line.
+    """Creates the account, unless it exists or the cluster needs none. ``wanted`` is the name from the command line.
 
     Raises:
         CommandError: USAGE if the name is invalid, or the first account already has another name.
@@ -40,7 +40,7 @@ def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
     change(url, {name: {"kind": "user", "admin": True}}, failed, check_with="gitquorum user list")
     made = replace(cluster, account=name)
     _issue(home, made)
-    home.save(made)  # last, because the next run takes it to mean that nothing is left to do
+    home.save(made)  # save last, because the next run treats a saved account as fully set up
     return made
 
 

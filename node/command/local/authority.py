@@ -31,7 +31,7 @@ def create(*folders: Path) -> None:
 
 
 def issue(folder: Path, hosts: Iterable[str]) -> x509.Certificate:
-    """Writes a certificate for these names or IP addresses, signed by the folder's authority: during a rotation, the old one.
+    """Writes a certificate for these names or IP addresses, signed by the folder's CA. During a rotation, the old CA signs.
 
     Raises ``CommandError``.
     """
@@ -55,7 +55,7 @@ def renew(home: Home, output: Output) -> None:
 
 
 def in_use(folder: Path) -> bool:
-    """Whether the folder's certificate comes from its authority. An operator may have replaced it."""
+    """Whether the folder's certificate was issued by the folder's CA. An operator may have replaced the certificate."""
     try:
         certificate = read_certificates(folder / CERTIFICATE)[0]
         return any(Authority(each, b"").has_issued(certificate) for each in read_certificates(folder / CA))

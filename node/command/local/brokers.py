@@ -1,12 +1,12 @@
 """Chooses the broker of a local cluster, and starts, kills and stops it.
 
-The order of choice: the given URL, the machine's ``rabbitmq-server`` (run privately), a Docker engine, and otherwise no broker
-at all: the direct transport. A choice by ``--broker`` is kept until another one is made. ``auto`` chooses again at every ``up``
+The order of preference is the given URL, the machine's ``rabbitmq-server`` (run privately), a Docker engine, and finally the
+direct transport, without a broker. ``--broker`` is remembered until it is given again. ``auto`` chooses again at every ``up``
 of a cluster that is down. If a broker that was found automatically does not start, the next one is tried, with a warning. If it
-was requested by name, that is an error, unless the cluster has used it before: its nodes then start without it.
+was requested by name, the command fails, unless the cluster has used that broker before. The nodes then start without it.
 
 With a URL, all nodes use that URL: RabbitMQ refuses a message whose ``user_id`` is not the connection's user, so the nodes
-share its user, and only the signature identifies a message's sender. The user needs configure, write and read on its vhost:
+share the URL's user, and only the signature identifies a sender. The user needs configure, write and read access to the vhost:
 each node declares the topology itself when it connects. The vhost must not be used for anything else, nor by a second
 cluster.
 
@@ -44,12 +44,12 @@ class ClusterBroker(Protocol):
     """What the commands need from a broker, whichever kind it is."""
 
     ours: bool
-    """Whether this cluster started it, and may kill it."""
+    """Whether this cluster started the broker, and may therefore kill it."""
 
     def running(self) -> bool: ...
 
     def start(self) -> BrokerChoice:
-        """Starts it unless it runs; returns when it serves. Raises ``CommandError``."""
+        """Starts the broker if it is not running, and waits until it serves. Raises ``CommandError``."""
         ...
 
     def stop(self) -> None: ...
@@ -57,7 +57,7 @@ class ClusterBroker(Protocol):
     def kill(self) -> None: ...
 
     def stop_for_new_users(self) -> None:
-        """The next ``start`` creates the users of new nodes. Running nodes use HTTP meanwhile."""
+        """Stops the broker so that the next ``start`` creates the new nodes' users. Running nodes use HTTP meanwhile."""
         ...
 
 
@@ -114,7 +114,7 @@ def choose(home: Home, cluster: Cluster, wanted: str, output: Output, image: str
 
 
 def restart(broker: ClusterBroker, output: Output) -> bool:
-    """Starts the broker of running nodes again, and returns whether it runs. They work without it."""
+    """Restarts the broker while the nodes are running, and returns whether it is up. The nodes also work without it."""
     try:
         with output.waiting("starting the broker again …"):
             broker.start()
@@ -125,7 +125,7 @@ def restart(broker: ClusterBroker, output: Output) -> bool:
 
 
 def stop_unrecorded(home: Home, cluster: Cluster) -> None:
-    """Stops a broker that an ``up`` has started, if that was killed before it recorded the choice."""
+    """Stops a broker that was started by an ``up`` command which was killed before it could record the broker."""
     if cluster.broker.kind in ("local", "docker") or not home.broker_folder.is_dir():
         return
     if any(home.broker_folder.iterdir()):
@@ -135,7 +135,7 @@ def stop_unrecorded(home: Home, cluster: Cluster) -> None:
 
 
 def wait_connected(cluster: Cluster, output: Output) -> None:
-    """Nodes are ready without their broker, so a wrong password or vhost would otherwise go unnoticed."""
+    """Waits for the nodes to connect. They are ready even without a broker, so a wrong password or vhost would go unnoticed."""
     give_up_at = time.monotonic() + CONNECT_TIMEOUT_S
     while True:
         seen = at_once(_broker_health, cluster.nodes)
@@ -172,7 +172,7 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
     from node.command.local.init import set_transport
 
     if choice.kind == "url" and urlsplit(choice.wanted).username in {node.id for node in cluster.nodes}:
-        # A node that connects under its own name takes every user_id for a sender's name, and would refuse its peers.
+        # A node that logs in under its own name expects user_id to name each message's sender, so it would reject its peers.
         raise CommandError("all nodes share the URL's user: it must not have the name of a node", Exit.USAGE)
     words = passwords(home, cluster) if choice.kind in ("local", "docker") else {}
     for node in cluster.nodes:
@@ -187,7 +187,7 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
 
 
 def check_linkable(wanted: str) -> None:
-    """Requires one plain AMQP URL: the link has one target, and no certificate for it. Raises ``CommandError`` (USAGE)."""
+    """Raises ``CommandError`` (USAGE) unless this is one AMQP URL without TLS. The link has one target and no certificate."""
     if wanted not in KINDS and (len(_urls(wanted)) > 1 or urlsplit(wanted).scheme != "amqp"):
         raise CommandError("a cluster with regions takes a single amqp:// URL for --broker, without TLS", Exit.USAGE)
 
@@ -309,7 +309,7 @@ class _Docker:
 
 
 class _Given:
-    """An externally managed broker, or several of one RabbitMQ cluster. It is only checked, and one answer is enough."""
+    """An externally managed broker or RabbitMQ cluster. It is only probed, and one responding broker is enough."""
 
     ours = False
 

@@ -1,7 +1,7 @@
 """RabbitMQ as a Docker container on loopback ports, if the machine has a Docker engine but no rabbitmq-server.
 
-The container is created, the definitions are copied into it, then it is started. That also works with an engine on another
-filesystem, where a bind mount would not. Its name is derived from the cluster's folder. Its ports are fixed at creation, so
+The container is created, the definitions are copied into it, and then it is started. Unlike a bind mount, this also works if
+the engine is on another filesystem. The container's name is derived from the cluster's folder. Its ports are fixed, so
 that a killed container comes back at the address that the nodes know.
 """
 
@@ -49,7 +49,7 @@ def engine() -> bool:
 
 
 class Container:
-    """The broker's container of the cluster in ``folder``."""
+    """The container that runs the broker for the cluster in ``folder``."""
 
     def __init__(self, folder: Path, image: str = IMAGE) -> None:
         self.name = "gitquorum-" + hashlib.sha256(str(folder).encode()).hexdigest()[:12]
@@ -74,7 +74,7 @@ class Container:
             _docker("cp", "-", f"{self.name}:/", stdin=_archive(definitions))
             _docker("start", self.name)
         except CommandError:
-            self.remove()  # it is recorded only once it serves, so no later command would find it
+            self.remove()  # the container is recorded only once it serves, so no later command would find it
             raise
 
     def redefine(self, definitions: Mapping[str, Any]) -> None:
@@ -117,7 +117,7 @@ class Container:
 
 
 def _archive(definitions: Mapping[str, Any]) -> bytes:
-    """The files that the broker reads at start. Readable by all in the container, where the broker runs as another user."""
+    """Packs the files that the broker reads at startup. They are world-readable, because the broker runs as another user."""
     files = {"gitquorum.json": json.dumps(definitions), "conf.d/90-gitquorum.conf": _CONF}
     buffer = BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:

@@ -80,7 +80,7 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
         return {"nodes": nodes, "broker": "not ours" if cluster.broker.kind == "url" else "none"}
     was_running = broker.running()
     with output.waiting("stopping the broker …"):
-        # Even if it is not running: its helpers, or a stopped container, may be left.
+        # Stop it even if it is not running, because helper processes or a stopped container may remain.
         broker.stop()
     output.progress(f"broker: {'stopped' if was_running else 'was not running'}")
     return {"nodes": nodes, "broker": "stopped" if was_running else "was not running"}
@@ -89,7 +89,7 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
 def _remove(home: Home) -> None:
     home.mark_unfinished()
     old_link = home.folder / "link.removed"
-    if (place := link.files_of(home)).config.is_file():  # without that file, a next run could not tell that it is the link's
+    if (place := link.files_of(home)).config.is_file():  # rename first: a later run needs that file to recognize the folder
         shutil.rmtree(old_link, ignore_errors=True)
         place.folder.rename(old_link)
     for folder in [old_link, *home.node_folders, home.broker_folder]:

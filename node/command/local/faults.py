@@ -28,7 +28,7 @@ def start(home: Home, node: NodeName, output: Output) -> None:
 
 
 def kill_node(home: Home, name: str, output: Output) -> dict[str, Any]:
-    """SIGKILL for one node. If it is not running, that is no error."""
+    """Sends SIGKILL to one node. It is not an error if the node is not running."""
     with home.locked():
         node = home.load().node(name)
         pid = processes.kill(node)
@@ -37,7 +37,7 @@ def kill_node(home: Home, name: str, output: Output) -> dict[str, Any]:
 
 
 def start_node(home: Home, name: str, output: Output, environ: Mapping[str, str] | None = None) -> dict[str, Any]:
-    """Starts one node and waits until it serves. One that runs already is no error. ``environ``: its previous environment."""
+    """Starts a node, unless it is running, and waits until it serves. ``environ`` is the node's previous environment."""
     with home.locked():
         node = home.load().node(name)
         if processes.running(node) is not None:

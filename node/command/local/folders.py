@@ -14,6 +14,6 @@ def is_lost(node: ClusterNode) -> bool:
 
 
 def newest_list(nodes: Sequence[ClusterNode]) -> NodeList | None:
-    """The latest list of nodes in these folders."""
+    """Returns the newest list of nodes that is stored in these nodes' folders."""
     lists = (found for node in nodes if (found := load_nodes(node.data, node.key)))
     return max(lists, key=lambda each: each.version, default=None)

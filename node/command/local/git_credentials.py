@@ -1,10 +1,10 @@
-"""This user's token for git, in the cluster's folder, and the settings by which git finds it there.
+"""Stores this user's token for git in the cluster's folder, and provides the settings with which git finds it.
 
-Git's own ``credential-store`` reads and writes the file. The settings are for the environment (``GIT_CONFIG_COUNT``), so no git
-configuration changes, and no secret is in the environment. There are two for each node's URL:
+Git's own ``credential-store`` reads and writes the file. The settings are passed in the environment (``GIT_CONFIG_COUNT``), so
+no configuration file changes. The environment holds no secret. There are two settings for each node's URL:
 
 - an empty helper. It keeps the user's other helpers from saving this token, or from offering an old one;
-- ``store`` with this file. The URL keeps other sites' passwords out of it.
+- ``store`` with this file. It applies only to that URL, so passwords for other sites never end up in the file.
 """
 
 import os
@@ -51,8 +51,8 @@ def store(home: Home, cluster: Cluster, secret: str) -> None:
 
 
 def secrets(home: Home) -> list[str]:
-    """Returns the token that git would find for each node, or an empty string if it is not this user's. Git removes a refused
-    token, and stores what the user has typed."""
+    """Returns the token that git would use for each node, or an empty string if it is another user's. Git removes a rejected
+    token, and stores whatever the user types instead."""
     if not home.credentials.is_file():
         return [""]
     cluster = home.load()

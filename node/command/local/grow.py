@@ -1,7 +1,7 @@
-"""Adds nodes to a local cluster's folder, and takes them out.
+"""Adds nodes to a local cluster's folder, and removes them from it.
 
 A new node is recorded in ``cluster.json`` before it starts. So ``down`` finds its process, and the next ``up`` finishes an
-interrupted growth. A folder that was being made when the command was killed is made again.
+interrupted addition. If the command is killed while it creates a node's folder, the next run recreates the folder.
 """
 
 import shutil
@@ -36,7 +36,7 @@ def new_nodes(home: Home, cluster: Cluster, total: int) -> list[ClusterNode]:
 
 
 def _is_unused(place: ClusterNode) -> bool:
-    """Whether its folder is missing, or has only what ``prepare`` writes."""
+    """Whether the node's folder is missing, or contains only the files that ``prepare`` writes."""
     made = {place.config.name, place.key.name, place.data.name, *shared_keys.FILES}
     if place.folder.is_symlink() or place.folder.is_mount():
         return False
@@ -79,13 +79,13 @@ def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str)
 
 
 def is_new(node: ClusterNode) -> bool:
-    """Whether the node may still have to join. A list of version 0 is just its own ``members``, as saved by release 0.3.0."""
+    """Whether the node may still have to join. Release 0.3.0 saved ``members`` as a version 0 list, which proves nothing."""
     try:
         if not read_toml(node.config).get("existing_cluster"):
             return False
         known = load_nodes(node.data, node.key)
         return known is None or not known.version or node.id not in known.having("active", "draining", "gone", "removed")
-    except (OSError, ValueError):  # the node reports that when it starts
+    except (OSError, ValueError):  # the node reports the error when it starts
         return False
 
 
@@ -98,7 +98,7 @@ def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output
     for done, node in enumerate(unlisted):
         keys = next(each["public_keys"] for each in read_toml(node.config)["members"] if each["id"] == node.id)
         body = {"node_id": node.id, "url": node.url, "public_key": keys[0]}
-        if node.region:  # the first region knows the others only from the list
+        if node.region:  # the first region learns the other regions' addresses only from the list
             body |= {"url": regions.url_from(cluster, cluster.regions[0], node), "region": node.region, "new_region": True}
         try:
             nodes.add(url, body)

@@ -2,26 +2,26 @@
 
     .gitquorum/                 mode 0700: it holds private keys and broker passwords
       cluster.json              nodes, ports, the broker that was chosen, and the first account
-      cluster.json.unfinished   in its place while the cluster is being made or deleted: the nodes' folders are then worthless
-      passwords.json            of the broker's users: one per node, and gitquorum-operator for the management UI
+      cluster.json.unfinished   replaces it while the cluster is created or deleted, and marks the nodes' folders as invalid
+      passwords.json            passwords of the broker's users: one per node, and gitquorum-operator for the management UI
       git-credentials           this user's token, as git stores it
-      open.html                 leads a browser to the page; gitquorum open writes it
-      lock                      held by the one command that changes the cluster at a time
+      open.html                 redirects a browser to the web UI; written by gitquorum open
+      lock                      ensures that only one command changes the cluster at a time
       prometheus.yml rules.yml  for a Prometheus that the user starts (``node.command.observability.programs``)
       broker/                   the private RabbitMQ's own folder
       link/                     with regions: the proxy between them, its settings and its log
       node-1/
         node.toml               its configuration (``node.config``)
         key.pem                 its private key
-        hook.key  ssh.key       the key of webhooks and the host keys of SSH, the same on all nodes
+        hook.key  ssh.key       the webhook key and the SSH host keys, the same on all nodes
         data/                   repositories and journal
-        log  log.1              its output: the latest, and the 16 MiB before
+        log  log.1              its latest output, and the previous 16 MiB
         process.json            pid and start time of its last process
 
 ``cluster.json`` is replaced by rename, so a reader without the lock (``status``) sees the old one or the new one.
 
-The folder may also be that of one node (``/etc/gitquorum`` in a container), with ``node.toml`` and ``key.pem``. Its
-configuration names the other nodes. Commands that ask nodes work there; those that start and end processes refuse.
+The folder may also be a single node's (``/etc/gitquorum`` in a container). It then holds ``key.pem`` and ``node.toml``, which
+names the other nodes. Commands that query nodes work there, but commands that start or stop processes refuse to run.
 """
 
 import fcntl
@@ -41,7 +41,7 @@ from node.common.text.files import InvalidFile, read_json, read_toml
 
 FOLDER = ".gitquorum"
 LOCK_WAIT_S = 120.0
-"""Longer than an ``up`` may take, so that a second ``up`` finds the cluster running instead of an error."""
+"""Must exceed the longest run of ``up``, so that a concurrent ``up`` finds the cluster running instead of timing out."""
 
 METRICS_ABOVE = 1000
 """The offset of a node's metrics port from its main port."""
@@ -59,7 +59,7 @@ class ClusterNode:
     port: int
     folder: Path
     address: str = ""
-    """Its URL, if the cluster is not local. In that case this command does not manage its process."""
+    """The node's URL, if the cluster is not local. In that case this command does not manage the node's process."""
     region: str = ""
     """Its region, which is set only in a cluster made with ``up --regions``."""
 
@@ -108,7 +108,6 @@ class BrokerChoice:
 
     @property
     def title(self) -> str:
-        """A human-readable description of the broker."""
         where = {
             "local": f"RabbitMQ (private rabbitmq-server, 127.0.0.1:{self.amqp_port})",
             "docker": f"RabbitMQ (Docker container {self.container}, 127.0.0.1:{self.amqp_port})",
@@ -131,7 +130,7 @@ class Cluster:
     account: str = ""
     """The account that ``up`` has created for this user, or empty if there is none yet."""
     regions: tuple[str, ...] = ()
-    """The regions that the link connects. The first one founded the cluster, and has the broker."""
+    """The regions that the link connects. The first region founded the cluster, and hosts the broker."""
 
     def node(self, name: str) -> ClusterNode:
         """Finds a node by its id, or by its number alone.
@@ -196,7 +195,7 @@ class Home:
 
     @property
     def node_folders(self) -> list[Path]:
-        """The nodes' folders. They are found by name, so that those of an interrupted ``init`` are included."""
+        """The nodes' folders. They are found by name, so folders left by an interrupted ``init`` are included."""
         return sorted(each for each in self.folder.glob("node-*") if each.name[5:].isdecimal() and each.is_dir())
 
     def has_node(self, url: str) -> bool:
@@ -206,8 +205,8 @@ class Home:
             return False
 
     def check_found(self) -> None:
-        """Checks a folder that the user did not name. A cloned repository could contain one that steals tokens or starts
-        programs, but git cannot give it a private mode.
+        """Checks a folder that was found automatically. A cloned repository could contain a folder that steals tokens or starts
+        programs, but git cannot give that folder a private mode.
 
         Raises:
             CommandError: it is not certain that this folder is the user's own.
@@ -224,7 +223,7 @@ class Home:
             )
 
     def make(self) -> None:
-        """Creates only the folder. An existing one keeps its mode (the secret files in it have their own)."""
+        """Creates only the folder. An existing folder keeps its mode, because the secret files in it have private modes."""
         self.folder.parent.mkdir(parents=True, exist_ok=True)
         self.folder.mkdir(mode=0o700, exist_ok=True)
 
@@ -269,7 +268,7 @@ class Home:
         return Cluster(settings.get("cluster", "gitquorum"), nodes, choice)
 
     def _addresses(self, settings: dict[str, Any]) -> dict[str, str]:
-        """Returns the addresses of the members that this folder's node last knew."""
+        """Returns the members' addresses as last recorded by this folder's node."""
         from node.storage.node_list import load_nodes
 
         configured = {each["id"]: each["url"].rstrip("/") for each in settings["members"]}
@@ -310,10 +309,10 @@ class Home:
 
     @contextmanager
     def locked(self, wait_s: float = LOCK_WAIT_S, *, make: bool = False) -> Iterator[None]:
-        """Lets only one command at a time change a cluster; the lock ends with the process. ``make``: create the folder.
+        """Lets only one command at a time change a cluster. The lock ends with the process. ``make`` creates the folder.
 
         Raises:
-            CommandError: NOT_FOUND if there is no folder; USAGE if it is that of one node; UNAVAILABLE if another command does
+            CommandError: NOT_FOUND if there is no folder; USAGE if it is a single node's; UNAVAILABLE if another command does
                 not finish in ``wait_s``.
         """
         if self.config.is_file() and not self.exists:
@@ -344,7 +343,7 @@ def _try_lock(descriptor: int) -> bool:
 
 
 def write_private_text(path: Path, text: str | bytes, mode: int = 0o600) -> None:
-    """Replaces ``path`` by rename. Only the owner can read it, unless ``mode`` says otherwise."""
+    """Replaces ``path`` atomically. By default, only the owner can read the file."""
     fresh = path.with_name(path.name + ".new")
     with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
         file.write(text.encode() if isinstance(text, str) else text)

@@ -21,7 +21,7 @@ from node.common.text.files import read_text, read_toml
 from node.crypto.keys import write_private
 
 NODES_MAX = 15
-"""More than any sensible voter set. Each node is a process on this machine."""
+"""The limit exceeds any sensible voter set. Each node is a process on this machine."""
 
 PORT = 3001
 
@@ -30,7 +30,7 @@ NEW_CLUSTER = (
     "replicas = 3",
     "trash_days = 7",
 )
-"""Written to ``node.toml`` rather than made defaults, so that an upgraded cluster keeps its behavior."""
+"""These settings are written to ``node.toml`` instead of being defaults, so that an upgraded cluster keeps its behavior."""
 
 OTHER_REGION = (
     "",
@@ -50,9 +50,9 @@ def init(
     access: str = "tokens",
     regions: Mapping[str, int] | None = None,
 ) -> Cluster:
-    """Makes the folder of a cluster with ``nodes`` nodes on ports ``base_port`` …; the caller holds its lock.
+    """Creates the folder of a cluster with ``nodes`` nodes, on ports from ``base_port`` up. The caller holds the folder's lock.
 
-    ``regions`` divides the nodes. The first region founds the cluster, and ``up`` adds the other nodes to it.
+    ``regions`` divides the nodes into regions. The first region founds the cluster, and ``up`` adds the other nodes to it.
 
     Raises:
         CommandError: USAGE for impossible numbers; FAILED if there are files already.
@@ -159,7 +159,7 @@ def set_transport(path: Path, amqp_url: str | None) -> None:
 
 
 def settings_toml(settings: Mapping[str, Any], made_by: str) -> str:
-    """A ``node.toml``. Settings are scalars, lists of scalars, or lists of flat tables."""
+    """Renders a ``node.toml``. Settings may be scalars, lists of scalars, or lists of flat tables."""
     tables = {name: rows for name, rows in settings.items() if isinstance(rows, list) and rows and isinstance(rows[0], dict)}
     return (
         f"# Made by {made_by}. Every setting is described in docs/reference.md.\n"

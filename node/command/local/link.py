@@ -42,7 +42,7 @@ class Selection:
 
 
 def start(home: Home, cluster: Cluster) -> bool:
-    """Starts the link and restores all directions, using the cluster's current broker. Returns whether it was down or cut."""
+    """Starts the link for the cluster's current broker, and restores all directions. Returns whether it was down or cut."""
     if not cluster.regions:
         return False
     place, was_up = files_of(home), is_up(home, cluster)
@@ -51,7 +51,7 @@ def start(home: Home, cluster: Cluster) -> bool:
 
 
 def configure(home: Home, round_trip_ms: float | None, bits_per_s: int | None) -> None:
-    """Sets the delay and bandwidth. ``None`` keeps a value, and a bandwidth of 0 removes the limit."""
+    """Sets the delay and bandwidth. ``None`` leaves a value unchanged, and a bandwidth of 0 removes the limit."""
     place = files_of(home)
     settings = _settings(place)
     if round_trip_ms is not None:
@@ -108,7 +108,7 @@ def show(home: Home, output: Output) -> None:
 
 
 def status(home: Home, cluster: Cluster) -> dict[str, Any] | None:
-    """The link's state, or ``None`` for a cluster without one. It needs no lock."""
+    """Returns the link's state, or ``None`` if the cluster has no link. The caller need not hold the lock."""
     return _state(home, cluster) if cluster.regions else None
 
 
@@ -189,7 +189,7 @@ def _settings(place: LinkFiles) -> LinkSettings:
 
 
 def _apply(place: LinkFiles, settings: LinkSettings, *, launch: bool = False) -> None:
-    """Applies settings under the caller's cluster lock. If the link is down, they are only saved, unless ``launch`` is set."""
+    """Applies the settings. If the link is down, they are only saved, unless ``launch`` is set. The caller holds the lock."""
     serial = max(settings.serial, place.state().serial) + 1
     place.save_settings(replace(settings, serial=serial))
     if (process := processes.running(place)) is not None:

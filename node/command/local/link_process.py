@@ -1,7 +1,7 @@
 """The process that carries all traffic between the regions of a local cluster. ``link.py`` starts and controls it.
 
-It applies ``link.json`` at its start and at every SIGHUP. Then it writes ``state.json``, with the settings' serial number as
-the confirmation.
+It applies ``link.json`` at startup and on every SIGHUP. It then confirms the settings by writing their serial number to
+``state.json``.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ log = structlog.get_logger()
 
 
 class LinkProcess:
-    """A relay for each route, and a direction for each ordered pair of regions."""
+    """Runs one relay for each route, and one ``Direction`` for each ordered pair of regions."""
 
     def __init__(self, place: LinkFiles) -> None:
         self._files = place

@@ -68,7 +68,7 @@ def _nodes(home: Home, names: Sequence[str]) -> Sequence[ClusterNode]:
 
 
 class NodeLog:
-    """Reads the lines of one node that contain ``about``, also across a rotation."""
+    """Reads the lines in one node's log that contain ``about``. It follows log rotation."""
 
     def __init__(self, node: ClusterNode, about: str) -> None:
         self._node = node

@@ -4,8 +4,8 @@ A node is detached: it has its own session, no terminal, and its output goes to 
 start time. The kernel reuses pids, so a process is recognised only if its start time *and* its command line (which names the
 node's configuration file) match. A zombie counts as gone: in a container there may be no process that reaps it.
 
-While a node is being started, the file has its whole command line instead. If the starting command is killed then, the node is
-found by that.
+While a node is starting, the file holds the node's full command line instead. If the starting command is killed at that point,
+later commands find the node by its command line.
 """
 
 import json
@@ -24,7 +24,7 @@ from node.command.local.sockets import wait_for
 from node.command.output import CommandError
 
 START_TIME_TOLERANCE_S = 2.0
-"""The kernel reports start times relative to boot, and the wall clock that they are added to may be corrected meanwhile."""
+"""The kernel reports start times relative to boot. They are converted with the wall clock, which may have been adjusted."""
 
 EXEC_TIMEOUT_S = 5.0
 
@@ -42,7 +42,7 @@ _PER_NODE = (
     "AMQP_URL",
     "ACCESS",
 )
-"""Settings that belong in each node's file. In the environment they would affect all nodes, or only those started with it."""
+"""Settings that belong in each node's file. As environment variables, they would apply to every node that a command starts."""
 _SECRET = ("TOKEN",)
 """Secrets of the user who runs this command, which a node does not need."""
 
@@ -70,7 +70,7 @@ def running(node: ClusterNode) -> psutil.Process | None:
 
 
 def _find(command: list[str]) -> psutil.Process | None:
-    """Finds the oldest process with this command line, because a child shares its parent's between fork and exec."""
+    """Finds the oldest process with this command line, because a child has its parent's command line until it calls exec."""
     found = (each for each in psutil.process_iter(["cmdline"]) if each.info["cmdline"] == command)
     return min(found, key=psutil.Process.create_time, default=None)
 
@@ -90,7 +90,7 @@ def identify(pid: int, created_at: float, argument: str) -> psutil.Process | Non
 
 
 def start(node: ClusterNode, command: Sequence[str] | None = None, environ: Mapping[str, str] | None = None) -> psutil.Process:
-    """Starts the node unless it runs; returns before it is ready. ``environ`` replaces this command's own environment."""
+    """Starts the node if needed, without waiting until it is ready. ``environ`` replaces this command's own environment."""
     alive = running(node)
     if alive is not None:
         return alive
@@ -106,13 +106,13 @@ def start(node: ClusterNode, command: Sequence[str] | None = None, environ: Mapp
             env=node_environment(os.environ if environ is None else environ),
             start_new_session=True,
         )
-    # The node is meant to outlive this command. Without this, Popen would warn about it when it is collected.
+    # The node is meant to outlive this command. This stops Popen from warning about that when it is garbage-collected.
     child.returncode = 0
-    # The child has not been reaped, so its pid exists, if only as a zombie.
+    # The child has not been reaped, so its pid exists, at least as a zombie.
     process = psutil.Process(child.pid)
     created_at = process.create_time()
     write_private_text(node.process, json.dumps({"pid": child.pid, "created_at": created_at}) + "\n")
-    # Popen returns in the middle of exec: for a moment the process has no command line to recognise it by.
+    # Popen returns in the middle of exec, so the process briefly has no command line by which to recognise it.
     wait_for(lambda: identify(child.pid, created_at, str(node.config)) is not None or _is_gone(process), EXEC_TIMEOUT_S, 0.002)
     return process
 
@@ -154,7 +154,7 @@ def wait_gone(processes: Sequence[psutil.Process], timeout_s: float) -> list[psu
 
 
 def _is_gone(process: psutil.Process) -> bool:
-    """Whether the process has fully exited. A killed one is a zombie before its last thread releases ports and locks."""
+    """Whether the process has fully exited. A killed process turns zombie before its last thread frees ports and locks."""
     try:
         return not process.is_running() or (process.status() == psutil.STATUS_ZOMBIE and process.num_threads() <= 1)
     except psutil.NoSuchProcess:

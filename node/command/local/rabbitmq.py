@@ -3,11 +3,11 @@
 This class owns the processes that it starts (the Erlang machine and its port mapper ``epmd``), and no others. Both pids are
 stored in the folder, so that a later command can stop or kill them. A process is recognised only while its environment names
 this folder as its HOME, so a foreign process with the same pid is never touched. Ports, cookie and node name are chosen once
-and kept, so that a killed broker comes back at the address that its clients know. The content of the definitions is not known
-here (``broker/topology.py``).
+and kept, so that a killed broker comes back at the address that its clients know. This module treats the definitions as opaque
+(see ``broker/topology.py``).
 
-The wrapper in /usr/sbin must not be used: as root it runs ``su rabbitmq``, as any other user it refuses. If the script behind
-it is told that it runs under systemd, it becomes the Erlang machine itself (``exec``), so the pid is the broker's own.
+The wrapper in /usr/sbin must not be used: it runs ``su rabbitmq`` as root, and refuses other users. The script that it wraps
+is told that it runs under systemd. It then replaces itself with the Erlang machine (``exec``), so the pid is the broker's own.
 """
 
 import json
@@ -28,7 +28,7 @@ import psutil
 from node.command.local.sockets import free_ports, wait_for
 
 START_TIMEOUT_S = 180.0
-"""A start takes 5 to 15 s, and five times that on a busy machine. A broker that ends is noticed at once."""
+"""Startup takes 5 to 15 s, or five times as long on a busy machine. If the broker exits, that is noticed at once."""
 STOP_TIMEOUT_S = 20.0
 KILL_TIMEOUT_S = 5.0
 
@@ -43,7 +43,7 @@ _PROGRAMS = ("beam.smp", "epmd", "erl_child_setup", "inet_gethost", "erlexec", "
 _PROTOCOL_HEADER = b"AMQP\x00\x00\x09\x01"
 
 _children: list[subprocess.Popen[bytes]] = []
-"""The children of this process. They outlive it, but it has to reap them while it runs."""
+"""The children of this process. They may outlive it, but it must reap those that exit while it runs."""
 
 
 class RabbitmqRefused(Exception):
@@ -75,7 +75,7 @@ def server_script() -> Path | None:
     if shutil.which("erl") is None:
         return None
     found = shutil.which("rabbitmq-server")
-    # The one on the path belongs to the Erlang on the path. A distribution's may be a wrapper that needs root.
+    # The script on the PATH matches the Erlang on the PATH, but a distribution's script may be a wrapper that needs root.
     candidates = list(_SCRIPTS)
     if found and (folder := Path(found).parent.resolve()) != Path("/usr/sbin"):
         candidates.insert(len(candidates) if folder == Path("/usr/bin") else 0, found)
@@ -83,7 +83,7 @@ def server_script() -> Path | None:
 
 
 class PrivateRabbitmq:
-    """One broker in ``folder``. All methods block for seconds; if a loop runs, call them from a thread."""
+    """One broker in ``folder``. All methods block for seconds, so async code must call them from a thread."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder.resolve()
@@ -96,7 +96,7 @@ class PrivateRabbitmq:
         return self.folder / "log" / "broker.log"
 
     def endpoints(self) -> Endpoints | None:
-        """Its address, or ``None`` if it is not running. Also works for a broker that another process started."""
+        """Returns the broker's address, or ``None`` if it is not running. Another process may have started the broker."""
         broker = self._running("broker.pid")
         addresses = self._saved_addresses()
         if broker is None or addresses is None:
@@ -104,7 +104,7 @@ class PrivateRabbitmq:
         return Endpoints(addresses.amqp_port, addresses.management_port, broker.pid)
 
     def start(self, definitions: Mapping[str, Any], *, timeout_s: float = START_TIMEOUT_S) -> Endpoints:
-        """Starts it and waits until it serves clients, which it does only after the definitions are loaded.
+        """Starts the broker and waits until it serves clients, which it does only after the definitions are loaded.
 
         Returns at once if it runs already. After ``stop`` or ``kill`` it comes back on the same ports, with its data.
         Raises:
@@ -116,7 +116,7 @@ class PrivateRabbitmq:
         script = server_script()
         if script is None:
             raise RabbitmqRefused("rabbitmq-server is not installed; run: apt-get install rabbitmq-server")
-        self.kill()  # a start that was killed may have left processes that it had not recorded
+        self.kill()  # an interrupted start may have left unrecorded processes behind
         addresses = self._choose_addresses()
         self._write_files(addresses, definitions)
         try:
@@ -187,7 +187,7 @@ class PrivateRabbitmq:
     # ------------------------------------------------------------ processes
 
     def _start_epmd(self, addresses: _Addresses) -> None:
-        # Start epmd here, in the foreground. One that Erlang starts itself has no parent, and keeps running.
+        # Start epmd here, in the foreground. If Erlang started it, epmd would have no parent and would keep running.
         if self._running("epmd.pid") is not None:
             return
         epmd = shutil.which("epmd") or _bundled_epmd()
@@ -247,7 +247,7 @@ class PrivateRabbitmq:
         return process if _alive(process) and self._ours(process) else None
 
     def _ours(self, process: psutil.Process) -> bool:
-        # Does not use the start time: psutil derives it from the wall clock, which may be set while the broker runs.
+        # The start time is not used, because psutil derives it from the wall clock, which may be changed while the broker runs.
         try:
             return process.environ().get("HOME") == str(self.folder / "home")
         except (psutil.NoSuchProcess, psutil.AccessDenied, OSError):
@@ -274,7 +274,7 @@ def _signal(process: psutil.Process, how: signal.Signals) -> None:
 
 
 def _alive(process: psutil.Process) -> bool:
-    """Whether it still runs. A zombie does not, though its parent may reap it late, or never."""
+    """Whether the process is still running. A zombie counts as dead, because its parent may reap it late or never."""
     try:
         return bool(process.is_running() and process.status() != psutil.STATUS_ZOMBIE)
     except psutil.NoSuchProcess:
@@ -291,7 +291,7 @@ def _configuration(addresses: _Addresses, folder: Path) -> str:
             "log.file = broker.log",
             "log.file.level = info",
             "log.console = false",
-            # For a developer's machine. The defaults of 50 MB free disk and 40 % of memory suit a dedicated host.
+            # These limits suit a developer's machine. The defaults (50 MB free disk, 40 % of memory) suit a dedicated host.
             "vm_memory_high_watermark.relative = 0.2",
             "disk_free_limit.absolute = 50MB",
             "heartbeat = 6",

@@ -1,7 +1,7 @@
 """A TCP proxy that simulates a long-distance link: it delays bytes, limits their rate, and can be cut.
 
 A cut is silent. No connection is reset: its bytes wait, and arrive once the link is restored, as if TCP had retransmitted them.
-Connection attempts get no answer, because a socket filter drops them. As on a real link, one cut direction suffices.
+Connection attempts get no answer, because a socket filter drops them. As on a real link, cutting one direction blocks them.
 
 Not simulated: packet loss, slow start, and TCP's growing pauses between retransmissions.
 """
@@ -18,9 +18,9 @@ Address = tuple[str, int]
 
 PIECE_BYTES_MIN, PIECE_BYTES_MAX = 1460, 64 * 1024
 PIECE_S = 0.005
-"""How long one chunk may occupy a slow link. Other connections wait for that long."""
+"""How long one chunk may occupy a slow link. Other connections have to wait meanwhile."""
 WINDOW_BYTES, WINDOW_PIECES = 4 * 1024**2, 1024
-"""The most data in flight per connection and direction. The size is that of Linux's largest default send buffer."""
+"""The maximum data in flight per connection and direction. The size matches Linux's largest default send buffer."""
 CONNECTIONS_MAX = 1024
 CONNECT_TIMEOUT_S = 5.0
 
@@ -30,7 +30,7 @@ _DROP_ALL = struct.pack("HBBI", 0x06, 0, 0, 0)
 
 
 class Relay:
-    """One listening port. ``there`` carries what its clients send, and ``back`` the answers."""
+    """One listening port. ``there`` carries the data from its clients, and ``back`` carries the responses."""
 
     def __init__(self, target: Callable[[], Address], there: "Direction", back: "Direction") -> None:
         self._target = target
@@ -67,7 +67,7 @@ class Relay:
         if self._listener is None or len(self._connections) >= CONNECTIONS_MAX:
             writer.transport.abort()
             return
-        _drop_packets(writer.get_extra_info("socket"), False)  # it inherits the filter if cut during its handshake
+        _drop_packets(writer.get_extra_info("socket"), False)  # a cut during the handshake leaves the filter on
         task = asyncio.create_task(self._serve(reader, writer))
         self._connections.add(task)
         task.add_done_callback(self._connections.discard)
@@ -195,7 +195,7 @@ def _without_delay(writer: asyncio.StreamWriter) -> None:
 
 
 def _drop_packets(of: socket.socket, dropping: bool) -> None:
-    """Where the kernel has no socket filters, a connection is accepted during a cut, and then waits like the others."""
+    """Sets or clears the filter. If the kernel has no socket filters, connections are accepted during a cut, and then stall."""
     program = ctypes.create_string_buffer(_DROP_ALL)
     with suppress(OSError):
         if dropping:

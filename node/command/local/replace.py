@@ -1,7 +1,7 @@
 """``gitquorum node replace``: starts a lost node of a local cluster again, under its name, with a new key and no data.
 
 It needs no majority, because the keys in ``members`` take precedence over those in the list of nodes. The new key is recorded
-there on every node, and the old one is retired. The node then rejoins like one that has lost its disk.
+in ``members`` on every node, and the old key is retired. The node then rejoins as if it had lost its disk.
 
 The new ``node.toml`` is written last, so an interrupted run can be repeated.
 """
@@ -75,7 +75,7 @@ def _is_replacement(node: ClusterNode) -> bool:
 
 
 def _members(cluster: Cluster, others: Sequence[ClusterNode]) -> dict[str, Member]:
-    """The keys of the cluster's nodes. Some nodes may know of a replacement that the others, or the list, do not have."""
+    """Merges the nodes' keys from all configurations and the list, because only some of these may know of a replacement."""
     listed = newest_list(others)
     entries = [each for node in others for each in read_toml(node.config)["members"]]
     entries += (
@@ -120,7 +120,7 @@ def _set_members(node: ClusterNode, members: Sequence[Member]) -> None:
 
 
 def _configure(cluster: Cluster, node: ClusterNode, others: Sequence[ClusterNode], members: Sequence[Member]) -> None:
-    """Takes the settings of a node in the same region, if one is left."""
+    """Copies the settings from a node in the same region, if there is one left."""
     model = max(others, key=lambda each: each.region == node.region)
     settings = read_toml(model.config)
     for name in ("public_url", "public_ssh", "fault_points", "free_bytes_min"):

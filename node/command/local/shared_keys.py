@@ -1,4 +1,4 @@
-"""Makes the keys that all nodes of a cluster share: any node can sign a webhook's event, and all are one host for SSH."""
+"""Creates the keys that all nodes share, so that any node can sign a webhook event, and SSH clients see a single host."""
 
 from collections.abc import Iterable
 from pathlib import Path

@@ -21,7 +21,7 @@ from node.command.output import CommandError, Output
 def env(home: Home, program: Annotated[Path, From(lambda: Path(sys.argv[0]))], output: Output) -> dict[str, Any]:
     """Print shell settings for the local cluster: eval "$(gitquorum env)"."""
     cluster = home.load()
-    if cluster.account and not account.has_token(home):  # it is missing or revoked
+    if cluster.account and not account.has_token(home):  # the token is missing or revoked
         try:
             account.renew(home)
         except (CommandError, NodeSilent) as error:

@@ -1,6 +1,6 @@
-"""Finds free ports on the loopback address, and the processes that use the others.
+"""Finds free ports on the loopback address, and the processes that occupy the ports in use.
 
-A free port may be taken a moment later. Then the process that was started reports it.
+A free port may be taken a moment later. In that case, the process that tries to listen on it reports the error.
 """
 
 import socket
@@ -12,7 +12,7 @@ import psutil
 
 
 def is_free(port: int, host: str = "127.0.0.1") -> bool:
-    """Whether a listener could be opened there now."""
+    """Whether a listener could be opened on this port now."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -56,7 +56,7 @@ def who_holds(port: int) -> str:
     if process is None:
         return f"port {port} is in use by a process of another user; find it with: sudo ss -ltnp 'sport = :{port}'"
     try:
-        # One line, whatever the arguments are: they may contain newlines and escape sequences.
+        # Keep the description on one line, because the arguments may contain newlines and escape sequences.
         words = "".join(each if each.isprintable() else " " for each in " ".join(process.cmdline())).split()
         command = " ".join(words)[:120] or process.name()
     except psutil.Error:

@@ -1,7 +1,7 @@
 """Starts the local cluster and waits until every node can write: init if needed, a broker, the nodes, the first account.
 
-It can be called at any time. If the cluster is running, it says so; if it is half up, it starts what is missing. It never ends
-a process. The order matters: the broker first, so that the nodes' first connection succeeds. Then the ports of *all* missing
+It can be called at any time. If the cluster is already running, it reports that; otherwise it starts the missing parts. It
+never ends a process. The broker starts first, so that the nodes' first connection succeeds. Then the ports of *all* missing
 nodes are checked before the first node is started, so that a conflict leaves nothing half done.
 
 With regions, the link between them starts after the broker. A link that is cut counts as missing, and is restored.
@@ -90,7 +90,7 @@ def command(
 
 
 def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = READY_TIMEOUT_S) -> dict[str, Any]:
-    """Starts whatever is missing of the cluster. Returns what ``--json`` prints.
+    """Starts the parts of the cluster that are not running. Returns what ``--json`` prints.
 
     Raises:
         CommandError: for example if a port is in use (names the process), or a node did not start (quotes its log).
@@ -185,7 +185,7 @@ def _is_up(home: Home, cluster: Cluster, wanted: str | None, image: str) -> bool
     """Whether everything is running and ready.
 
     Raises:
-        CommandError: USAGE if it runs with another broker than the one requested now.
+        CommandError: USAGE if the cluster is running with a different broker than the one requested.
     """
     running = [processes.running(node) is not None for node in cluster.nodes]
     if any(running) and wanted not in (None, "auto", cluster.broker.wanted, cluster.broker.kind):
@@ -250,7 +250,7 @@ def _start_missing(
 
 
 def _wait_listed(node: ClusterNode, timeout_s: float) -> None:
-    """Waits until a new cluster has written its lists. It needs all nodes until then; afterwards the user may stop one."""
+    """Waits until a new cluster has written its lists. That needs all nodes, so only afterwards may the user stop a node."""
     give_up_at = time.monotonic() + timeout_s
     while (listed := get(node.url, "/-/nodes").body).get("version") == 0 or listed.get("settled") is False:
         if time.monotonic() >= give_up_at:
@@ -261,7 +261,7 @@ def _wait_listed(node: ClusterNode, timeout_s: float) -> None:
 def check_ports(nodes: list[ClusterNode], or_else: str = "") -> None:
     """Raises ``CommandError`` if a port is in use, naming the process. Runs before any file is made or process started.
 
-    ``or_else`` is an alternative to suggest for a cluster without repositories. One with repositories keeps its ports.
+    ``or_else`` is an alternative to suggest if the cluster has no repositories. A cluster with repositories keeps its ports.
     """
     for node in nodes:
         for port in _ports(node):
@@ -271,7 +271,7 @@ def check_ports(nodes: list[ClusterNode], or_else: str = "") -> None:
 
 
 def _ports(node: ClusterNode) -> list[int]:
-    """Returns a node's ports. The user may have changed those of metrics and SSH. A broken file is reported at startup."""
+    """Returns a node's ports. The user may have changed the metrics and SSH ports. A broken file is reported at startup."""
     try:
         settings = read_toml(node.config)
         others = [settings.get("metrics_port"), settings.get("ssh_port")]

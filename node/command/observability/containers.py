@@ -3,7 +3,7 @@
 .gitquorum-compose/observability/
   prometheus/     prometheus.yml, rules.yml
   alertmanager/   alertmanager.yml, with the receiver and its password
-  grafana/        admin-password, the dashboard, and what tells Grafana of it and of Prometheus
+  grafana/        admin-password, the dashboard, and the provisioning files for it and for Prometheus
   filebeat/       filebeat.yml, retention.json
 """
 

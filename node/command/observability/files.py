@@ -18,7 +18,7 @@ NOBODY = "alerts reach nobody"
 
 
 def shipped(name: str) -> str:
-    """Returns a file that is shipped with this package, including from an installed wheel."""
+    """Returns a file that is shipped with this package. This also works in an installed wheel."""
     return (files(__package__) / name).read_text(encoding="utf-8")
 
 
@@ -28,7 +28,7 @@ class Folder:
 
     path: Path
     shared: bool = False
-    """Whether other users may read the files, as containers need to. A private parent folder keeps everyone else out."""
+    """Whether other users may read the files, which containers require. A private parent folder keeps host users out."""
     made: list[Path] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
@@ -38,7 +38,7 @@ class Folder:
             self._write(name, text)
 
     def copy(self, sources: Mapping[str, str]) -> None:
-        """Adds shipped files, keyed by their target names. Notes each copy that differs, as after an upgrade."""
+        """Adds shipped files, keyed by their target names. Notes each existing copy that differs, as after an upgrade."""
         for name, source in sources.items():
             self.add(name, shipped(source))
             if read_text(self.path / name) != shipped(source):
@@ -65,7 +65,7 @@ class Folder:
         self.made.append(path)
 
     def _checked(self, name: str) -> Path:
-        """Refuses symbolic links: root would write to their targets, and let everybody read them."""
+        """Refuses symbolic links, because root would write to their targets and make them world-readable."""
         for part in (Path(name), Path(f"{name}.new"), *Path(name).parents):
             if (self.path / part).is_symlink():
                 raise CommandError(f"{self.path / part} is a symbolic link; replace it with a regular file or folder")

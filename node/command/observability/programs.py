@@ -41,7 +41,7 @@ def init_observability(home: Home, receiver: Receiver | None, output: Output) ->
 
 
 def for_prometheus(home: Home, cluster: Cluster) -> Folder:
-    """Makes ``prometheus.yml`` and ``rules.yml`` if they are missing, and every node has a port for metrics."""
+    """Creates ``prometheus.yml`` and ``rules.yml`` if they are missing, provided that every node has a metrics port."""
     folder = Folder(home.folder)
     if all(_metrics_port(home, node) for node in cluster.nodes):
         folder.add("prometheus.yml", prometheus_text(home, cluster))

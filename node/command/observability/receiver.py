@@ -19,7 +19,7 @@ _SERVER = re.compile(r"(?:(?P<user>\S+)@)?(?P<host>[\w.-]+):(?P<port>\d{1,5})", 
 @dataclass(frozen=True, slots=True)
 class Receiver:
     kind: str
-    """Alertmanager's name for it: ``webhook`` or ``email``."""
+    """Alertmanager's name for the kind of receiver: ``webhook`` or ``email``."""
     host: str
     """The host that Alertmanager connects to."""
     settings: dict[str, str | bool] = field(repr=False)
@@ -68,7 +68,7 @@ def _mail(address: str, smtp: str | None, password: str | None) -> Receiver:
         "to": address,
         "from": user if user and _ADDRESS.fullmatch(user) else address,
         "smarthost": f"{host}:{server['port']}",
-        # For Alertmanager this means STARTTLS. On port 465 it uses TLS from the first byte, and STARTTLS would fail.
+        # Alertmanager takes this option to mean STARTTLS. Port 465 uses TLS from the first byte, so STARTTLS would fail there.
         "require_tls": not _is_loopback(host) and server["port"] != "465",
     }
     if user:

@@ -1,7 +1,7 @@
 """``prometheus.yml``: where Prometheus finds the nodes, the rules and Alertmanager.
 
-Every node gets the labels ``cluster`` and ``node``. The rules need both: without ``cluster`` a healthy cluster hides a dead
-one, and without ``node`` nothing joins ``up`` with the label ``peer``.
+Every node gets the labels ``cluster`` and ``node``. The rules need both. Without ``cluster``, a healthy cluster would hide a
+dead one. Without ``node``, the metric ``up`` could not be joined on the label ``peer``.
 """
 
 import json

@@ -11,7 +11,7 @@ TIMEOUT_S = 30.0
 
 
 def copies(url: str, **query: object) -> list[Copy] | None:
-    """``None`` if the cluster has no list, so that ids are names. Raises ``CommandError`` and ``NodeSilent``."""
+    """Returns ``None`` if the cluster has no list, in which case ids are names. Raises ``CommandError``, ``NodeSilent``."""
     found: list[Copy] = []
     after: str | None = ""
     while after is not None:

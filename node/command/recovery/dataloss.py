@@ -2,14 +2,14 @@
 
 The command asks the nodes that answer. For the others it reads a copy of their journal, if their disk is on this machine. The
 cluster would continue each repository from the highest committed version on an answering node. Everything that a silent node's
-disk has beyond that version, or instead of it, is listed ref by ref.
+disk stores beyond that version, or in conflict with it, is listed ref by ref.
 
-A change that such a disk has accepted, but does not know to be committed, may have been acknowledged by a coordinator that is
-gone. It is listed as undecided. Nothing is known of a node whose disk is elsewhere, and little of one whose journal is
-incomplete (it is rejoining, new, or a part is missing). Pushes that only such nodes had cannot be listed; the command says
-whether there may be any. That depends on the voters of each repository.
+Such a disk may hold a change that was accepted but not marked as committed. A lost coordinator may have acknowledged it, so
+it is listed as undecided. Nothing is known about a node whose disk is elsewhere, and little about a node whose journal is
+incomplete (rejoining, new, or partly missing). Pushes that only such nodes stored cannot be listed. The command reports
+whether such pushes may exist, which depends on the voters of each repository.
 
-Positions are read first, page by page. Refs are read only where something would be lost, so memory does not grow with the rest.
+Positions are read first, page by page. To save memory, refs are read only for repositories that would lose something.
 """
 
 import sqlite3
@@ -52,10 +52,10 @@ class Holding:
     version: int
     digest: str
     refs: dict[str, str] | None = None
-    """``None`` until they are needed."""
+    """The refs, which are loaded only when needed."""
     in_doubt: bool = False
     accepted: tuple[tuple[str, str | None], ...] = ()
-    """Each ref that the change in doubt moves, and its new value. A creation or deletion moves ``repository``."""
+    """The refs that the change in doubt moves, with their new values. A creation or deletion is listed as ``repository``."""
     spelled: str = ""
     """The name with its original case, used to query a node. If empty, the node is queried by ID."""
     voters: VoterSet | None = None
@@ -72,7 +72,7 @@ class Source:
     problem: str = ""
     holds: dict[str, Holding] = field(default_factory=dict)
     forgot: str = ""
-    """Why its journal lacks something that it once wrote; or empty."""
+    """Why the node's journal lacks data that the node once wrote. It is empty if the journal is complete."""
     listed: dict[str, Copy] = field(default_factory=dict)
     """The list of repositories by id, if the node answers and the cluster has one."""
     unrestored: set[str] = field(default_factory=set)
@@ -85,7 +85,7 @@ def dataloss(home: WholeCluster, output: Output) -> None:
     sources = at_once(_source, nodes)
     listed = max(sources, key=_list_version).listed
     erased = {each.id for each in listed.values() if each.state in ("erasing", "erased") and not _at_risk(each.id, sources)}
-    accepted = {each.id for each in listed.values() if each.state == "abandoned"}  # by ``repo recover --accept-loss``
+    accepted = {each.id for each in listed.values() if each.state == "abandoned"}  # with ``repo recover --accept-loss``
     names = sorted({name for source in sources for name in source.holds}.union(listed) - erased - accepted)
     _add_refs(nodes, sources, names)
     known = [source for source in sources if source.how != "nothing" and not source.forgot]
@@ -99,7 +99,7 @@ def dataloss(home: WholeCluster, output: Output) -> None:
         }
         for name in names
     ]
-    # Without the list, a repository may exist only on the nodes that are not known.
+    # Without the list, there may be repositories that exist only on the nodes whose data is unknown.
     sizes = (len(held.voters.nodes) for source in sources for held in source.holds.values() if held.voters)
     all_seen = bool(listed) or len(nodes) - len(known) < majority(min(sizes, default=len(nodes)))
     certain = all_seen and all(repository["certain"] for repository in repositories)
@@ -123,7 +123,7 @@ def _list_version(source: Source) -> int:
 
 
 def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
-    """Whether every majority of its newest voters has a node whose data is known."""
+    """Whether every majority of the repository's newest voter set includes a node whose data is known."""
     held = [source.holds[name] for source in sources if name in source.holds]
     sets = [*(source.listed[name].voters for source in sources if name in source.listed), *(each.voters for each in held)]
     newest = max(filter(None, sets), key=lambda voters: voters.number, default=VoterSet.of(NodeId(s.id) for s in sources))
@@ -240,7 +240,7 @@ def _moved(change: Change) -> tuple[tuple[str, str | None], ...]:
 
 
 def _kept(name: str, sources: list[Source]) -> Holding | None:
-    """What the cluster would continue from."""
+    """Returns the copy that the cluster would continue from."""
     answering = [source.holds[name] for source in sources if source.how == "answers" and name in source.holds]
     return max(answering, key=lambda holding: holding.version, default=None)
 
@@ -255,7 +255,7 @@ def _at_risk(name: str, sources: list[Source]) -> bool:
 
 
 def _repository(name: str, sources: list[Source]) -> dict[str, Any]:
-    """The version to continue from, and what other nodes have that it lacks."""
+    """Returns the version to continue from, and the data on other nodes that this version lacks."""
     held = {source.id: source.holds[name] for source in sources if name in source.holds}
     kept = _kept(name, sources)
     stays = kept.refs or {} if kept else {}

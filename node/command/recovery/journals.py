@@ -38,7 +38,7 @@ def copied(data: Path, kept_in: Path | None = None) -> Iterator[sqlite3.Connecti
 
 
 def _migrate(copy: Path) -> None:
-    """The node has not started since the upgrade, so its journal still has the old tables."""
+    """Upgrades the copy. The journal still has the old tables if the node has not started since the upgrade."""
     with closing(connect_reader(copy)) as db:
         node, cluster = db.execute("SELECT node, cluster FROM identity").fetchone()
     with redirect_stdout(StringIO()):  # the log line would end up in the command's output

@@ -71,7 +71,7 @@ def _best_source(url: str, name: str, by_id: bool) -> str | None:
 
 
 def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: bool) -> dict[str, Any]:
-    """Returns the last report of the node at ``url``, whose copy continues."""
+    """Recovers a repository from the copy on the node at ``url``, and returns that node's final report."""
     body = {"repo_id": str(repository_name(name)), "accept_loss": accept_loss} | ({"by_id": True} if by_id else {})
     shown = f"--id {name}" if by_id else name
 
@@ -94,7 +94,7 @@ def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: 
 
 
 def consequences(report: Mapping[str, Any], source: str | None) -> Iterator[str]:
-    """What a recovery keeps and loses, one line for each."""
+    """Yields one line for each thing that a recovery keeps or loses."""
     yield from _of_outpost(report) if report["old_state"] == "outpost" else _of_repository(report, source)
     if report["refs_in_doubt"]:
         yield f"lost: a push to {', '.join(report['refs_in_doubt'])}, which may have been acknowledged"

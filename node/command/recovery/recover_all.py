@@ -44,7 +44,7 @@ class Best:
 
 
 def recover_all(url: str, source: str | None, into: Path | None, output: Output, *, accept_loss: bool) -> None:
-    """Recovers all repositories, or only reports without ``accept_loss``. ``source`` is a surviving node or its region."""
+    """Recovers all repositories. Without ``accept_loss``, it only reports. ``source`` is a surviving node or its region."""
     members = {each["node_id"]: each for each in nodes.survey(url)["nodes"]}
     answering = dict(zip(members, at_once(_answers, list(members.values())), strict=True))
     alive = {name: each["url"] for name, each in members.items() if answering[name]}
@@ -98,7 +98,7 @@ def _has_majority(repository: Stored, cut_off: Collection[str]) -> bool:
 
 
 def _check_home_is_lost(rights: Stored, members: Mapping[str, Member], alive: Collection[str], into: Path | None) -> None:
-    """Refuses if a home voter still answers, unless the cluster has only one region and is saved ``into`` a folder."""
+    """Refuses if a voter in the home region still answers, unless the cluster has only one region and ``into`` is given."""
     if not (still := ", ".join(node for node in rights.voters if node in alive)):
         return
     if len({each["region"] for each in members.values()}) > 1:
@@ -170,7 +170,7 @@ def _newest(urls: Mapping[str, str]) -> dict[RepoId, Best]:
 def _save(
     best: Mapping[RepoId, Best], urls: Mapping[str, str], into: Path | None, output: Output
 ) -> tuple[dict[RepoId, Best], list[str]]:
-    """Returns the versions that the backup has, and what it lacks."""
+    """Saves the copies as a backup. Returns the saved versions, and what the backup lacks."""
     if into is None:
         raise CommandError("the home region is lost, so the copies go into a backup: add --into FOLDER", Exit.USAGE)
     kept = {key: urls[each.node] for key, each in best.items() if each.copy.position.version}

@@ -1,6 +1,6 @@
 """``gitquorum rejoin --node N --from …``: lets a node that cannot rejoin by itself continue with the data that is left.
 
-A node rejoins by itself as soon as a majority of the others can tell it what it had promised. If that majority is lost for
+A node rejoins by itself as soon as a majority of the other nodes can tell it what it had promised. If that majority is lost for
 good, an operator has to decide which nodes' data counts as complete. This command does that, and it can lose acknowledged
 pushes. It returns when the node has restored all its repositories.
 """
@@ -62,11 +62,11 @@ def rejoin(
 
 
 class _NeedsNextStep(Exception):
-    """The node has rejoined, but the rest needs another decision: more nodes must rejoin, or a repository has no copy left."""
+    """The node has rejoined, but the operator must act again: more nodes must rejoin, or a repository has no copy left."""
 
 
 def _obstacle(home: Home, name: str, chosen: list[str]) -> str:
-    """The node waits for each of the chosen ones."""
+    """Returns what blocks the rejoin. The node waits for every node in ``chosen``."""
     cluster = Availability.of(home)
     if name in cluster.working and (not cluster.has_majority or any(each.source is None for each in cluster.stranded)):
         raise _NeedsNextStep

@@ -1,7 +1,7 @@
 """``gitquorum repair OWNER/REPO --node N``: shows the damage of a repository on one node, and what its repair would do.
 
-The repair may mean that the node rejoins. ``--yes`` runs it. The scrub does the same by itself; this command is for operators
-who do not want to wait for it.
+A repair may require the node to rejoin. ``--yes`` runs the repair. The scrub does the same automatically, so this command is
+for operators who do not want to wait for the scrub.
 """
 
 from contextlib import suppress
@@ -60,7 +60,7 @@ def repair(
 
 
 def _holders(node: ClusterNode, name: str) -> list[str]:
-    """The voters, or none if they are unknown. Raises ``CommandError`` for a repository that never existed."""
+    """Returns the voters, or an empty list if they are unknown. Raises ``CommandError`` if the repository never existed."""
     known = get(node.url, f"/repos/{quote(str(repository_name(name)))}/replicas", local=True)
     if known.status == 404:
         with suppress(CommandError):  # it may be an ID rather than a name

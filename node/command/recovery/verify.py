@@ -1,7 +1,7 @@
-"""``gitquorum verify``: every node checks all its data, or one repository, now. Then the replicas are compared.
+"""``gitquorum verify``: makes every node check all its data, or one repository, immediately. Then it compares the replicas.
 
-A node repairs what it finds by itself; this command reports it. Exit code 0: nothing was found and all replicas agree; 1:
-something was found (repaired or not), or the replicas differ.
+A node repairs damage by itself, and this command reports it. The exit code is 0 if nothing was found and all replicas agree.
+It is 1 if damage was found (repaired or not), or if the replicas differ.
 """
 
 import sys
@@ -91,9 +91,9 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> dict[str, Any]:
 
 
 def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = False) -> list[dict[str, Any]]:
-    """Every repository's position on each of its voters.
+    """Returns every repository's position on each of its voters.
 
-    While pushes run, the replicas may never be at the same version. So each must only reach the newest one of the first answer.
+    Under load, the replicas may never be at the same version. So each need only reach the highest version seen at the start.
     """
     replicas_of = _stored_replicas if by_id else _replicas
     names = [str(repository_name(name))] if name is not None else [repo["repo_id"] for repo in list_repos(url, sys.maxsize)[0]]
@@ -101,7 +101,7 @@ def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = F
     targets = {repo: max(each["version"] or 0 for each in replicas) for repo, replicas in found.items()}
 
     def worth_asking_again(repo: str) -> bool:
-        """Whether to query again. A busy voter may miss one query, but one whose scrub failed is down."""
+        """A busy voter may miss one query, so a retry is worthwhile. A voter whose scrub failed is considered down."""
         silent = {each["node_id"] for each in found[repo] if each["version"] is None}
         return _consistent(found[repo]) and not reached(repo) and silent <= answering
 
@@ -126,7 +126,7 @@ def _replicas(url: str, repo: str) -> list[dict[str, Any]]:
 
 
 def _stored_replicas(url: str, repository: str) -> list[dict[str, Any]]:
-    """Like ``_replicas``, by ID and in any state."""
+    """Like ``_replicas``, but finds the repository by ID, whatever its state."""
     found = stored(url, repository)
     held = {each.node: {"version": each.version, "digest": each.digest, "applied": each.applied} for each in found.copies}
     empty, silent = {"version": 0, "digest": "", "applied": 0}, dict.fromkeys(("version", "digest", "applied"))
@@ -144,7 +144,7 @@ def _add_references(url: str, reports: list[dict[str, Any]]) -> None:
 
 
 def _consistent(replicas: list[dict[str, Any]]) -> bool:
-    """Whether no version has two digests."""
+    """Whether all replicas that are at the same version have the same digest."""
     digests = {each["version"]: each["digest"] for each in replicas}
     return all(digests[each["version"]] == each["digest"] for each in replicas)
 

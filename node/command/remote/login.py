@@ -96,7 +96,7 @@ def logout(
         output.result({"url": None}, "not signed in")
         return
     store.remove(found)
-    store.configure_git()  # an include that remains no longer has a credential
+    store.configure_git()  # if the include cannot be removed, it is harmless without the credential
     output.result({"url": found.urls[0]}, f"signed out of {found.urls[0]}; the token stays valid until it is revoked")
     if following := store.find():
         output.progress(f"commands now use {following.urls[0]}")

@@ -52,7 +52,7 @@ def logins() -> list[Login]:
     file = folder() / "logins.json"
     try:
         return [Login(tuple(each["urls"])) for each in read_json(file) if each["urls"]]
-    except OSError:  # a service account may have no home, or that of another user
+    except OSError:  # a service account may have no home directory, or another user's
         return []
     except (ValueError, KeyError, TypeError) as error:
         raise CommandError(f"{file} is damaged; rename it, then run: gitquorum login URL") from error
@@ -77,7 +77,7 @@ def remove(login: Login) -> None:
 
 
 def configure_git() -> str:
-    """Includes ``gitconfig`` in the global git configuration while there is a login. Returns why that failed, or empty."""
+    """Includes ``gitconfig`` in the global git configuration as long as a login exists. Returns the error message, if any."""
     path = str(folder() / "gitconfig")
     action = ["--replace-all", "include.path", path] if logins() else ["--unset-all", "include.path"]
     command = ["git", "config", "--global", "--fixed-value", *action, path]
@@ -98,7 +98,7 @@ def _keep(kept: Sequence[Login]) -> None:
 
 
 def _git_settings(login: Login) -> str:
-    """The empty helper keeps other helpers from offering an old token, or from storing this one beyond a logout."""
+    """The empty helper keeps other helpers from offering an old token, or from keeping this token after a logout."""
     helper = f'!f() {{ test "$1" != get || cat {shlex.quote(str(login.credential_file))}; }}; f'
     sections = [f"[credential {_quoted(url)}]\n\thelper =\n\thelper = {_quoted(helper)}\n" for url in login.urls]
     if login.ca_file.exists():

@@ -1,4 +1,4 @@
-"""The URL of a node as a user types it, and where a token may be sent."""
+"""Parses a node's URL as a user types it, and decides where a token may be sent."""
 
 from ipaddress import ip_address
 from urllib.parse import quote, urlsplit
@@ -7,7 +7,7 @@ from node.command.output import CommandError, Exit
 
 
 def node_url(text: str) -> str:
-    """Returns the canonical URL, with https as the default. Errors do not repeat ``text``, which may contain a token."""
+    """Returns the canonical URL, with https as the default. Errors do not quote ``text``, which may contain a token."""
     invalid = CommandError("invalid node URL; write it like https://git.example.org", Exit.USAGE)
     text = text.strip()
     try:
@@ -31,6 +31,6 @@ def is_loopback(url: str) -> bool:
 
 
 def may_share_token(entry: str, peer: str) -> bool:
-    """Whether the token for ``entry`` may be sent to a peer that it lists. It never goes from TLS to plain text, nor to an
-    address that refers to a different machine on this host than on ``entry``."""
+    """Whether the token for the node ``entry`` may be sent to a peer that this node lists. It is never sent from TLS to plain
+    text. Without TLS, both URLs or neither must be on loopback, because loopback is a different machine on each host."""
     return peer.startswith("https:") or (entry.startswith("http:") and is_loopback(entry) == is_loopback(peer))

@@ -1,7 +1,7 @@
 """``gitquorum repo mirror``: keeps a plain git copy of a repository. It works from any node, even an isolated one.
 
-Git sends a password only after it was asked for one, and a node without a majority cannot ask: it does not know whether the
-repository is public. So the user's credential goes with the first request. It is passed in git's environment, where ``ps`` does
+Git sends a password only when challenged, and a node without a majority cannot challenge it: the node does not know whether the
+repository is public. So the credential is sent with the first request. It is passed in git's environment, where ``ps`` does
 not show it.
 """
 
@@ -62,7 +62,7 @@ def mirror(
 
 
 def _is_mirror(folder: Path, repository: RepositoryName) -> bool:
-    """Whether the folder mirrors this repository, from any node. Fetching into another one would prune its refs."""
+    """Whether the folder mirrors this repository, from any node. A fetch into an unrelated repository would prune its refs."""
     asked = ["git", f"--git-dir={folder}", "config", "remote.origin.url"]
     said = subprocess.run(asked, capture_output=True, text=True, check=False).stdout.strip()
     return said.lower().endswith(f"/{repository.key}.git")

@@ -18,7 +18,7 @@ from node.protocol.model.register import Register
 
 
 def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *, local: bool) -> None:
-    """Raises ``CommandError``; after the result, if a large file is missing."""
+    """Raises ``CommandError``. If a large file is missing, the result is printed before the error is raised."""
     name = repository_name(repository)
     target = folder or Path(f"{name.name}.git")
     if target.exists():
@@ -53,7 +53,7 @@ def _save_objects(source: Source, register: Register, files: Folder, target: Pat
 
 
 def _save_large_files(source: Source, register: Register, files: Folder, target: Path) -> int:
-    """Puts them where git-lfs keeps them. Returns how many are missing."""
+    """Saves the large files in git-lfs's object directory. Returns how many are missing."""
     lacking = 0
     for sha256, listed in register.files.items():
         if not source.copy_file(register.repository, listed.file, files):

@@ -16,7 +16,7 @@ from node.command.repo.repositories import counted, path_of, repository_name
 from node.command.writes import settled, write
 
 WAIT_S, POLL_S = 30.0, 0.2
-"""How long the command waits for the outpost. The nodes continue without it."""
+"""How long the command waits for the outpost. The nodes carry on even after the command stops waiting."""
 WRITE_S = 60.0
 
 _AT_HOME = ("-c", "http.extraHeader=X-Gitquorum-Consistency: linearizable")
@@ -70,7 +70,7 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
 
 
 def survey(nodes: Sequence[Shown], count_max: int) -> list[Shown]:
-    """Lists outposts for ``status``. Queries one node per region, since only a region knows its outposts in a partition."""
+    """Lists outposts for ``status``. Queries one node per region, as during a partition each knows only its own outposts."""
     urls = {region: node["url"] for node in nodes if (region := (node["health"] or {}).get("region"))}
     found: dict[str, Shown] = {}
     for region, url in urls.items():
@@ -100,7 +100,7 @@ def _commands(conflict: Shown) -> list[str]:
     git, kept, ref = ("git", *_AT_HOME) if conflict["held"] else ("git",), conflict["name"], conflict["ref"] or ""
     if not ref.startswith("refs/heads/"):
         return [join((*git, "fetch", "origin", kept)), join((*git, "push", "origin", f":{kept}"))]
-    if not conflict.get("ref_exists", True):  # the pull would fail, and the push would then store HEAD in its place
+    if not conflict.get("ref_exists", True):  # the pull would fail, and the push would then recreate the ref from HEAD
         create = (*git, "push", "--atomic", "origin", f"{conflict['oid']}:{ref}", f":{kept}")
         return [join((*git, "fetch", "origin", kept)), join(create)]
     pull = (*git, "pull", "--no-rebase", "--no-edit", "origin", ref, kept)

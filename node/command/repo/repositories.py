@@ -133,7 +133,7 @@ def list_repos(url: str, count_max: int) -> tuple[list[dict[str, Any]], bool]:
         if not answer.ok:
             raise refuse(answer, "repositories cannot be listed")
         found += answer.body.get("repositories", [])
-        following = next_page(answer.link)  # behind a proxy its path repeats the prefix that ``url`` has
+        following = next_page(answer.link)  # behind a proxy, the link's path repeats the prefix that is already in ``url``
         path = following and f"/repos?{following.partition('?')[2]}"
     return found[:count_max], path is not None or len(found) > count_max
 

@@ -12,7 +12,7 @@ from node.command.repo.repositories import path_of, repository_name
 from node.common.text.printable import printable
 
 SEARCH_S = 40.0
-"""Longer than a node waits for a worker and for git."""
+"""Must exceed the time that a node waits for a worker and for git."""
 
 
 def search(

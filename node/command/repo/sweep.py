@@ -67,7 +67,7 @@ def _ended(url: str, path: str, name: str, wait_s: float) -> dict[str, Any] | No
     began_at = time.monotonic()
     while (spent_s := time.monotonic() - began_at) < wait_s:
         time.sleep(min(max(POLL_S, spent_s / 10), POLL_S_MAX, wait_s - spent_s))
-        with suppress(NodeSilent):  # it may be restarting
+        with suppress(NodeSilent):  # the node may be restarting
             state = get(url, path)
             if state.ok and not state.body["running"]:
                 return dict(state.body)

@@ -16,7 +16,7 @@ from node.command.repo.repositories import path_of, repository_name
 from node.command.writes import settled, write
 
 RESTORE_TIMEOUT_S = 600.0
-"""During a sweep the node packs the restored objects again."""
+"""The timeout is long because, during a sweep, the node has to repack the restored objects."""
 
 Entry = dict[str, Any]
 
@@ -76,7 +76,7 @@ def restore_ref(
 
 
 def _latest(url: str, name: str, ref: str) -> Entry:
-    """Returns the last update of the one ref that has ever had this full or short name."""
+    """Returns the last update of the ref with this full or short name. Exactly one ref in the history must match."""
     names = [ref] if ref.startswith("refs/") else [f"refs/heads/{ref}", f"refs/tags/{ref}", *[f"refs/{ref}"] * ("/" in ref)]
     found = [entry for each in names for entry in islice(_entries(url, name, each), 1)]
     if not found:

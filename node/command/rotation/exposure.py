@@ -1,4 +1,4 @@
-"""Tells the operator what a removed machine still holds."""
+"""Tells the operator which secrets a removed machine still holds."""
 
 
 def after_removal(node: str, *, tls: bool) -> str:

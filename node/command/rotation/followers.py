@@ -15,7 +15,7 @@ from node.hooks.backlog import id_of
 from node.hooks.signatures import secret_of
 
 NAMES_MAX = 50
-"""The text shows this many clients. JSON has all."""
+"""The text output shows at most this many clients. The JSON output lists all of them."""
 
 LOCKED_OUT: dict[Kind, str] = {
     "ca": "Every client refuses to connect until it has the new ca.pem.",
@@ -40,7 +40,7 @@ _EXEC = {"compose": "docker compose exec node-1", "helm": "kubectl exec POD --"}
 
 
 def describe(kind: Kind, keys: Sequence[SharedKey], survey: Survey, files: Sequence[Path]) -> tuple[dict[str, Any], list[str]]:
-    """Returns the fields for JSON, and the lines for people. The list is ``None`` if no node can be asked for it."""
+    """Returns the JSON fields and the text lines. The list of hooks or clients is ``None`` if no node can provide it."""
     name, rotating = "hooks" if kind == "hook" else "clients", len(keys) > 1
     lines = [(_DURING if rotating else _AFTER)[kind].format(file=files[0] if files else "a node's ca.pem")]
     try:
@@ -53,7 +53,7 @@ def describe(kind: Kind, keys: Sequence[SharedKey], survey: Survey, files: Seque
         clients = _clients(url, "keys" if kind == "ssh" else "tokens")
     except (CommandError, NodeSilent) as error:
         source = "POD" if survey.layout == "helm" else survey.holders[0].name
-        command = f"gitquorum {kind} rotate" + ("" if rotating else f" --copy-from {source}")  # it finds nothing to write
+        command = f"gitquorum {kind} rotate" + ("" if rotating else f" --copy-from {source}")  # a rerun changes nothing
         later = f"{_EXEC[survey.layout]} {command}" if survey.layout in _EXEC else command
         return {name: None}, [*lines, f"the {name} are not listed ({error}); to list them: {later}"]
     more = f", and {len(clients) - NAMES_MAX:,} more (see --json)" if len(clients) > NAMES_MAX else ""
@@ -66,7 +66,7 @@ def _clients(url: str, field: str) -> list[str]:
 
 
 def _hooks(url: str, key: bytes) -> list[dict[str, str]]:
-    """The secrets are derived here, so no node sends them. Slack checks no signatures."""
+    """Derives the hooks' secrets locally, so that no node has to send them. Skips Slack, which checks no signatures."""
     answer = get(url, "/hooks")
     if not answer.ok:
         raise refuse(answer, "hooks cannot be listed")

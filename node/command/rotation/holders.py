@@ -1,8 +1,8 @@
 """Finds everything that holds the shared keys: folders on this machine, and the nodes on other machines.
 
-A folder is read and written directly, so its node may be down. Other nodes are asked (``crypto/key_exchange.py``). Their names
-and public keys come from a node of this machine, which confirms them with a majority. A stored list is never trusted with a
-secret, because it may still include a removed machine.
+A folder is read and written directly, so its node may be down. Other nodes are queried (``crypto/key_exchange.py``). Their
+names and public keys come from a node on this machine, which confirms them with a majority. Secrets are never sent on the basis
+of a stored list, because that list may still include a removed machine.
 """
 
 from base64 import b64decode
@@ -41,7 +41,7 @@ class Holder:
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """The holders, those on this machine first."""
+    """The holders of the keys. Those on this machine come first."""
 
     holders: Sequence[Holder]
     silent: Mapping[str, str] = field(default_factory=dict)
@@ -84,7 +84,7 @@ def _of_nodes(home: Home) -> Survey:
         except KeyRefused as refused:
             reason = f"not asked, because {place.id} cannot confirm who is a member: {refused}"
             continue
-        if own.key_file != state_of(config.private_key):  # a copy that is made for staging must not change production
+        if own.key_file != state_of(config.private_key):  # a staging copy of the folder must not change production
             reason = f"left alone, because this folder is only a copy of the one that {place.id} runs from"
             return Survey(list(here.values()), dict.fromkeys(sorted(members), reason), urls)
         others = {node: address for node, address in own.members.items() if node not in here}
@@ -115,7 +115,7 @@ class _Caller:
     key: Ed25519PrivateKey
 
     def holder(self, member: tuple[str, Address]) -> Holder | str:
-        """Returns the reason if the node cannot be asked."""
+        """Returns the holder for a member, or the reason why the member cannot be queried."""
         try:
             answer = self.send(*member)
         except KeyRefused as refused:

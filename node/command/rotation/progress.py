@@ -26,7 +26,7 @@ class Progress:
 
     @property
     def keys(self) -> tuple[SharedKey, ...]:
-        """The old and the new key during a rotation, otherwise the only one. It is meaningless in a conflict."""
+        """The old and the new key during a rotation, and otherwise the single key. The result is meaningless in a conflict."""
         return max((each.keys for each in self.holdings.values()), key=len, default=())
 
     @property
@@ -50,7 +50,7 @@ class Progress:
 
     @property
     def groups(self) -> dict[tuple[str, ...], list[str]]:
-        """The nodes that have the same keys, by their fingerprints."""
+        """Groups the nodes by the fingerprints of their keys."""
         groups: dict[tuple[str, ...], list[str]] = {}
         for node, each in self.holdings.items():
             groups.setdefault(each.fingerprints, []).append(node)

@@ -1,6 +1,6 @@
 """The steps of a rotation, which are the same for every kind of key.
 
-Each step reads what the nodes have, and writes only what is missing. So it can be interrupted anywhere, and run again on any
+Each step reads the nodes' keys, and writes only what is missing. So it can be interrupted at any point, and run again on any
 node's machine.
 """
 
@@ -104,7 +104,7 @@ class Rotation:
                 raise CommandError(f"{node} cannot follow a rotation: {holding.obstacle}")
 
     def begin(self) -> None:
-        """Gives every node the new key beside the old one. Continues a rotation that has begun."""
+        """Gives every node the new key in addition to the old key. Resumes a rotation that is already in progress."""
         progress = self._checked()
         keys = progress.keys if progress.rotating else (*progress.keys, new_key(self._kind))
         nodes = progress.lacking if progress.rotating else list(progress.holdings)
@@ -125,13 +125,13 @@ class Rotation:
         if progress.lacking:
             raise CommandError(f"the new {self._title} is missing on {', '.join(progress.lacking)}; run: {self._command}")
         nodes = [node for node in progress.holdings if node not in progress.finished]
-        if self._kind == "ca":  # commands on a node's machine trust its ca.pem, so the old CA stays there while it is in use
+        if self._kind == "ca":  # commands on a node's machine trust its ca.pem, so keep the old CA there while it is in use
             self._require_done(self._write(progress.keys, nodes, switch=True), again)
             time.sleep(POLL_S)
         self._apply(progress.keys[1:], nodes, f"the old {self._title} is dropped", again)
 
     def replace(self, confirm: Callable[[str], bool]) -> None:
-        """Gives every node a new key, without an overlap."""
+        """Gives every node a new key, with no period in which both keys are valid."""
         has_one = any(each.keys or each.damage for each in self._progress.holdings.values())
         if has_one and not confirm(f"Replace the {self._title}? {followers.LOCKED_OUT[self._kind]}"):
             raise CommandError(f"the {self._title} is unchanged")
@@ -139,7 +139,7 @@ class Rotation:
         self._apply((key,), self._progress.holdings, f"the {self._title} is new ({key.fingerprint})", again)
 
     def copy_from(self, name: str) -> None:
-        """Gives every node the keys of that one."""
+        """Copies the keys of the node ``name`` to every node."""
         holdings, silent = self._progress.holdings, self._survey.silent
         source = name if name in holdings or name in silent else f"node-{name}"
         if source in silent:
@@ -165,7 +165,7 @@ class Rotation:
         return f"{self._command} --copy-from {quote(source)}"
 
     def _apply(self, keys: Keys, nodes: Collection[str], done: str, again: str) -> None:
-        """The followers are listed first, because a new CA interrupts this command's own requests for a moment."""
+        """Lists the affected hooks and clients first, because a new CA briefly interrupts this command's own requests."""
         files = [each.files.path(self._kind) for each in self._holders if each.files]
         fields, lines = followers.describe(self._kind, keys, self._survey, files)
         failed = {**self._survey.silent, **self._write(keys, nodes)}
@@ -177,7 +177,7 @@ class Rotation:
         self._require_done(failed, again)
 
     def _write(self, keys: Keys, nodes: Collection[str], *, switch: bool = False) -> dict[str, str]:
-        """Returns the other machines' nodes that failed, with the reason. A failure on this machine ends the command."""
+        """Returns the remote nodes where the write failed, with the reasons. A failure on this machine ends the command."""
         failed = {}
         for holder in (each for each in self._holders if each.name in nodes):
             try:

@@ -32,7 +32,7 @@ class Sample:
     encrypted: bool | None = None
     """Whether ``data_dir`` lies on an encrypted disk; ``None`` if that cannot be determined."""
     pre_receive: str = ""
-    """The SHA-256 of the program that validates pushes, or why it cannot be read. Empty if there is no such program."""
+    """The SHA-256 of the program that validates pushes, or why it cannot be read. It is empty if there is no such program."""
 
 
 class Sampler:
@@ -64,7 +64,7 @@ class Sampler:
 
 
 def read_sample(config: Config) -> Sample:
-    """Takes one sample. CPU usage is the mean since the previous sample, and 0 in a process's first one."""
+    """Takes one sample. CPU usage is the mean since the previous sample, and is 0 in the first sample of a process."""
     return Sample(
         cpu_percent=min(100.0, max(0.0, psutil.cpu_percent(interval=None))),
         memory_percent=psutil.virtual_memory().percent,

@@ -11,11 +11,11 @@ from node.protocol.reads.staleness import Instant
 VERSION = __version__
 
 TCP_NOTSENT_LOWAT = 25
-"""Linux's value. A Python that was built with old kernel headers, such as conda-forge's, lacks the name."""
+"""The value on Linux. A Python that was built with old kernel headers, such as conda-forge's, lacks this constant."""
 
 
 class SystemClock:
-    """Monotonic seconds for deadlines, wall time for people."""
+    """Provides monotonic time for deadlines, and wall-clock time for display."""
 
     def now(self) -> float:
         return time.monotonic()
@@ -28,8 +28,6 @@ class SystemClock:
 
 
 class SystemEntropy:
-    """The operating system's randomness."""
-
     def __init__(self) -> None:
         self._random = SystemRandom()
 
@@ -37,5 +35,5 @@ class SystemEntropy:
         return self._random.random() * upper
 
     def txn_id(self) -> TxnId:
-        """80 random bits after a date, so that ids sort roughly by time and never repeat."""
+        """Returns a date followed by 80 random bits, so that ids sort roughly by time and never repeat."""
         return TxnId(f"{time.strftime('%Y%m%d', time.gmtime())}-{secrets.token_hex(10)}")

@@ -1,1 +1,1 @@
-"""Users' text: reads the files that they save, and escapes what is shown on a terminal."""
+"""Handles text from users: reads the files that they save, and escapes text that is shown on a terminal."""

@@ -63,7 +63,7 @@ def read_limited(file: BinaryIO, name: Path | str, bytes_max: int = BYTES_MAX) -
 def decode(content: bytes, name: Path | str, *, errors: str = "strict") -> str:
     """Decodes UTF-8, UTF-16 or UTF-32, drops byte order marks, and ends lines with LF.
 
-    ``errors="replace"`` suits keys and certificates, where only comments can be other than ASCII.
+    ``errors="replace"`` suits keys and certificates, where only comments can contain non-ASCII characters.
     """
     encoding = json.detect_encoding(content).removesuffix("-sig")
     try:
@@ -76,7 +76,7 @@ def decode(content: bytes, name: Path | str, *, errors: str = "strict") -> str:
 
 
 def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """``json`` would silently keep the last value."""
+    """Rejects a key that appears twice with different values. ``json`` would silently keep the last value."""
     found: dict[str, Any] = {}
     for key, value in pairs:
         if found.setdefault(key, value) is not value and found[key] != value:

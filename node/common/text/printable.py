@@ -8,7 +8,7 @@ _JOINERS = "\u200c\u200d"
 
 
 def printable(text: str, keep: str = "") -> str:
-    """Writes such characters as Python does (``\\x1b``, ``\\u202e``), except those in ``keep``."""
+    """Escapes unprintable characters as Python does (``\\x1b``, ``\\u202e``), except those in ``keep``."""
     if text.isprintable():
         return text
     keep += _JOINERS
@@ -16,5 +16,5 @@ def printable(text: str, keep: str = "") -> str:
 
 
 def printable_lines(text: str) -> str:
-    """Keeps line feeds and tabs."""
+    """Like ``printable``, but keeps line feeds and tabs."""
     return printable(text, "\n\t")

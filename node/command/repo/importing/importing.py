@@ -3,8 +3,8 @@
 1. Stock git reads the source, with this user's own settings and passwords. ``selection.py`` chooses the refs.
 2. The new repository is created, so that a bad name or a missing right is reported before a long download.
 3. Stock git downloads everything into a temporary folder.
-4. One push writes all refs, or none (``push.py``). A node takes 25,000 refs at once; if there are more, branches come last.
-5. Large files follow. They come last, so that one which the source has lost does not stop the push (L4).
+4. One atomic push writes all refs (``push.py``). A node accepts 25,000 refs per push; if there are more, branches come last.
+5. Large files are uploaded last, so that a file which the source has lost does not block the push (L4).
 
 The new repository is deleted if a step fails, so that a partial import never looks complete. If the command is killed, the next
 run resumes from what was written (``resumption.py``), and deletes nothing.
@@ -62,7 +62,7 @@ def import_(
 
     def reached(newer: int) -> None:
         nonlocal version
-        version += newer == version + 1  # otherwise another client has written too
+        version += newer == version + 1  # a larger step means that another client has written too
 
     try:
         limits = get(url, path_of(repository)).body.get("limits", {})

@@ -1,7 +1,7 @@
 """Sends one atomic push that creates many refs.
 
-``git push`` would compare the tags with each other first: with 25,000 of them, that takes minutes. Here they are only listed,
-and the pack is sent as it was downloaded.
+``git push`` would first compare the tags with each other, which takes minutes for 25,000 tags. This module only lists them,
+and sends the pack as it was downloaded.
 Reference: gitprotocol-pack(5).
 """
 
@@ -32,7 +32,7 @@ def push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output
     """Returns once a quorum has stored everything. ``pack`` is ``None`` if the repository already has all objects.
 
     Raises:
-        CommandError: UNKNOWN if the refs may still appear; with any other code they certainly will not.
+        CommandError: UNKNOWN if the refs may still be created. Any other code means that they certainly will not be.
     """
     connection = Connection(url, SILENCE_S)
     head = _commands(refs) + (b"" if pack else EMPTY_PACK)

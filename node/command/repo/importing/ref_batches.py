@@ -12,11 +12,11 @@ from node.command.repo.importing.push import push
 from node.protocol.model.change import UPDATES_PER_REQUEST_MAX
 
 COMMANDS_BYTES_MAX = 3 * 1024**2
-"""Less than ``Config.push_commands_bytes_max``."""
+"""Must be less than ``Config.push_commands_bytes_max``."""
 REF_BYTES = 100
 """The size of a push command, excluding its ref name."""
 SPLIT_MIN = 1000
-"""A batch of up to this many refs is not split, because its size cannot be why it is slow."""
+"""A batch of up to this many refs is not split, because it is too small for its size to cause a timeout."""
 TRIES = 5
 PAUSE_S = 1.0
 SETTLED_S = 60.0
@@ -24,8 +24,8 @@ SETTLED_S = 60.0
 
 
 def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, str]]:
-    """Splits refs into batches of one push each. Branches come last, because a clone is empty without them. ``head`` is the
-    first branch; otherwise the node would make another one the default."""
+    """Splits refs into batches of one push each. Branches come last, because a clone is empty without them. ``head`` is
+    the first branch, because the node would otherwise make another branch the default."""
     portion: dict[str, str] = {}
     size = 0
     for ref in sorted(refs, key=lambda ref: (ref.startswith("refs/heads/"), ref != head)):
@@ -69,7 +69,7 @@ def _push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, outpu
 
 
 def _push_patiently(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output: Output) -> None:
-    """Retries a push without a pack while a slow node is still writing the objects that an earlier push brought."""
+    """Retries a push that has no pack, for as long as a slow node is still writing the objects from an earlier push."""
     give_up_at = time.monotonic() + SETTLED_S
     while True:
         try:
@@ -82,7 +82,7 @@ def _push_patiently(url: str, name: str, refs: Mapping[str, str], pack: Path | N
 
 
 def _outcome(url: str, said: str) -> str:
-    """Polls the transaction URL in an error message. Returns ``committed`` or ``aborted``, or empty after a timeout."""
+    """Polls the transaction URL in an error message. Returns ``committed``, ``aborted``, or an empty string on timeout."""
     found = re.search(r"/transactions/\S+", said)
     give_up_at = time.monotonic() + SETTLED_S
     while found and time.monotonic() < give_up_at:

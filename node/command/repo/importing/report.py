@@ -1,4 +1,4 @@
-"""The list of omissions that ends an import or a restore."""
+"""Formats the list of omissions that is printed at the end of an import or a restore."""
 
 from collections.abc import Sequence
 

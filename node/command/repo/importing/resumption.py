@@ -1,7 +1,7 @@
 """Recognizes the repository of an import that was killed, so that the same command can finish it.
 
-Such a repository was created with the source's default branch, which ``repo create`` never names. Its history only creates
-refs, and each of them still has the source's value. Anything else is left alone.
+Such a repository was created with the source's default branch, which ``repo create`` never specifies. Its history only creates
+refs, and each ref still has the same value as in the source. Any other repository is left alone.
 """
 
 from typing import Any
@@ -18,7 +18,7 @@ def imported_refs(url: str, repository: RepositoryName, head: str | None, listin
     """The refs that an earlier run has written. ``listing`` is the output of ``git ls-remote`` for the source.
 
     Raises:
-        CommandError: the repository may be something else.
+        CommandError: the repository may not come from an interrupted import.
     """
     path = path_of(repository)
     created, *later = _all(url, f"{path}/history?limit={HISTORY_PAGE}", "changes", "since") or [{}]

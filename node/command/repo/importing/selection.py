@@ -21,7 +21,7 @@ class Selection:
     left_out: list[str] = field(default_factory=list)
 
     def accepts(self, ref: str) -> bool:
-        """Whether to import a ref, including one that was created after the listing."""
+        """Whether to import a ref. This also works for a ref that was created after the listing."""
         return not _refusal(ref, self.level)
 
     @property

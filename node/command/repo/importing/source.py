@@ -17,7 +17,7 @@ def list_refs(source: str) -> str:
 
 
 def branch_in(listing: str) -> str | None:
-    """Returns the default branch in ``git ls-remote --symref`` output, or ``None``. Without a symref, matches HEAD's commit."""
+    """Returns the default branch in ``git ls-remote --symref`` output, if any. The fallback is a branch at HEAD's commit."""
     refs, pointed = {}, None
     for line in filter(None, listing.split("\n")):
         value, _, ref = line.partition("\t")
@@ -34,7 +34,7 @@ def branch_in(listing: str) -> str | None:
 def download(source: str, copy: Path, selection: Selection, output: Output) -> tuple[dict[str, str], Path | None]:
     """Returns the selected refs with their values, and one pack with all objects."""
     output.progress(f"reading {shown(source)}")
-    # A clone takes branches and tags by itself. Without --no-local it would copy a local repository file by file.
+    # A clone fetches branches and tags by default. Without --no-local it would copy a local repository file by file.
     others = [f"--config=remote.origin.fetch=+{pattern}:{pattern}" for pattern in selection.patterns]
     _git(
         "-c", "clone.defaultRemoteName=origin", "clone", "--bare", "--no-local", "--template=", *others, "--", source, str(copy)
@@ -74,7 +74,6 @@ def shown(source: str) -> str:
 
 
 def _git(*arguments: str) -> str:
-    """Runs git and returns its output."""
     if (done := _run(*arguments)).returncode != 0:
         what = next(word for word in arguments if word in ("ls-remote", "clone", "for-each-ref", "repack"))
         raise CommandError(f"git {what} failed, for the reason above")
