@@ -34,7 +34,7 @@ def add(url: NodeUrl, name: Name, receiver: Url, repos: Repos, output: Output, f
     except CommandError as error:
         if error.code is not Exit.UNKNOWN:
             raise
-        raise CommandError(f"{error}; if the hook exists, remove it and add it again for a secret", Exit.UNKNOWN) from error
+        raise CommandError(f"{error}; if the hook exists, remove and re-add it to get a new secret", Exit.UNKNOWN) from error
     lines = [
         f"{name} sends events of {', '.join(made['repos'])} to {made['target']}. Its receiver checks them with",
         f"  {made['secret']}      (shown once)",

@@ -219,7 +219,7 @@ class Run:
             rights.protections.finish(name)
             return False
         if stranger := rights.stranger(name):
-            raise CommandError(f"{stranger} of this cluster could read it; if that is right, add --trust-names")
+            raise CommandError(f"{stranger} of this cluster could read it; if that is intended, add --trust-names")
         with objects_of(self._folder, wanted) as objects:
             pack = objects.pack(set(refs.values())) if refs else None
             if found is None:

@@ -136,7 +136,7 @@ def _vacated(values: Values, release: str, removed: Sequence[str]) -> list[int]:
             raise CommandError(f"--removed: this release has no node {name!r}; it has: {known}", Exit.USAGE)
     vacated = [ordinal for ordinal, names in enumerate(nodes) if names[-1] in removed]
     if vacated and len(vacated) == len(nodes):
-        raise CommandError("--removed names every node, but a cluster always keeps one", Exit.USAGE)
+        raise CommandError("--removed names every node, but a cluster needs at least one", Exit.USAGE)
     return vacated
 
 

@@ -22,7 +22,7 @@ def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *,
     name = repository_name(repository)
     target = folder or Path(f"{name.name}.git")
     if target.exists():
-        raise CommandError(f"{target} exists, and --id updates no mirror: name a new folder", Exit.USAGE)
+        raise CommandError(f"{target} exists, and --id cannot update a mirror: name a new folder", Exit.USAGE)
     with closing(Source(url, local=local)) as source, tempfile.TemporaryDirectory() as path, writing(Path(path)) as files:
         if (found := source.snapshot(name.key)) is None:
             where = "this node has no copy of" if local else "there is no"

@@ -54,7 +54,7 @@ def fork(
         raise CommandError(f"{name} exists already, and is left as it is: the second name must be a new one")
     if answer.status == 404 and get(url, path_of(repository_name(parent))).ok:
         raise CommandError(
-            f"{name} is outside your namespace: begin its name with your account's, or ask an admin", Exit.NOT_FOUND
+            f"{name} is outside your namespace: begin its name with your account name, or ask an admin", Exit.NOT_FOUND
         )
     if answer.status == 404:
         raise CommandError(f"{parent} was not found; see: gitquorum repo list", Exit.NOT_FOUND)

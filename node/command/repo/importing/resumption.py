@@ -28,7 +28,7 @@ def imported_refs(url: str, repository: RepositoryName, head: str | None, listin
         if updates == len(refs) and {f"{oid}\t{ref}" for ref, oid in refs.items()}.issubset(listing.split("\n")):
             return set(refs)
     raise CommandError(
-        f"{repository} exists already; import into a new name. If it is what an interrupted import has left, first run: "
+        f"{repository} exists already; import into a new name. If it is left over from an interrupted import, first run: "
         f"gitquorum repo delete {repository}"
     )
 
