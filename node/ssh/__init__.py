@@ -1,1 +1,1 @@
-"""The SSH transport. Each connection has its own process, so that encryption cannot stall voting. It makes no decisions."""
+"""The SSH transport. Each connection has its own process, so that encryption cannot stall voting. Policy stays in the node."""

@@ -47,7 +47,7 @@ SIGNATURES = (
 
 KEEPALIVE_S = 30
 WINDOW_BYTES = 1024**2
-"""How far a client may send ahead in one command. The process buffers four times as much for each command."""
+"""How many unacknowledged bytes a client may send per command. The process buffers four times as much per command."""
 UNSENT_BYTES_MAX = 256 * 1024
 """Limits unsent data in the kernel. With megabytes buffered there, a slow client would seem idle for a minute."""
 LINGER_S = 2.0
@@ -84,7 +84,7 @@ def options_of(host_keys: Sequence[str]) -> Options:
 
 
 async def serve(options: Options, client: socket.socket, line: socket.socket) -> None:
-    """Serves the connection until the client or the node disconnects. Modifies ``options``, this process's own copy."""
+    """Serves the connection until the client or the node disconnects. Modifies this process's copy of ``options``."""
     loop, server = asyncio.get_running_loop(), Server(line)
     loop.set_exception_handler(lambda _, context: server.broke(context.get("exception") or context["message"]))
     client.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
@@ -96,7 +96,7 @@ async def serve(options: Options, client: socket.socket, line: socket.socket) ->
 
 
 class _Connection(asyncssh.SSHServerConnection):
-    """Adds back-pressure: asyncssh fills the client's window however full the socket is, and PuTTY's window is 2 GB."""
+    """Adds back-pressure: asyncssh fills the client's window even if the socket is full, and PuTTY's window is 2 GB."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: Options, has_room: asyncio.Event) -> None:
         super().__init__(loop, options)
@@ -109,7 +109,7 @@ class _Connection(asyncssh.SSHServerConnection):
         self._has_room.set()
 
     async def reload_config(self) -> None:
-        """Does nothing, since no setting depends on the user name. asyncssh would start a thread to reload them all."""
+        """Does nothing, since no setting depends on the user name. The default starts a thread to reload the settings."""
 
 
 class Server(asyncssh.SSHServer):
@@ -142,7 +142,7 @@ class Server(asyncssh.SSHServer):
         return True
 
     async def validate_public_key(self, username: str, key: asyncssh.SSHKey) -> bool:
-        """Also called for keys that are only offered, so ``verify`` is wrapped to record which key really signed (S1)."""
+        """This is also called for keys that are merely offered, so it wraps ``verify`` to record which key signed (S1)."""
         fingerprint, verify = fingerprint_of(key.public_data), key.verify
 
         def noting(data: bytes, sig: bytes) -> bool:

@@ -37,7 +37,7 @@ class ForkServer:
         """Forks a process for the connection, and returns a socket to that process. The caller closes both sockets.
 
         Raises:
-            OSError: there are no descriptors left, or hundreds of connections wait for their process.
+            OSError: no file descriptors are left, or hundreds of connections are already waiting for a process.
         """
         line = self._line or self._start(host_keys)
         if self._idle is not None:
@@ -54,7 +54,7 @@ class ForkServer:
         return ours
 
     def retire(self) -> None:
-        """Lets the fork server exit. Open connections continue, and the next one starts a new fork server."""
+        """Lets the fork server exit. Open connections continue, and the next connection starts a new fork server."""
         if self._line is not None:
             self._line.close()
         if self._idle is not None:
@@ -88,7 +88,7 @@ class ForkServer:
                 if code := await process.wait():
                     log.error("ssh process ended", reason=f"exit code {code}")
             finally:
-                if process.returncode is None:  # the node stops
+                if process.returncode is None:  # the node is stopping
                     process.kill()
                     await process.wait()
         finally:

@@ -7,12 +7,12 @@ import msgspec
 
 BYTES_MAX = 16 * 1024
 TEXT_MAX = 1000
-"""The maximum length, in characters, of a text from or to a client."""
+"""The maximum length, in characters, of any text that is sent to or received from a client."""
 
 SIGN_IN_S = 120
-"""The same as in sshd: the user may have to compare the host key and type a passphrase."""
+"""The same timeout as in sshd: the user may have to compare the host key and type a passphrase."""
 KEYS_MAX = 20
-"""How many keys a client may offer. An agent may hold a dozen."""
+"""How many keys a client may offer. An SSH agent may hold a dozen keys."""
 COMMANDS_MAX = 10
 """The maximum number of concurrent commands on one connection."""
 
@@ -50,13 +50,13 @@ class Exit(msgspec.Struct, frozen=True, tag=True):
 
 
 class Goodbye(msgspec.Struct, frozen=True, tag=True):
-    """The node closes the connection. The reason is sent to the client."""
+    """Announces that the node is closing the connection. The reason is sent to the client."""
 
     reason: str
 
 
 class Broke(msgspec.Struct, frozen=True, tag=True):
-    """The process has met an internal error."""
+    """The connection's process has encountered an internal error."""
 
     reason: str
 

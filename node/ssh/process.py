@@ -1,6 +1,6 @@
 """The fork server: it loads asyncssh once and forks a child for each connection, as sshd does.
 
-Its stdin is a socket. The first packet holds the host keys, and each later one a client's connection and a socket to the node.
+Its stdin is a socket. The first packet carries the host keys. Each later packet carries a client's socket and a node socket.
 A client can slow down, exhaust or crash only its own child.
 """
 
@@ -21,13 +21,13 @@ from node.ssh.connection import Options, options_of, serve
 
 NICE = 5
 MEMORY_BYTES = 64 * 1024**2
-"""What a child may allocate."""
+"""How much memory a child may allocate."""
 
 
 def main() -> None:
-    logging.disable()  # a client could fill the node's log, which is JSON
+    logging.disable()  # otherwise a client could flood the node's JSON log
     os.nice(NICE)
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps them
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the children
     node = socket.socket(fileno=0)
     options = options_of(node.recv(ipc.BYTES_MAX).decode().split("\0"))
     memory_bytes = psutil.Process().memory_info().data + MEMORY_BYTES
@@ -55,7 +55,7 @@ def _child(options: Options, memory_bytes: int, client: socket.socket, line: soc
     try:
         resource.setrlimit(resource.RLIMIT_DATA, (memory_bytes, memory_bytes))
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-        signal.alarm(ipc.SIGN_IN_S + 5)  # ends it even if its loop is stuck
+        signal.alarm(ipc.SIGN_IN_S + 5)  # kills the child even if its event loop is stuck
         asyncio.new_event_loop().run_until_complete(serve(options, client, line))
     except Exception:
         ipc.send(line, ipc.Broke(traceback.format_exc()[-ipc.TEXT_MAX :]))

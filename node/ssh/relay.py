@@ -11,7 +11,7 @@ from node.ssh.ipc import TEXT_MAX, Command, Exit
 
 READ_BYTES = 256 * 1024
 ALL_BYTES = 2**30
-"""Each read drains the buffer, because asyncssh reopens the client's whole window on any read, however much is left."""
+"""Each read drains the buffer, because asyncssh reopens the client's whole window on any read, even if data is left unread."""
 
 NODE_GONE = Exit(1, "ERROR: this node has ended the command, or has stopped: a push may or may not have been committed")
 
@@ -33,7 +33,7 @@ async def relay(line: socket.socket, has_room: asyncio.Event, process: Process) 
         )
         await asyncio.wait((down, closed), return_when=asyncio.FIRST_COMPLETED)
         process.close()
-        await closed  # the client has all output. Until then the node counts the command as running
+        await closed  # until the client has received all output, the node counts the command as running
         for task in (up, down):
             task.cancel()
         for task in (up, down):
@@ -46,7 +46,7 @@ async def _up(process: Process, data: socket.socket) -> None:
     loop = asyncio.get_running_loop()
     try:
         while piece := await process.stdin.read(ALL_BYTES):
-            with suppress(ConnectionError):  # the node has refused, but the client may notice only after sending everything
+            with suppress(ConnectionError):  # the node refused the command, but the client may keep sending to the end
                 await loop.sock_sendall(data, piece)
     finally:
         data.shutdown(socket.SHUT_WR)
@@ -54,7 +54,7 @@ async def _up(process: Process, data: socket.socket) -> None:
 
 async def _down(process: Process, data: socket.socket, exits: socket.socket, has_room: asyncio.Event) -> None:
     loop = asyncio.get_running_loop()
-    with suppress(ConnectionResetError):  # the node has left input unread; all its output came before
+    with suppress(ConnectionResetError):  # the node closed with unread input; all its output has already been received
         while piece := await loop.sock_recv(data, READ_BYTES):
             process.stdout.write(piece)
             await process.stdout.drain()

@@ -1,4 +1,4 @@
-"""Stores when a majority last confirmed the access rights, for a node that restarts while it is partitioned.
+"""Stores the time at which a majority last confirmed the access rights, in case the node restarts during a partition.
 
 Nothing is synced. An older, torn or missing file only makes the node refuse clients sooner.
 """

@@ -14,14 +14,14 @@ _KIND = {errno.ENOENT, errno.EISDIR, errno.ENOTDIR, errno.ELOOP, errno.EEXIST, e
 
 
 def refusal(error: OSError) -> DiskRefused:
-    """Clients may see the message, so it contains no absolute path."""
+    """Converts ``error`` to ``DiskRefused``. Clients may see the message, so it contains no absolute path."""
     if error.errno in _FULL:
         return DiskFull("disk full")
     if error.errno in _EXHAUSTED:
         return OutOfResources(f"this process is out of resources: {error.strerror}")
     if error.errno in _KIND:
         return WrongKind(f"a file or folder is absent or has the wrong type: {error.strerror}")
-    if isinstance(error, PermissionError) and isinstance(error.filename, str | Path):  # a failed write or fsync names no file
+    if isinstance(error, PermissionError) and isinstance(error.filename, str | Path):  # write and fsync errors have no path
         return permission_denied(Path(error.filename))
     return DiskFailed(f"disk failure: {error.strerror or type(error).__name__}")
 
@@ -37,8 +37,8 @@ def mentions_environment(stderr: str) -> bool:
 
 
 def permission_denied(path: Path, data_dir: Path | None = None) -> PermissionDenied:
-    """Names the file or folder that blocks access to ``path``, and the command that fixes it. Paths are absolute only if
-    ``data_dir`` is given."""
+    """Returns an error that names the file or folder that blocks access to ``path``, and the command that fixes it. Paths are
+    absolute only if ``data_dir`` is given."""
     blocking = next(each for each in (path, *path.parents) if os.path.lexists(each))
     if os.access(blocking, os.R_OK | os.W_OK) and not os.access(blocking.parent, os.W_OK):
         blocking = blocking.parent
@@ -54,7 +54,7 @@ def permission_denied(path: Path, data_dir: Path | None = None) -> PermissionDen
 
 
 def _relative(path: Path) -> str:
-    """Returns the path starting at the repository's owner, or only the file name if it is outside a repository."""
+    """Returns the path from the owner's folder onward, or only the file name if the file is outside a repository."""
     repository = next((each for each in (path, *path.parents) if each.suffix == ".git"), None)
     return str(path.relative_to(repository.parent.parent)) if repository else path.name
 

@@ -1,6 +1,6 @@
 """Writes files atomically through a temporary file, so that a reader sees either the old content or the new.
 
-A disk that is nearly full accepts a part of a write and returns its size; only the next write fails. So everything is written
+On a nearly full disk, a write may be partial and still succeed; only the next write fails. So everything is written
 by ``write_all``, and an incomplete file is never renamed into place.
 """
 
@@ -17,10 +17,10 @@ def write_all(descriptor: int, content: bytes | bytearray | memoryview) -> None:
 
 
 def rewrite_all(path: str | Path, temporary: str | Path, content: bytes, mode: int = 0o644) -> None:
-    """Replaces ``path`` with a new file of this content, written as ``temporary`` first. Nothing is synced.
+    """Writes ``content`` to ``temporary``, then renames that file to ``path``. Nothing is synced.
 
-    After a crash, the next try overwrites ``temporary``, and the next start removes it. After an error it is removed at
-    once.
+    After a crash, ``temporary`` is overwritten by the next attempt or removed at the next start. After an error, it is removed
+    immediately.
     """
     flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC
     descriptor = os.open(temporary, flags, mode)
@@ -37,7 +37,7 @@ def rewrite_all(path: str | Path, temporary: str | Path, content: bytes, mode: i
 
 
 def fsync(path: str | Path) -> None:
-    """Syncs a file or directory. A missing one is skipped, since its parent directory is synced too."""
+    """Syncs a file or directory. A missing path is skipped, since its parent directory is synced too."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except (FileNotFoundError, NotADirectoryError):

@@ -1,7 +1,7 @@
 """Stores each webhook's delivery progress for each repository in ``data_dir/.hooks.sqlite``.
 
-It is never synced, so it takes no time from the journal. A damaged file is removed, and a damaged row is ignored: a mark that
-is too high would hold back events. The other nodes have the marks too.
+The file is never synced, so it does not slow down the journal. A damaged file is removed, and a damaged row is ignored, because
+a mark that is too high would suppress events. The other nodes also store the marks.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ _T = TypeVar("_T")
 
 
 class SqliteMarks:
-    """Implements ``ports.MarkFile``. The file is open only during a call, and is created by the first one."""
+    """Implements ``ports.MarkFile``. The file is open only during a call, and is created by the first call."""
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / FILE

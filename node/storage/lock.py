@@ -1,6 +1,6 @@
 """One process per data directory: an advisory lock (flock(2)) that the kernel drops when its holder dies, for whatever reason.
 
-The lock file remains and contains the last owner's pid. The pid is only for the error message and decides nothing.
+The lock file is never deleted, and contains the last owner's pid. The pid is used only in the error message.
 """
 
 import fcntl
@@ -24,7 +24,7 @@ class DataDirectoryLock:
         """Locks ``data_dir``, which is created if it does not exist.
 
         Raises:
-            DataDirectoryInUse: names the process that holds it, and what to do.
+            DataDirectoryInUse: another process holds the lock. The message names that process and says what to do.
             StorageError: the directory cannot be created or written to.
         """
         path = data_dir / LOCK_NAME
@@ -61,7 +61,7 @@ class DataDirectoryLock:
 
 
 def _holder(descriptor: int) -> int | None:
-    """The pid in the lock file; ``None`` in the instant before its holder has written it."""
+    """Returns the pid in the lock file, or ``None`` if the holder has not written it yet."""
     text = os.pread(descriptor, 20, 0).decode("ascii", "replace").strip()
     return int(text) if text.isascii() and text.isdigit() else None
 

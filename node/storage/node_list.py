@@ -1,10 +1,10 @@
-"""Keeps what a node must know of its cluster even without a journal: ``ports.NodeFolder`` on disk.
+"""Stores the facts about its cluster that a node needs even without a journal. Implements ``ports.NodeFolder`` on disk.
 
     nodes.json       the last known list of nodes, with which the node and the commands find its peers
     founding.json    the cluster that the node belongs to
 
-Both are in the data directory, and again beside the private key as ``key.pem.nodes.json`` and ``key.pem.founding.json``. The
-second copies show that a data directory is empty or old by accident (``membership/recall.py``).
+Both are in the data directory, with copies beside the private key as ``key.pem.nodes.json`` and ``key.pem.founding.json``. The
+copies reveal when a data directory has accidentally been emptied or replaced by an old one (``membership/recall.py``).
 """
 
 import asyncio
@@ -26,7 +26,7 @@ _writing = threading.Lock()
 
 
 def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | None:
-    """The newer of the two lists. ``None`` if both are missing or damaged; the next heartbeat replaces them."""
+    """Returns the newer of the two lists, or ``None`` if both are missing or damaged. The next heartbeat replaces them."""
     own, nodes = DiskFolder.of_data(data_dir).read()
     other, copy = DiskFolder.of_key(private_key).read() if private_key else (None, None)
     if copy is None or (own and other and foreign(own.founders, other.founders)):

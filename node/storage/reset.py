@@ -1,6 +1,6 @@
-"""Resets a node: moves its data into ``.former``, and makes it forget its cluster (I7). Blocking.
+"""Resets a node: moves its data into ``.former``, and makes the node forget its cluster (I7). Blocking.
 
-``gitquorum node reset`` only leaves a request in the data directory, and the node carries it out at its next start. So it works
+``gitquorum node reset`` only leaves a request in the data directory, and the node carries it out at its next start. This works
 in a container too, and a reset that is interrupted is finished before the node uses any data.
 """
 
@@ -72,13 +72,13 @@ def _move_data(data_dir: Path, former: Path) -> None:
             path.rename(former / path.name)
     for folder in (former, former.parent, data_dir):
         fsync(folder)
-    remove(DiskFolder.of_data(data_dir).founding_file)  # an interrupted reset may have written it
+    remove(DiskFolder.of_data(data_dir).founding_file)  # an interrupted reset may have written this file
 
 
 def _read(data_dir: Path) -> _Request | None:
     try:
         return msgspec.json.decode((data_dir / REQUEST).read_bytes(), type=_Request)
-    except (FileNotFoundError, NotADirectoryError, PermissionError):  # opening the journal explains a missing permission
+    except (FileNotFoundError, NotADirectoryError, PermissionError):  # opening the journal will report a permission error
         return None
     except msgspec.DecodeError as error:
         raise StorageError(f"{data_dir / REQUEST} is damaged: delete it, and run gitquorum node reset again") from error

@@ -1,4 +1,4 @@
-"""Worker threads of the object store: everything that touches the disk, hashes or spawns runs here, never on the loop.
+"""The object store's worker threads. All disk I/O, hashing and process spawning runs here, never on the event loop.
 
 Contract: ``run`` turns the operating system's errors into ``DiskRefused``, so callers never see an ``OSError``. Cancelling a
 caller does not stop its thread. ``finish`` is for clean-ups, which must end before their caller does.
@@ -24,7 +24,7 @@ log = structlog.get_logger()
 
 
 class Job(asyncio.Future[T]):
-    """The result of work that cannot be cancelled. A task that awaits it gets its cancellation when the work has ended."""
+    """The result of work that cannot be cancelled. If an awaiting task is cancelled, that takes effect after the work ends."""
 
     hurry: Callable[[], None] | None = None
     """Called when a cancellation is attempted, to make the work end sooner."""
@@ -36,7 +36,7 @@ class Job(asyncio.Future[T]):
 
 
 class Threads:
-    """A ``ThreadPoolExecutor`` that keeps the module's contract; ended by ``close``."""
+    """A ``ThreadPoolExecutor`` that follows the contract in the module docstring. Call ``close`` to shut it down."""
 
     def __init__(self, count: int) -> None:
         self._pool = ThreadPoolExecutor(count, "objects")
@@ -46,7 +46,7 @@ class Threads:
         """Runs ``function`` in a thread.
 
         Raises:
-            DiskRefused: for any ``OSError`` of it.
+            DiskRefused: ``function`` raised an ``OSError``.
         """
         return await asyncio.wrap_future(self._submit(partial(function, *args, **kwargs)))
 
@@ -61,7 +61,7 @@ class Threads:
         self._submit(partial(function, *args, **kwargs)).add_done_callback(_log_failure)
 
     def close(self) -> None:
-        """Waits for all submitted work, and refuses more."""
+        """Waits for all submitted work, and refuses new work."""
         self._closed = True
         self._pool.shutdown()
 
@@ -95,9 +95,9 @@ def _log_failure(done: Future[object]) -> None:
 
 
 async def wait_shielded(work: "asyncio.Future[T]") -> None:
-    """Waits for the end of ``work``, which is bounded, through any cancellation. The caller raises the cancellation afterwards.
+    """Waits for ``work`` to finish even if cancelled, so ``work`` must be bounded. The caller then re-raises the cancellation.
 
-    An exception of ``work`` is dropped: its caller is gone.
+    An exception from ``work`` is ignored, because no caller is left to handle it.
     """
     while not work.done():
         with contextlib.suppress(asyncio.CancelledError):

@@ -24,7 +24,7 @@ def hardware(data_dir: Path) -> list[Reading]:
 
 
 def _room(data_dir: Path) -> Iterator[Reading]:
-    """Blocks that are reserved for root count as neither used nor free, as for ``df``."""
+    """As in ``df``, blocks that are reserved for root count as neither used nor free."""
     usage = shutil.disk_usage(data_dir)
     yield Reading("disk_size_bytes", usage.used + usage.free)
     yield Reading("disk_free_bytes", usage.free)

@@ -1,7 +1,7 @@
 """Every metric of a node: name, kind, labels and meaning. ``docs/metrics.md`` is made from this table.
 
-Alerts and dashboards depend on the names. The values of a label are listed here, so that each series exists with 0 from the
-start: Prometheus does not count the event that makes a series appear.
+Alerts and dashboards depend on the names. The values of each label are listed here, so that every series starts out at 0.
+Otherwise Prometheus would miss the first event, which creates the series.
 """
 
 from collections.abc import Mapping
@@ -15,12 +15,12 @@ PREFIX = "gitquorum_"
 PEERS = ("each other member",)
 """Stands for the ids of the other members."""
 FOUND = ()
-"""A label whose values are known only when they are read."""
+"""Marks a label whose values are not known until the metric is read."""
 
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """Describes a metric. An ``optional`` one has no series until it has a value, because 0 would be misleading."""
+    """Describes a metric. An ``optional`` metric has no series until it has a value, because 0 would be misleading."""
 
     name: str
     kind: Literal["counter", "gauge", "histogram"]

@@ -1,6 +1,6 @@
 """The metrics port: ``/metrics``, ``/livez`` and ``/readyz``, without a credential.
 
-It shares nothing with the client port, so it answers while that is overloaded or not open yet (W2). Nothing here is secret
+It shares nothing with the client port, so it answers even if that port is overloaded or not open yet (W2). Nothing is secret
 (W3), and no token is required, because a node without a majority cannot validate tokens.
 """
 
@@ -12,7 +12,7 @@ from http import HTTPStatus
 from node.telemetry.text import CONTENT_TYPE
 
 CONNECTIONS_MAX = 8
-"""A further connection closes the oldest, so that idle clients cannot lock Prometheus out."""
+"""Beyond this limit, a new connection evicts the oldest, so that idle clients cannot lock Prometheus out."""
 CONNECTION_S = 5.0
 REQUEST_BYTES_MAX = 16 * 1024
 

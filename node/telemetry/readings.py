@@ -1,6 +1,6 @@
-"""Reads the figures that the parts of a running node keep. Nothing here waits, asks a peer, or speeds up heartbeats (W2).
+"""Reads the statistics of a running node's components. Nothing here waits, contacts a peer, or speeds up heartbeats (W2).
 
-The figures of the adapters are read in ``node/serve.py``, which alone knows them.
+The adapters' statistics are read in ``node/serve.py``, the only module that has access to the adapters.
 """
 
 import time
@@ -154,7 +154,7 @@ class Readings:
 
 
 def each(name: str, values: Mapping[Labels, float | Histogram]) -> Iterator[Reading]:
-    """One series for each key. A thread may add a key meanwhile."""
+    """Yields one series for each key. Another thread may add keys concurrently."""
     for labels, value in list(values.items()):
         yield Reading(name, value, (labels,) if isinstance(labels, str) else labels)
 

@@ -1,4 +1,4 @@
-"""Answers Prometheus: reads the node's parts on the event loop, and makes the text in a thread.
+"""Answers Prometheus scrapes: reads the node's statistics on the event loop, and renders the text in a thread.
 
 A scrape contacts no other node, and waits only briefly for the disk (W2). Costly measurements run only while the node is being
 scraped, so an unmonitored node stays idle.
@@ -24,7 +24,7 @@ DISK_WAIT_S = 1.0
 
 SLEEP_S = 0.25
 WATCHED_S = 600.0
-"""How long the event loop's delay is measured after a scrape."""
+"""How long the node keeps measuring the event loop's delay after a scrape."""
 
 
 class Scrapes:

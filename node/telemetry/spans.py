@@ -1,7 +1,7 @@
-"""The record of a transaction as spans of OpenTelemetry, in OTLP's JSON. Pure.
+"""Converts a transaction's record to OpenTelemetry spans, in OTLP's JSON. All functions are pure.
 
-One span is the transaction. Below it are its phases, and below ``prepare`` its voters. OTLP's JSON differs from that of
-protobuf: ids are hexadecimal, and enumerations are numbers (https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding).
+The root span is the transaction. Its children are the phases, and ``prepare`` has a child per voter. Unlike protobuf's JSON,
+OTLP's uses hexadecimal ids and numeric enumerations (https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding).
 """
 
 import re
@@ -24,12 +24,12 @@ Link = tuple[str, str]
 
 
 def trace_id(txn: str) -> str:
-    """Any tool can compute it: ``printf %s ID | sha256sum | cut -c-32``."""
+    """Derives the trace id from a transaction id. The shell equivalent is ``printf %s ID | sha256sum | cut -c-32``."""
     return sha256(txn.encode()).hexdigest()[:32]
 
 
 def link_of(traceparent: str) -> Link | None:
-    """``None`` if the header is not valid (W3C Trace Context, 3.2). Only later versions than 00 may have more fields."""
+    """Returns ``None`` if the header is not valid (W3C Trace Context, 3.2). Only versions after 00 may have extra fields."""
     found = _TRACEPARENT.fullmatch(traceparent)
     return (found[2], found[3]) if found and not (found[1] == "00" and found[4]) else None
 
@@ -42,7 +42,7 @@ def export(cluster: str, node: str, spans: Iterable[Json]) -> Json:
 
 
 def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Json]:
-    """Yields the spans of a finished transaction. Submission follows validation, so ``judge`` has a negative offset."""
+    """Yields the spans of a finished transaction. Validation precedes submission, so ``judge`` has a negative offset."""
     assert record.outcome is not None
     at_ms = -record.phases_ms.get("judge", 0.0)
     about = {
@@ -67,7 +67,7 @@ def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Js
 
 
 def _voters(record: TransactionRecord, at_ms: float, prepare_ms: float) -> Iterator[Json]:
-    """Yields a span per voter. Peers start after the coordinator's own write; a silent one lasts until the phase ends."""
+    """Yields a span per voter. Peers' spans start after the coordinator's write. Without a reply, a span fills the phase."""
     own_ms = next((vote.after_ms or 0.0 for vote in record.votes if vote.node == record.node), 0.0)
     for vote in record.votes:
         before_ms = 0.0 if vote.node == record.node else own_ms
@@ -87,7 +87,7 @@ def _voters(record: TransactionRecord, at_ms: float, prepare_ms: float) -> Itera
 
 
 def _span(record: TransactionRecord, name: str, parent: str, kind: int, at_ms: float, ms: float, about: Json) -> Json:
-    """``at_ms`` counts from the submission. A name occurs once in a trace, so the id of a span follows from it."""
+    """``at_ms`` is relative to the submission. Names are unique within a trace, so the span id is derived from the name."""
     start_ns = record.submitted_at_ms * 1_000_000 + round(at_ms * 1e6)
     return {
         "traceId": trace_id(record.txn),

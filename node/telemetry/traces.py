@@ -1,6 +1,6 @@
-"""Sends transactions to ``otlp_url`` as spans: all that went wrong or were slow, and ``trace_share`` of the others.
+"""Sends transactions to ``otlp_url`` as spans. All failed or slow ones are sent, and the fraction ``trace_share`` of the rest.
 
-No push waits for it (W4). A transaction that ends is only put into a queue. One task sends from there, one request at a time.
+No push waits for this (W4). A finished transaction is only queued. One task sends the queued traces, one request at a time.
 Traces that overflow the queue or that the receiver refuses are dropped and counted. ``tx show`` still has their records.
 """
 
@@ -34,11 +34,11 @@ class _Trace:
 
 
 class Traces:
-    """One node's queue and sender. Without ``otlp_url`` nothing calls it."""
+    """One node's queue and sender. It is unused unless ``otlp_url`` is set."""
 
     def __init__(self, env: Environment, journal: Journal) -> None:
         self.dropped = 0
-        """Transactions that should have been sent, and were not."""
+        """The number of transactions that should have been sent but were not."""
         self._env, self._journal = env, journal
         self._waiting: dict[str, _Trace] = {}
         self._any = asyncio.Event()
@@ -74,12 +74,12 @@ class Traces:
                 self._note(await self._post(session, spans), len(traces))
 
     async def _latest(self, record: TransactionRecord) -> TransactionRecord:
-        """Returns the record with the votes that arrived after the response. The outcome stays what the client was told."""
+        """Adds the votes that arrived after the response to the record. Keeps the outcome that the client was told."""
         if record.outcome is not OutcomeKind.COMMITTED:
             return record
         try:
             kept = await self._journal.transaction(record.txn)
-        except StorageError:  # a failed disk has its own alarm, and must not end the traces
+        except StorageError:  # a disk failure is reported elsewhere, and must not stop tracing
             return record
         return kept if kept is not None and kept.outcome is record.outcome else record
 

@@ -1,6 +1,6 @@
 """Decodes text of unknown encoding: by its byte order mark, as UTF-8, or as chardetng (Firefox's detector) guesses.
 
-Undecodable bytes are kept, and ``visible`` shows them as escapes. Paths are never guessed: links need their exact bytes.
+Undecodable bytes are kept, and ``visible`` shows them as escapes. Paths are never transcoded: links need their exact bytes.
 """
 
 import codecs
@@ -22,7 +22,7 @@ _WIDE = {
     codecs.BOM_UTF16_BE: "UTF-16BE",
 }
 _CODECS = {"Shift_JIS": "cp932", "EUC-KR": "cp949", "GBK": "gb18030", "Big5": "big5hkscs", "windows-874": "cp874"}
-"""Python codecs for the names that mean a larger character set on the web than in Python, or that Python does not know."""
+"""Maps web encoding names to Python codecs, where Python lacks the name or uses it for a smaller character set."""
 
 
 def decode(raw: bytes, charset: str = "") -> str:
@@ -31,7 +31,7 @@ def decode(raw: bytes, charset: str = "") -> str:
     codec = _CODECS.get(charset, charset)
     try:
         return raw.decode(codec, "surrogateescape").removeprefix("\ufeff")
-    except UnicodeDecodeError:  # only bytes above 127 have a surrogate
+    except UnicodeDecodeError:  # surrogateescape can only represent bytes above 127
         return raw.decode(codec, "backslashreplace").removeprefix("\ufeff")
 
 
@@ -56,7 +56,7 @@ def sample(raw: bytes) -> bytes:
 
 
 def wide_charset(raw: bytes) -> str:
-    """Returns the name of the UTF-16 or UTF-32 encoding for such text with a byte order mark, or else an empty string."""
+    """Returns the name of the encoding if the text has a UTF-16 or UTF-32 byte order mark, and otherwise an empty string."""
     charset = next((name for mark, name in _WIDE.items() if raw.startswith(mark)), "")
     return charset if charset and "\0" not in raw[:SNIFF_BYTES].decode(charset, "replace") else ""
 
@@ -81,7 +81,7 @@ def _escaped(found: re.Match[str]) -> str:
 
 
 def _is_mostly_utf_8(raw: bytes) -> bool:
-    """A stray byte must not garble the rest. Other encodings rarely form valid UTF-8 sequences by chance."""
+    """Tolerates stray bytes, which must not garble the whole text. Other encodings rarely form valid UTF-8 by chance."""
     text = raw.decode(errors="ignore")
     invalid, valid = len(raw) - len(text.encode()), len(text) - len(text.encode("ascii", "ignore"))
     return valid >= 4 * invalid

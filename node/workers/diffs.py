@@ -43,7 +43,7 @@ class ChangedFile:
 
 
 def patches_of(patch: str) -> Iterator[tuple[tuple[str, str], str]]:
-    """Splits a patch by the object ids of both sides, which identify a file's diff. Names can be quoted in several ways."""
+    """Splits a patch into files, keyed by their old and new object ids. Names are not used, since their quoting varies."""
     for part in f"\n{patch}".split("\ndiff --git ")[1:]:
         head, found, body = part.partition("\n@@ ")
         if found and (index := next(filter(None, map(_INDEX.match, head.split("\n"))), None)):

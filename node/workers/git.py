@@ -23,7 +23,7 @@ OUTPUT_BYTES_MAX = 8 * 1024**2
 GREP_BYTES_MAX = 2 * 1024**2
 READ_BYTES = 256 * 1024
 WORD_LENGTH_MAX = 16 * 1024
-"""The longest argument. A name in a tree may be longer than the system allows for an argument."""
+"""The maximum length of an argument. A name in a tree may be longer than the system allows for an argument."""
 
 COMMIT_FORMAT = "--format=%H%x00%P%x00%aN%x00%at%x00%ct%x00%<(400,trunc)%s%x00"
 COMMIT_FIELDS = 6
@@ -44,7 +44,7 @@ class TooMuch(Exception):
 
 
 class Unreadable(Exception):
-    """Git failed to read something that should exist. The message is git's."""
+    """Git failed to read something that should exist. The message comes from git."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class ObjectReader:
         self._answers = answers
 
     def contents(self, *names: str) -> list[bytes | None]:
-        """Returns ``None`` for an absent object. Names must have no newlines, and all fit into a pipe. Raises ``TooMuch``."""
+        """Returns ``None`` for an absent object. The names must have no newlines and must fit a pipe. Raises ``TooMuch``."""
         with suppress(BrokenPipeError):
             os.write(self._requests, "".join(f"{name}\n" for name in names).encode())
         return [self._next() for _ in names]
@@ -145,7 +145,7 @@ class Git:
         enough: Callable[[bytes], bool] = lambda piece: False,
         may_find_nothing: bool = False,
     ) -> tuple[bytes, bool]:
-        """Returns git's limited output, and whether it is complete. ``enough`` gets each chunk; ``stdin`` must fit a pipe."""
+        """Returns output up to the limit, and whether it is complete. ``enough`` sees each chunk. ``stdin`` must fit a pipe."""
         with TemporaryFile() as errors, self._start(words, errors.fileno()) as git:
             try:
                 output, complete = _read(git, stdin, min(self._ends_at, time.monotonic() + for_s), bytes_max, enough)
@@ -181,7 +181,7 @@ class Git:
     def object(self, oid: str, word: str) -> Entry:
         """Looks up an object by id. A commit has the mode ``SUBMODULE``, as in a tree. Raises ``Absent``."""
         found = self.output("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode()).decode().split() if oid else []
-        if len(found) != 3 and oid not in ("", word.lower()):  # a ref names it
+        if len(found) != 3 and oid not in ("", word.lower()):  # a ref points to the object, so it should exist
             raise Unreadable(f"missing object {oid}")
         if len(found) != 3:
             raise Absent(f"There is no branch, tag or commit {visible(word)}.")
@@ -229,7 +229,7 @@ class Git:
 
 
 def is_plain(path: str) -> bool:
-    """Whether the path is normalized. No tree contains any other path, and git would fail on it as if there were damage."""
+    """Whether the path is normalized. Trees contain only normalized paths, and git's error for others looks like damage."""
     return not {"", ".", ".."} & set(path.split("/"))
 
 
@@ -241,7 +241,7 @@ def entries_of(output: bytes) -> list[Entry]:
 
 
 def commits_of(output: bytes) -> list[Commit]:
-    """Parses output in ``COMMIT_FORMAT``. Git ends a message at its first NUL, so no field contains one."""
+    """Parses output in ``COMMIT_FORMAT``. Git truncates a message at its first NUL, so no field contains a NUL."""
     fields = [decode(field) for field in output.split(b"\0")]
     rows = (fields[at : at + COMMIT_FIELDS] for at in range(0, len(fields) - COMMIT_FIELDS, COMMIT_FIELDS))
     return [

@@ -16,7 +16,7 @@ GIT_S = 4.5
 """The time limit for a whole job. The node kills the process half a second later."""
 
 BEYOND_GIT = re.compile(r"Timestamp (too large|before)|path too long|working-tree-encoding|memory")
-"""Git's errors for content that it can store but not show. Anyone who may push can cause them, and they are not damage."""
+"""Git's errors for content that it can store but not show. Anyone with push access can cause them; they are not damage."""
 
 IMAGES = {
     ".png": "image/png",
@@ -38,7 +38,7 @@ class Result(msgspec.Struct, kw_only=True):
     unreadable: str = ""
     """Why git could not read the repository."""
     fault: str = ""
-    """The traceback of a bug."""
+    """The traceback, if the job hit a bug."""
 
 
 R = TypeVar("R", bound=Result)

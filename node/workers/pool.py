@@ -25,9 +25,9 @@ from node.protocol.model.ids import RepoId
 from node.workers.jobs import GIT_S, HEAD_BYTES, Job, R, Result, framed
 
 AT_ONCE = 2
-"""The number of concurrent jobs. Each client gets at most one, and all anonymous users count as one client."""
+"""The number of concurrent jobs. Each client runs at most one job, and all anonymous users count as one client."""
 WAITING, WAIT_S = 64, 5.0
-"""One client may fill a quarter of the queue. It is long enough that abandoned requests leave room for a waiting user."""
+"""One client may fill a quarter of the queue. The queue is long enough that abandoned requests do not crowd out a user."""
 NICE = 10
 START_S = 20.0
 JOB_S = GIT_S + 0.5
@@ -53,7 +53,7 @@ class Workers:
     async def run(self, job: Job[R], client: str | None, begins: Callable[[], object] = lambda: None) -> R:
         """Returns a job's result. ``client`` is ``None`` if anonymous. ``begins`` is called when the job leaves the queue.
 
-        The caller has checked the rights. Raises ``Busy``.
+        The caller must have checked the access rights. Raises ``Busy``.
         """
         if (result := self._cached(job)) is not None:
             return result
@@ -96,7 +96,7 @@ class Workers:
 
     async def _acquire_process(self) -> Process:
         while self._idle:
-            process, timer = self._idle.popitem()  # reuse the newest, so that a spare one times out
+            process, timer = self._idle.popitem()  # reuse the newest worker, so that spare workers time out
             timer.cancel()
             if process.returncode is None:
                 return process

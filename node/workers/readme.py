@@ -20,7 +20,7 @@ _README = re.compile(rf"readme([._-][a-z]{{2}}(?:[_-][a-z]{{2,4}})?)??({'|'.join
 
 
 def find_readme(git: Git, top: str, entries: list[Entry]) -> Entry | None:
-    """Searches the commit or tree ``top``. At its root the order is GitHub's: ``.github``, the folder itself, ``docs``."""
+    """Searches the commit or tree ``top``. At the root, it uses GitHub's order: ``.github``, the root itself, then ``docs``."""
     folders = {entry.path for entry in entries if entry.is_folder}
     for folder in (".github", "", "docs"):
         if folder and folder not in folders:

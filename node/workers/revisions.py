@@ -23,6 +23,6 @@ def short_name(ref: str) -> str:
 
 
 def link_name(ref: str, refs: Container[str]) -> str:
-    """The short name of ``ref``, or its full name if the short one means something else."""
+    """Returns the short name of ``ref``, or its full name if the short name would resolve to another ref."""
     name = short_name(ref)
     return name if resolve(name, refs) in (ref, None) and name != "HEAD" and not FULL_ID.fullmatch(name) else ref

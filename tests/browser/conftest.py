@@ -1,4 +1,4 @@
-"""One cluster and one browser for this folder. Its tests run in one process, and change nothing that another one reads."""
+"""One cluster and one browser for this folder. Its tests run in one process, and change nothing that another test reads."""
 
 from collections.abc import Iterator
 

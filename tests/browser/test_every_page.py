@@ -1,6 +1,6 @@
 """Every page passes axe, does not scroll sideways, is fully reachable by Tab, and works without JavaScript.
 
-Each tab also fails on an error in the console, an alert, or a request to elsewhere (``chromium.py``).
+Each tab also fails the test on a console error, an alert, or a request to another server (``chromium.py``).
 """
 
 from collections.abc import Iterator, Sequence
@@ -63,7 +63,7 @@ VISITS = {
 ALL_RULES = {"rules": {"target-size": {"enabled": True}}}
 COLOURS = {"runOnly": ["color-contrast", "link-in-text-block"]}
 VIEWS = ((1280, "light", ALL_RULES), (1280, "dark", COLOURS), (320, "dark", ALL_RULES), (320, "light", COLOURS))
-"""Dark differs from light only in its colours."""
+"""The dark theme differs from the light theme only in its colours."""
 
 AXE = """async (options) => (await axe.run({...options, preload: false, resultTypes: ["violations"]})).violations.map(
     (rule) => `${rule.id}: ${rule.nodes[0].html.slice(0, 150)} ${rule.nodes[0].failureSummary}`)"""
@@ -78,7 +78,7 @@ SQUEEZED = """[...document.querySelectorAll("td")].filter((each) => {
     return width < 60 && height > 80;
 }).map((each) => `a few letters to a line: ${each.outerHTML.slice(0, 150)}`)"""
 
-# Line numbers are excluded, since a thousand tab stops would bury the other controls. The key "l" replaces them.
+# Line numbers are excluded, since a thousand tab stops would make other controls hard to reach. The "l" key selects lines.
 CONTROLS = """() => {
     const controls = [...document.querySelectorAll("a[href]:not([data-n]), button, input, select, textarea, summary")];
     window.unreached = new Set(controls.filter((each) => each.checkVisibility() && !each.disabled));
@@ -112,7 +112,7 @@ def examine(page: Page, views: Sequence[tuple[int, str, object]] = VIEWS) -> Non
         page.keyboard.press("Tab")
     found = page.evaluate(UNREACHED)
     page.evaluate("document.activeElement.blur(); scrollTo(0, 0); getSelection().selectAllChildren(document.body)")
-    page.evaluate(AXE_SCRIPT)  # the selection keeps a page from refreshing itself under axe
+    page.evaluate(AXE_SCRIPT)  # the text selection keeps the page from refreshing itself while axe runs
     for width, scheme, options in views:
         page.set_viewport_size({"width": width, "height": 800})
         page.emulate_media(color_scheme=scheme)
@@ -137,7 +137,7 @@ def test_page_is_accessible(tabs: tuple[Page, Page], scene: Scene, name: str) ->
 
 
 def test_webhook_or_outpost_state_column_is_wide_enough(tabs: tuple[Page, Page], scene: Scene) -> None:
-    """The scene has neither, so their row is added."""
+    """The test data has no webhook or outpost, so the test inserts such a row into the page."""
     row = '<td class="file">ci</td><td class="wide">ada/*</td><td class="reason"><span>no pending events</span></td>'
     visit(tabs[0], scene, VISITS["settings"])
     tabs[0].evaluate("(html) => document.querySelector('.rows tbody').innerHTML = html", f"<tr>{row}</tr>")
@@ -164,7 +164,7 @@ def test_form_responses_are_accessible(tabs: tuple[Page, Page], scene: Scene) ->
 
 @pytest.mark.parametrize("name", VISITS)
 def test_page_works_without_javascript(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
-    """It has all links and forms, and shows no button that would do nothing."""
+    """Without JavaScript, the page has all its links and forms, and shows no button that would do nothing."""
     ways = []
     for page in tabs:
         visit(page, scene, VISITS[name])

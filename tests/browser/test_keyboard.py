@@ -37,27 +37,27 @@ def test_first_tab_stop_skips_to_the_content(page: Page) -> None:
     expect(page.locator("main a").first).to_be_focused()
 
 
-def test_slash_finds_a_repository(page: Page) -> None:
+def test_slash_key_searches_for_a_repository(page: Page) -> None:
     page.goto(FILE)
     page.keyboard.type("/empty\n")  # the t and y must not trigger shortcuts here
     expect(page).to_have_url("/?q=empty")
     expect(page.locator("main td a")).to_have_text(["ada/empty"])
 
 
-def test_t_filters_file_names_while_typing_and_arrow_keys_select_one(page: Page) -> None:
+def test_t_key_filters_file_names_while_typing_and_arrow_keys_select_a_file(page: Page) -> None:
     page.goto("/ada/web/files/topic:")
     with page.expect_navigation():
         page.keyboard.press("t")
     expect(page.locator("main input")).to_be_focused()
     page.keyboard.type(".")
-    page.keyboard.insert_text("py")  # in one step: ".p" has the same results, and a later refresh would steal the focus
+    page.keyboard.insert_text("py")  # type both at once: ".p" has the same results, and a later refresh would steal the focus
     expect(page.locator("#found a")).to_have_text(["src/new.py", "src/pkt.py"])
     for key in ("ArrowDown", "ArrowUp", "ArrowDown", "ArrowDown", "Enter"):
         page.keyboard.press(key)
     expect(page).to_have_url("/ada/web/files/topic:src/pkt.py")
 
 
-def test_l_highlights_lines_and_y_makes_a_permalink_to_them(page: Page) -> None:
+def test_l_key_highlights_lines_and_y_key_makes_a_permalink_to_them(page: Page) -> None:
     page.goto(FILE)
     page.keyboard.type("l5-3\n")
     expect(page).to_have_url(f"{FILE}#L3-L5")
@@ -67,7 +67,7 @@ def test_l_highlights_lines_and_y_makes_a_permalink_to_them(page: Page) -> None:
     assert marked(page) == ["L3", "L4", "L5"]
 
 
-def test_clicking_highlights_lines_and_line_numbers_are_not_copied(page: Page) -> None:
+def test_a_click_highlights_a_line_and_copied_text_omits_line_numbers(page: Page) -> None:
     page.goto(FILE)
     page.click("#L2 > a")
     page.click("#L1 > a", modifiers=["Shift"])

@@ -4,5 +4,5 @@ import pytest
 
 
 def over(*clusters: str) -> pytest.MarkDecorator:
-    """Runs a test once for each of these shared clusters, as its fixture ``cluster``: ``direct``, ``rabbitmq`` or ``ssh``."""
+    """Runs a test once per named shared cluster (``direct``, ``rabbitmq`` or ``ssh``), passed as the ``cluster`` fixture."""
     return pytest.mark.parametrize("cluster", clusters, indirect=True)

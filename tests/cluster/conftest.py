@@ -42,7 +42,7 @@ _GROUPS = {"rabbitmq": "rabbitmq", "own_rabbitmq": "rabbitmq", "direct": "direct
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Groups the tests that share a cluster, so that they run sequentially in one process while others run elsewhere. Tests
-    marked ``alone`` form their own group, because at the end of another group they would keep its process waiting."""
+    marked ``alone`` form their own group. If they ran at the end of another group, they would keep its process waiting."""
     for item in items:
         fixtures = set(getattr(item, "fixturenames", ()))
         if {"cluster", "clusters"} <= fixtures:  # some modules define a ``cluster`` of their own
@@ -52,7 +52,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 class _AfterGroups:
-    """Closes a shared resource after the grouped tests, which run first. Its processes would slow down the remaining tests."""
+    """Closes a shared resource after the grouped tests, which run first, so that it does not slow down the remaining tests."""
 
     def __init__(self, close: Callable[[], None]) -> None:
         self._close = close
@@ -85,7 +85,7 @@ def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         source = {"rabbitmq": found.first, "own": found.own}.get(name)
         if name not in ("direct", "ssh") and source is None:
             pytest.skip(found.missing())
-        if name in started and started[name].broken:  # else every later test would wait a minute for it, and fail
+        if name in started and started[name].broken:  # otherwise every later test would wait a minute for it, and fail
             started.pop(name).close()
         if name not in started:
             kind = SshCluster if name == "ssh" else Cluster
@@ -157,7 +157,7 @@ def _healed(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Cluste
 
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest, clusters: Clusters) -> Cluster:
-    """Three healthy nodes without a broker. A test that is about the difference names other clusters with ``over``."""
+    """Three healthy nodes without a broker. A test that depends on the transport selects other clusters with ``over``."""
     found: Cluster = request.getfixturevalue(getattr(request, "param", "direct"))
     return found
 
@@ -182,7 +182,7 @@ def direct(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Clust
 
 @pytest.fixture
 def ssh(request: pytest.FixtureRequest, clusters: Clusters, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
-    """A closed cluster whose repository URLs use SSH. ``ssh`` signs in as its admin."""
+    """A cluster with access control, whose repository URLs use SSH. The ``ssh`` command signs in as its admin."""
     need("ssh")
     cluster = clusters("ssh")
     monkeypatch.setenv("PATH", f"{cluster.folder / 'bin'}{os.pathsep}{os.environ['PATH']}")

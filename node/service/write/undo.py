@@ -22,7 +22,7 @@ from node.service.write.push import Pushes, as_stream
 
 VERSIONS_PER_READ = 128
 VERSIONS_MAX, UPDATES_MAX = 4096, 50_000
-"""A page ends after this many versions or updates have been searched, even if it is empty."""
+"""A page ends after this many versions or updates have been searched, even if the page is still empty."""
 HOOK_OUTPUT_MAX = 500
 
 GONE = "its objects are not in the repository, or garbage collection has removed them; push it from a clone or a backup"
@@ -44,7 +44,7 @@ async def reflog(
 ) -> tuple[list[ReflogEntry], int | None]:
     """Returns the updates up to version ``until``, newest first, and the ``until`` of the next page.
 
-    ``ref`` is a full name, a short one, or empty for all refs. A version is never split, so a page may exceed ``limit``.
+    ``ref`` is a full or short name, or empty to match all refs. No version spans two pages, so a page may exceed ``limit``.
     """
     name, created = RepositoryName.parse(register.name), register.deleted_at_version + 1
     until = min(until, register.position.version)
@@ -65,7 +65,7 @@ async def reflog(
 
 
 def _collect(changes: Sequence[Change], ref: str, entries: list[ReflogEntry], limit: int) -> int:
-    """Appends to ``entries``. Returns the newest version that was not searched."""
+    """Appends the matching updates to ``entries``. Returns the newest version that was not searched."""
     for change in reversed(changes):
         entries += _entries_of(change, ref)
         if len(entries) >= limit:
@@ -84,7 +84,7 @@ def _entries_of(change: Change, ref: str) -> Iterator[ReflogEntry]:
 async def restore_ref(
     pushes: Pushes, name: RepositoryName, update: RefUpdate, by: Credential, txn: TxnId | None = None
 ) -> Outcome:
-    """Returns a committed, aborted or unknown outcome. Raises ``NotRestored``, and what ``Pushes.push`` raises."""
+    """Returns a committed, aborted or unknown outcome. Raises ``NotRestored``, and the same errors as ``Pushes.push``."""
     if update.deletes:
         raise NotRestored("there is no former value to restore")
     output = ""

@@ -36,7 +36,7 @@ Admit = Callable[[], Awaitable[object]]
 """Raises ``AccessRefused`` unless this change is allowed now."""
 
 STALE_POLL_S = 1.0
-"""How long a large push that looks stale waits for a majority to confirm it."""
+"""How long a large push that appears to be stale waits for a majority to confirm the conflict."""
 
 
 async def always() -> None:
@@ -86,7 +86,7 @@ class Writes:
         after: int | None = None,
         parent: str = "",
     ) -> Outcome:
-        """Creates a repository, or returns REJECTED if it exists. ``Submitted`` documents ``after``."""
+        """Creates a repository, or returns REJECTED if it exists. For the meaning of ``after``, see ``Submitted``."""
 
         async def admit() -> Who:
             await self._access.require(by, Right.ADMIN, name.owner_id)
@@ -99,13 +99,13 @@ class Writes:
         return await self._alone(ChangeKind.DELETE, name, (await admit()).name, admit, key)
 
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
-        """Change the default branch. REJECTED if that branch does not exist. ``head`` is a valid name."""
+        """Changes the default branch, or returns REJECTED if that branch does not exist. ``head`` must be a valid name."""
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
         return await self._alone(ChangeKind.UPDATE, name, (await admit()).name, admit, head=head)
 
     async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
-        """Submits the mark that starts a garbage collection (K3), which the nodes finish. ``now`` keeps only what refs reach
-        now. Also raises ``ReadRefused``."""
+        """Submits the mark that starts a garbage collection (K3); the nodes do the rest. If ``now`` is true, only objects that
+        are reachable from the current refs are kept. Also raises ``ReadRefused``."""
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
         actor = (await admit()).name
         register = await self._reads.read(name, Consistency.LINEARIZABLE)
@@ -215,8 +215,8 @@ class Writes:
         watch: Stopwatch | None = None,
         listed: int | None = None,
     ) -> Outcome:
-        """Waits for a slot, then calls ``admit``, since the client may have lost the right while waiting. ``watch`` times the
-        phases of a push, and is in the phase ``queue``. A ``NodeError`` means that nothing was submitted."""
+        """Waits for a slot, then calls ``admit``, since the client may have lost access while waiting. ``watch`` times the
+        phases of a push; its ``queue`` phase must be running. A ``NodeError`` means that nothing was submitted."""
         config, catalog = self._env.config, self._cluster.catalog
         watch = watch or Stopwatch("queue", self._env.clock.now())
         await self._read_repair.wait_in_service(name.key)
@@ -235,16 +235,16 @@ class Writes:
                 for stale in (False, True):  # a request authorized against an outdated list is checked again (N5)
                     if stale:
                         await catalog.refresh()
-                        if not ((routed := current()) and routed.via):  # a forwarding node may name the first id
+                        if not ((routed := current()) and routed.via):  # a forwarding node may report the original id
                             request = replace(request, txn=self._env.entropy.txn_id())
                     if admit is not always:
                         listed = await catalog.confirm(name, register.labeled) if catalog.enabled else catalog.version
                     await admit()
                     # The deadline starts here: a queued request has not been sent to any voter.
                     deadline_at = self._env.clock.now() + config.timing.of(request).prepare_s
-                    # No longer than this: the request holds a slot that others need, and its authorization grows stale.
+                    # Limit the wait: the request occupies a slot that others need, and its authorization grows stale.
                     patient_until = deadline_at + config.prepare_timeout_s
-                    replica = await self._registry.get(name.key)  # again: it may have been closed while the request waited
+                    replica = await self._registry.get(name.key)  # fetch it again: it may have been closed during the wait
                     details = atomic, created, inline_bytes, patient_until, after, judged_head
                     outcome = await replica.submit(Submitted(kind, request, deadline_at, *details, listed=listed), watch)
                     if outcome.reason != LABELED_MEANWHILE or admit is always:

@@ -1,4 +1,4 @@
-"""The folders and configuration that all bare repositories have in common. All functions block."""
+"""The folders and configuration that all bare repositories have in common. All functions do blocking I/O."""
 
 import os
 import shutil
@@ -43,7 +43,7 @@ def complete(folder: Path) -> None:
 
 
 def usable(folder: Path) -> bool:
-    """Returns whether it is a folder that its owner may read and write. Checks the mode, so that root gets the same result."""
+    """Returns whether the folder exists and its owner may read and write it. Uses the mode, so root gets the same result."""
     try:
         mode = folder.lstat().st_mode
     except (FileNotFoundError, NotADirectoryError):
@@ -52,7 +52,7 @@ def usable(folder: Path) -> bool:
 
 
 def remove_obstacles(folder: Path) -> None:
-    """Removes symbolic links, files in the place of folders and folders in the place of files, and makes folders accessible."""
+    """Removes symbolic links and entries of the wrong type (file instead of folder, or vice versa). Fixes folder modes."""
     folder.chmod(0o755)
     below = [(name, True) for name in ("objects/pack", "objects/info", "refs/heads", "refs/tags", "refs/notes")]
     files = [(f"{name}{suffix}", False) for name in ("HEAD", "config", "packed-refs") for suffix in ("", ".lock")]

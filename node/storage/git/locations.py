@@ -20,26 +20,26 @@ TRASH = ".trash"
 RESCUED = ".rescued"
 """Holds replicas whose history diverged from the cluster's. They are out of service, and kept for an operator."""
 HOME = ".git-home"
-"""Private folders: an owner's name never begins with a dot."""
+"""These private folders cannot clash with an owner's folder, because an owner's name never begins with a dot."""
 
 REMEMBERED_MAX = 4096
 """How many repositories' counters and names are cached. An evicted repository is treated as after a restart."""
 
 
 class Locations:
-    """Maps names to folders. A register's key is in lower case; its folder keeps the capitals of the name."""
+    """Maps names to folders. A register's key is in lower case, but its folder keeps the name's original capitalization."""
 
     def __init__(self, data_dir: Path) -> None:
         self.data_dir = data_dir
         self.spelling = BoundedDict[RepoId, str](REMEMBERED_MAX)
-        """Cached on-disk names, which save ``spelled`` a search."""
+        """Caches the on-disk names, so that ``spelled`` need not search for them."""
 
     def path(self, name: str) -> Path:
         """The path of ``owner/name``. Raises ``BadRepositoryName``."""
         return _path(self.data_dir, name)
 
     def find(self, name: str) -> Path | None:
-        """The repository's folder if it exists. A symbolic link in its path is refused, wherever it leads."""
+        """Returns the repository's folder if it exists. Refuses any symbolic link in the path, regardless of its target."""
         path = self.path(name)
         whole = str(path)
         for part in (whole.rpartition("/")[0], whole):
@@ -82,7 +82,7 @@ class Locations:
         return folder is not None and holds(pack_base(folder, pack), pack)
 
     def read_packs(self, name: str, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
-        """Reads into memory those of the packs that the repository has. Only for small packs. The receiver verifies them."""
+        """Reads the given small packs into memory, skipping any that the repository lacks. The receiver verifies them."""
         folder = self.find(name)
         if folder is None:
             return ()
@@ -96,7 +96,7 @@ class Locations:
                 try:
                     total += os.lstat(os.path.join(folder, file)).st_size
                 except FileNotFoundError:
-                    continue  # replaced meanwhile
+                    continue  # the pack has been replaced in the meantime
         return total
 
 
@@ -108,6 +108,6 @@ def _path(data_dir: Path, name: str) -> Path:
 
 
 def _namesakes(folder: Path, lower: str) -> list[str]:
-    """Folders in ``folder`` of that name, in any capitalisation."""
+    """Returns the subfolders of ``folder`` whose name equals ``lower``, ignoring case."""
     with os.scandir(folder) as entries:
         return [entry.name for entry in entries if entry.name.lower() == lower and entry.is_dir(follow_symlinks=False)]

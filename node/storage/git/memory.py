@@ -1,8 +1,8 @@
 """Limits the total memory of the git processes that serve pushes and fetches.
 
-The kernel limits each process (``process.py``). A limit on their sum needs a cgroup, which a node may not be allowed to make.
-So a thread sums their usage while any of them runs, and kills the largest if it is too high. Its client is told to retry.
-Between two checks the sum can exceed the limit by what git allocates in that time.
+The kernel limits each process (``process.py``). Limiting the total needs a cgroup, which a node may not be allowed to create.
+So a thread sums the usage of the running processes. If the total is too high, it kills the largest, whose client is told to
+retry. Between two checks, the total can exceed the limit by as much as git allocates in that time.
 """
 
 import os
@@ -35,7 +35,7 @@ class Watched(Protocol):
 
 
 class MemoryWatch:
-    """Kills the largest processes when their total memory exceeds the limit. Thread-safe; its thread ends with the last one."""
+    """Kills the largest processes when their total memory exceeds the limit. Thread-safe. Its thread exits when none remain."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
@@ -74,7 +74,7 @@ def _bytes_of(groups: Collection[int]) -> Counter[int]:
     except OSError:  # no descriptor is free; the next check tries again
         return held
     for pid in pids:
-        with suppress(OSError, psutil.Error):  # it has ended, or belongs to another user
+        with suppress(OSError, psutil.Error):  # the process has exited, or belongs to another user
             if (group := os.getpgid(pid)) in groups:
                 memory = psutil.Process(pid).memory_info()
                 held[group] += memory.rss - memory.shared
@@ -85,6 +85,6 @@ def machine_bytes() -> int:
     """The memory of this machine, or the limit of this container."""
     sizes = [psutil.virtual_memory().total]
     for limit in CONTAINER_LIMITS:
-        with suppress(OSError, ValueError):  # there is none, or it says "max"
+        with suppress(OSError, ValueError):  # the cgroup file is missing, or contains "max"
             sizes.append(int(limit.read_text()))
     return min(sizes)

@@ -1,12 +1,12 @@
 """Starts git safely: a cleaned environment, hard limits, pipes with back-pressure, and no process left behind.
 
-This file lists everything that a git process may see: none of this node's ``GIT_*`` variables, no system or user configuration,
-no replace objects or cut history, an empty home. Its limits (memory, CPU, no core file) are set with ``prlimit`` right after
-the spawn, before it gets input: ``preexec_fn`` would rule out vfork (2.5 ms per spawn instead of 1.7) and is unsafe beside
-threads. The spawn runs in a worker thread; the pipes belong to the loop.
+This file defines everything that a git process may see. It gets an empty home, and none of this node's ``GIT_*`` variables,
+system or user configuration, replace objects, grafts or shallow files. Its limits (memory, CPU, no core file) are set with
+``prlimit`` right after the spawn, before it gets input. ``preexec_fn`` would rule out vfork (2.5 ms per spawn instead of 1.7)
+and is unsafe with threads. The spawn runs in a worker thread, and the event loop owns the pipes.
 
-The limit on memory is ``RLIMIT_DATA``: everything that a process allocates (since Linux 4.7 also with ``mmap``), but no files
-that it maps. git maps whole packs, whose pages the kernel can reclaim. ``memory.py`` limits the total.
+The memory limit is ``RLIMIT_DATA``. It covers everything that a process allocates (including ``mmap`` since Linux 4.7), but not
+mapped files. git maps whole packs, whose pages the kernel can reclaim. ``memory.py`` limits the total.
 
 The code that starts a process also ends it. ``GitProcess`` is an async context manager: it terminates the whole process group
 (``upload-pack`` has a child), kills it after ``END_GRACE_S``, and reaps it, even if it is cancelled.
@@ -37,7 +37,7 @@ from node.storage.threads import Threads, wait_shielded
 P = ParamSpec("P")
 
 READ_BYTES = 64 * 1024
-"""One read from a pipe: a pipe's usual capacity."""
+"""The size of one read from a pipe. It equals a pipe's usual capacity."""
 
 STDERR_BYTES_MAX = 16 * 1024
 END_GRACE_S = 2.0
@@ -58,7 +58,7 @@ def version_of(said: str) -> tuple[int, int] | None:
 
 @dataclass(frozen=True, slots=True)
 class GitLimits:
-    """What git and its clients may use; ``Config`` documents each field."""
+    """The resource limits for git and its clients. ``Config`` documents each field."""
 
     memory_bytes_max: int = 1536 * 1024**2
     memory_together_bytes_max: int = 0
@@ -71,7 +71,7 @@ class GitLimits:
     warm_max: int = 4
     """The number of prestarted ``git index-pack`` processes for small pushes; 0 turns them off."""
     warm_idle_s: float = 20.0
-    """How long such a process waits before it is ended."""
+    """How long a prestarted process may stay idle before it is terminated."""
 
 
 class Git:
@@ -84,7 +84,7 @@ class Git:
         self.home = home
         """The empty HOME of every git process, and a git directory without refs for processes that need only objects."""
         self._running: dict[object, Path] = {}
-        """The folder of each process that may read objects, from before its start to its end."""
+        """The folder of each process that may read objects. An entry exists from before the process starts until it exits."""
         self._binary = found
         self.limits = limits
         self.threads = threads
@@ -100,7 +100,7 @@ class Git:
             "GIT_NO_REPLACE_OBJECTS": "1",
             "GIT_TERMINAL_PROMPT": "0",
             "GIT_OPTIONAL_LOCKS": "0",
-            # No ``shallow`` and no ``info/grafts`` of a repository: either would cut history short, and git would not say so.
+            # Ignore a repository's ``shallow`` and ``info/grafts`` files: either would silently truncate the history.
             "GIT_SHALLOW_FILE": "",
             "GIT_GRAFT_FILE": "",
         }
@@ -108,9 +108,9 @@ class Git:
     def environment(self, settings: Mapping[str, str], extra: Mapping[str, str]) -> dict[str, str]:
         """The whole environment of a process. ``settings`` are git configuration that no file on disk can override."""
         settings = {
-            # The folder belongs to this node, whichever user created it (a volume mounted into a container).
+            # Trust the folder whichever user owns it: it may be a volume that is mounted into a container.
             "safe.directory": "*",
-            # This program writes no commit graph, and git would trust the parents in a wrong one.
+            # This program writes no commit graph, and git would trust the parents listed in an incorrect graph.
             "core.commitGraph": "false",
             "pack.useBitmaps": "false",  # only processes that serve clients read bitmaps (K5)
             # Larger files are streamed, and git looks for no deltas between them. Only a file that a client sent as a delta is
@@ -127,8 +127,8 @@ class Git:
     def spawn(
         self, args: Sequence[str], environment: Mapping[str, str], folder: Path, *, binary: str = "", nice: int = 0
     ) -> "Spawned":
-        """Starts ``git args…``, or another program with git's limits; runs in a worker thread. ``nice`` is added to that of
-        this process."""
+        """Starts ``git args…``, or another program with git's limits. Runs in a worker thread. ``nice`` is added to the nice
+        value of this process."""
         errors = tempfile.TemporaryFile()  # noqa: SIM115 - Spawned.end closes it
         self._running[errors] = folder
         try:
@@ -199,7 +199,7 @@ class Spawned:
         self.killed = False
         self._seconds = seconds
         self.began_at: float | None = time.monotonic()
-        """The start time, or ``None`` if the process is not timed: it is waiting for work, or was recorded already."""
+        """The start time, or ``None`` if the process is waiting for work or its run time has already been recorded."""
 
     @property
     def group(self) -> int | None:
@@ -218,10 +218,10 @@ class Spawned:
                 os.killpg(group, signal.SIGKILL)
 
     def end(self, grace_s: float = END_GRACE_S) -> None:
-        """Ends the process and its children, reaps it and closes the pipes. May be called again.
+        """Terminates the process and its children, reaps it and closes the pipes. Idempotent.
 
-        A child may survive SIGTERM, also one that does not ignore it: a shell loses the signal between fork and exec. So the
-        rest of the group is killed before the process is reaped: until then its id cannot be reused.
+        A child may survive SIGTERM even if it does not ignore it: a shell loses the signal between fork and exec. So the rest
+        of the group is killed before the process is reaped, while the group's id cannot be reused yet.
         """
         process = self.process
         if process.returncode is None:
@@ -242,7 +242,7 @@ class Spawned:
         """Returns the exit code and stderr. Call it when the process has closed its output and is about to exit.
 
         Raises:
-            ShortOfMemory: ``kill`` has ended it.
+            ShortOfMemory: the process was terminated by ``kill``.
         """
         code = self.process.wait()
         self._errors.seek(0)
@@ -277,7 +277,7 @@ class GitProcess:
         assert spawned.process.stdout is not None
         reader = asyncio.StreamReader(limit=READ_BYTES)
         out, _ = await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), spawned.process.stdout)
-        # A write pipe's protocol only needs flow control, which this one has.
+        # A write pipe's protocol only needs flow control, which this protocol class provides.
         protocol = asyncio.StreamReaderProtocol(asyncio.StreamReader())
         try:
             transport, _ = await loop.connect_write_pipe(lambda: protocol, spawned.process.stdin)
@@ -287,7 +287,7 @@ class GitProcess:
         return cls(spawned, threads, asyncio.StreamWriter(transport, protocol, None, loop), out, reader)
 
     async def feed(self, chunk: bytes) -> bool:
-        """Writes and waits until the pipe has room. False if git has stopped reading."""
+        """Writes the chunk and waits until the pipe has room. Returns false if git has stopped reading."""
         if self._stdin.transport.is_closing():
             return False
         self._stdin.write(chunk)
@@ -298,11 +298,11 @@ class GitProcess:
         return True
 
     def end_input(self) -> None:
-        """No more input. Buffered input is still written."""
+        """Closes git's input once any buffered input has been written."""
         self._stdin.close()
 
     async def read(self) -> bytes:
-        """The next output, empty at its end."""
+        """Returns the next chunk of output, or empty bytes at the end."""
         return await self._reader.read(READ_BYTES)
 
     @property
@@ -316,9 +316,9 @@ class GitProcess:
         await self._threads.finish(self.spawned.end)
 
     def release(self) -> None:
-        """Takes the pipes off the loop, so that their descriptors may be closed elsewhere. May be called again."""
+        """Detaches the pipes from the event loop, so that their descriptors may be closed elsewhere. Idempotent."""
         transport = self._stdin.transport
-        # A closing transport without buffered data is off the loop already; aborting it again is an error.
+        # A closing transport without buffered data is already detached from the loop; aborting it again is an error.
         if not transport.is_closing() or transport.get_write_buffer_size():
             transport.abort()
         self._out.close()

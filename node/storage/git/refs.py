@@ -1,12 +1,12 @@
 """The ref table of a bare repository on disk: a view of the register that stock git can read.
 
-The register in the journal is the truth, so this module compares no old values, and repairs a half-written state by writing it
-again. What matters is the order of writes that a concurrent reader (``git upload-pack``) may see. It is git's own
-(``files-backend.c``): loose files are read before ``packed-refs``. So a deleted ref is removed from ``packed-refs`` first, and
-the loose file of a packed ref is removed last. Temporary files end in ``.lock``: git never takes them for refs, and the sweep
-at start removes them.
+The register in the journal is authoritative, so this module does not check old values, and repairs a half-written state by
+writing it again. The order of writes matters, because ``git upload-pack`` may read concurrently. The order is the same as in
+git (``files-backend.c``), which reads loose files before ``packed-refs``. So a deleted ref is removed from ``packed-refs``
+first, and the loose file of a packed ref is removed last. Temporary files end in ``.lock``, so git never mistakes them for
+refs, and they are removed at startup.
 
-A few updates become loose files. Many updates, or the deletion of a packed ref, rewrite ``packed-refs`` from the whole table.
+A few updates are written as loose files. Many updates, or deleting a packed ref, rewrite ``packed-refs`` from the whole table.
 Nothing is fsynced here: ``Touched`` collects every changed file and directory for ``sync``.
 """
 
@@ -25,7 +25,7 @@ from node.protocol.model.refs import Ref
 from node.storage.files import rewrite_all
 
 LOOSE_UPDATES_MAX = 16
-"""More updates than this at once rewrite ``packed-refs``: one file instead of many."""
+"""A batch with more updates than this rewrites ``packed-refs``, which writes one file instead of many."""
 
 COMPONENT_BYTES_MAX = 250
 """A longer component of a ref's name does not fit into a file name once ``.lock`` is added."""
@@ -59,14 +59,14 @@ def storable(ref: RefName) -> bool:
 
 
 class RefFiles:
-    """``refs/``, ``packed-refs`` and ``HEAD`` of the repository at ``folder``; one writer at a time."""
+    """Writes ``refs/``, ``packed-refs`` and ``HEAD`` of the repository at ``folder``. Only one writer may run at a time."""
 
     def __init__(self, folder: Path, touched: Touched) -> None:
         self._folder = folder
         self._touched = touched
 
     def update(self, changed: Mapping[RefName, Ref | None], table: Mapping[RefName, Ref]) -> int:
-        """Sets the ``changed`` refs (``None``: deleted) to their values in ``table``. Returns how many are loose."""
+        """Writes the ``changed`` refs from ``table``; a value of ``None`` deletes. Returns the number of loose refs written."""
         deleted = [ref for ref, value in changed.items() if value is None]
         many = len(changed) > LOOSE_UPDATES_MAX or not all(map(storable, changed))
         if many or self._packed(deleted):
@@ -82,7 +82,7 @@ class RefFiles:
         return len(loose)
 
     def replace(self, table: Mapping[RefName, Ref]) -> None:
-        """Writes the whole table, whatever exists now: all refs packed, none loose."""
+        """Replaces all existing refs with ``table``. Afterwards all refs are packed, and none is loose."""
         self._write_packed(table)
         for folder, folders, files in os.walk(self._folder / "refs", topdown=False):
             here = Path(folder)
@@ -126,7 +126,7 @@ class RefFiles:
         self._write(path, value.oid.encode() + b"\n")
 
     def _make_room(self, path: Path) -> None:
-        """The register says that ``path`` is a ref, so anything in its way (empty folders, stale files) is removed."""
+        """Removes anything in the way of the ref at ``path`` (empty folders, stale files). The register is authoritative."""
         if path.is_dir():
             shutil.rmtree(path)
         missing = []
@@ -147,7 +147,7 @@ class RefFiles:
         try:
             path.unlink()
         except (FileNotFoundError, NotADirectoryError):
-            # Not loose; a parent of it may be a ref by now.
+            # The ref has no loose file. One of its parent folders may have become a ref.
             return
         except IsADirectoryError:
             return
@@ -165,7 +165,7 @@ class RefFiles:
 
 
 def _says(path: str, text: bytes) -> bool:
-    """Whether it is a plain file with this content."""
+    """Returns whether ``path`` is a regular file with this content."""
     if os.path.islink(path) or not os.path.isfile(path):
         return False
     with open(path, "rb", buffering=0) as file:

@@ -1,15 +1,15 @@
 """Writes bare Git repositories at ``DATA_DIR/{owner}/{repo}.git``, in Git's own format.
 
-Applying a change is idempotent and may be interrupted at any step (V6). Objects come first, each pack as
-``.pack`` and then ``.idx`` (git looks for the index, so a pack without one does not exist for it), then refs, then HEAD. A
-repository is made under another name and renamed into place. A deleted one is renamed into ``.trash`` and removed later.
+Applying a change is idempotent and may be interrupted at any step (V6). Objects are written first, then refs, then HEAD. Each
+``.pack`` is written before its ``.idx``, because git ignores a pack that has no index. A new repository is built under a
+temporary name and renamed into place. A deleted repository is moved into ``.trash`` and removed later.
 
-Applying does not fsync, since the journal has everything; ``sync`` makes durable what has changed since the last one. After a
-crash, and after a failed ``sync``, the journal replays (``apply`` again, ``materialise``). Both write small packs, refs, HEAD
-and configuration into new files, whatever exists: a power cut may have kept a rename but not the bytes, and data that can be
-read after a failed fsync need not be on the disk, even if the next fsync succeeds.
+Applying does not fsync, since the journal is durable; ``sync`` flushes everything that has changed since the previous sync.
+After a crash or a failed ``sync``, the journal is replayed with ``apply`` and ``materialise``. Both always write small packs,
+refs, HEAD and configuration to new files. This is because a power cut may preserve a rename but lose the data, and data that is
+readable after a failed fsync may not be on the disk, even if the next fsync succeeds.
 
-Runs in worker threads, under the locks of ``write_tracker.py``, which also has ``sync``.
+Runs in worker threads, under the locks of ``write_tracker.py``, which also implements ``sync``.
 """
 
 import os
@@ -51,7 +51,7 @@ class Repositories:
         """The ``pack_base`` of the last applied pack, by repository."""
 
     def apply(self, changes: Sequence[Change], after: Register, sources: Sources) -> None:
-        """Writes consecutive changes, whose result is ``after`` (V6). A deletion comes alone; ``after`` has its name."""
+        """Writes consecutive changes that lead to ``after`` (V6). A deletion is passed alone, with its name in ``after``."""
         with self.writes.writing(after.name):
             if changes[0].kind is ChangeKind.DELETE:
                 self._remove(after.name)
@@ -109,14 +109,14 @@ class Repositories:
             for pack, inline in packs:
                 base = pack_base(folder, pack)
                 if holds(base, pack):
-                    continue  # an earlier change wrote it, and it may be synced; a new file would not be
+                    continue  # an earlier change wrote the pack; do not replace a possibly synced file with an unsynced one
                 write_small(base, inline)
                 self.writes.touched_of(name).written |= {f"{base}.pack", f"{base}.idx"}
                 self.writes.early.setdefault(name, set()).add(pack.sha256)
                 self.newest_pack[name] = base
 
     def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """Rewrites those of ``packs`` that are torn: a power cut may preserve a file's name but not its content (F4)."""
+        """Rewrites any of ``packs`` that are torn: a power cut may preserve a file's name but not its content (F4)."""
         with self.writes.writing(name):
             if (folder := self.locations.find(name)) is None:
                 return
@@ -130,7 +130,7 @@ class Repositories:
                         self.writes.touched_of(name).file(base + suffix)
 
     def materialise(self, register: Register) -> None:
-        """Makes refs and HEAD equal to ``register``, whatever exists now."""
+        """Makes refs and HEAD match ``register``, regardless of their current state."""
         if not register.name:
             return
         with self.writes.writing(register.name):
@@ -150,8 +150,8 @@ class Repositories:
         self._loose[register.name] = 0
 
     def rewrite(self, register: Register) -> None:
-        """Like ``materialise``, but also replaces files and folders of the wrong kind, as a damaged disk may have them. Packs
-        stay as they are: syncing hundreds of them again would take longer than the repair."""
+        """Like ``materialise``, but also replaces entries of the wrong type, which disk damage can cause. Packs are left
+        alone, because syncing hundreds of them again would take longer than the rest of the repair."""
         if not register.exists:
             self.materialise(register)
             return
@@ -182,7 +182,7 @@ class Repositories:
                 add_pack(folder, pack, sources, self.writes.touched_of(name))
 
     def _ensure(self, name: str, head: RefName) -> Path:
-        """The repository's folder. Creates it if it does not exist, and completes it if a power cut left half of it."""
+        """Returns the repository's folder. Creates it if it is missing, and completes it if a power cut left it incomplete."""
         found = self.locations.find(name)
         touched = self.writes.touched_of(name)
         self.locations.spelling[RepositoryName.parse(name).key] = name
@@ -220,7 +220,7 @@ class Repositories:
         self.writes.removed(name)
 
     def trash(self, name: str) -> None:
-        """Removes a repository in any state: the journal says that it does not exist."""
+        """Removes a repository that does not exist according to the journal, regardless of its state on disk."""
         with self.writes.writing(name):
             self._remove(name)
 
@@ -237,7 +237,7 @@ class Repositories:
         folder.rename(trash / f"{folder.parent.name}--{folder.name}-{secrets.token_hex(8)}")
 
     def empty_trash(self) -> int:
-        """Removes deleted repositories from the disk. Returns how many."""
+        """Removes deleted repositories from the disk. Returns how many were removed."""
         count = 0
         trash = self._data_dir / TRASH
         for folder in trash.iterdir() if trash.is_dir() else ():

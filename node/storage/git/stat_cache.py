@@ -1,16 +1,16 @@
-"""Caches the stat of each repository's files, as of when this program wrote them or last verified them.
+"""Caches the stat result of each file in a repository, from when this program last wrote or verified the file.
 
-git does not report a missing file before it needs it, and never checks that what it copies out of a pack is what was written.
-So before a git process starts for a repository, the stat of every file in it is compared with the remembered one. If another
-program wrote, emptied, removed or replaced a file, or made it unreadable, its name is known before the first byte of an answer
-is sent. That is a suspicion, not damage: the caller checks these files and calls ``trust`` if they are correct.
+git does not report a missing file until it needs it, and does not verify the data that it copies out of a pack.
+So before a git process starts for a repository, the stat of each of its files is compared with the cache. If another program
+wrote, emptied, removed or replaced a file, or made it unreadable, this is detected before the first byte of an answer is sent.
+Such a file is only suspect, not necessarily damaged: the caller checks it, and calls ``trust`` if it is correct.
 
-Not detected: bytes that rot below the file system, and changes by a program that sets the file's time back. The inode's change
-time is ignored, because it moves when a staged file that is the same inode is removed. Additional files are not detected
-either: git finds objects only by names that are remembered here or that a pack's index contains.
+Bit rot below the file system is not detected, nor are changes by a program that restores the mtime. The ctime is ignored,
+because it also changes when a staged hard link to the file is removed. Additional files are not detected either, since git
+finds objects only through names that are cached here or listed in a pack's index.
 
-The data is in memory and bounded. For packs that were forgotten, or written before this process began, the modification time
-decides: this program sets it to whole seconds, and any other writer sets it to the nanosecond.
+The cache is in memory and bounded. Packs that were evicted, or written before this process began, are judged by their mtime:
+this program rounds it to whole seconds, whereas any other writer leaves it with nanosecond precision.
 """
 
 import os
@@ -28,17 +28,17 @@ FILES_MAX = 50_000
 
 GONE = 0
 UNKNOWN = -1
-"""Never a real signature."""
+"""This value never equals a real signature."""
 PACKS = (".pack", ".idx")
 FOREIGN = ("shallow", "info/grafts", "commondir", "objects/info/alternates")
-"""This program never writes them, and they change what git reads: a shorter history, or another repository's refs and objects.
-One ``git fetch --depth`` in the folder leaves a ``shallow``."""
+"""Files that this program never writes. They make git read a truncated history, or another repository's refs and objects.
+For example, running ``git fetch --depth`` in the folder creates ``shallow``."""
 ALWAYS = ("HEAD", "config", "packed-refs", INDEX_OVER_PACKS, *FOREIGN)
 """These files are checked even if they did not exist before, because git reads them no matter who wrote them."""
 
 
 FOLDERS = (".", "objects/pack", "refs")
-"""Without one of these folders git does not recognise a repository."""
+"""git does not recognise a repository if any of these folders is missing."""
 
 
 def signature(path: str | Path) -> int:
@@ -56,7 +56,7 @@ def signature(path: str | Path) -> int:
 def _sealed(path: str) -> int:
     """Marks a pack as correct by setting its modification time to whole seconds, and returns the file's signature."""
     if path.endswith(PACKS):
-        with suppress(OSError):  # it is gone, or cannot be changed: then it is checked again later
+        with suppress(OSError):  # the file is gone or cannot be changed, so it is checked again later
             at_s = int(os.lstat(path).st_mtime)
             os.utime(path, (at_s, at_s), follow_symlinks=False)
     return signature(path)
@@ -77,13 +77,13 @@ class _StatEntry:
     def __init__(self, files: dict[str, int]) -> None:
         self.files = files
         self.proved = False
-        """Whether it was compared with the register."""
+        """Whether the repository's files have been compared with the register."""
         self.written = ""
         """The file that git is writing at this moment."""
 
 
 class StatCache:
-    """The remembered files of all repositories. Safe in any thread."""
+    """The cached signatures of the files of all repositories. Thread-safe."""
 
     def __init__(self, files_max: int = FILES_MAX) -> None:
         self._files_max = files_max
@@ -92,7 +92,7 @@ class StatCache:
         self._files = 0
 
     def suspicion(self, name: str, folder: Path) -> Suspicion:
-        """Returns the files that differ from the cache. The caller either blocks this program's writes, or repeats the call."""
+        """Returns the files that differ from the cache. The caller must block this program's writes, or repeat the call."""
         with self._lock:
             stat_entry = self._known.get(name)
             if stat_entry is None:
@@ -106,7 +106,7 @@ class StatCache:
         return Suspicion(not stat_entry.proved, touched, len(files))
 
     def trust(self, name: str, folder: Path, suspicion: Suspicion) -> None:
-        """Trusts these files as they were checked. Later changes stay suspicious. The caller holds off other writers."""
+        """Trusts these files, except any that have changed since they were checked. The caller must block other writers."""
         unchanged = (file for file, then in suspicion.files.items() if signature(f"{folder}/{file}") == then)
         now = {file: _sealed(f"{folder}/{file}") for file in unchanged}
         with self._lock:
@@ -134,7 +134,7 @@ class StatCache:
             self._files -= len(self._known.pop(name, _StatEntry({})).files)
 
     def _note(self, stat_entry: _StatEntry, now: dict[str, int]) -> None:
-        """Stores signatures, then evicts the least recently checked repositories. The newest stays, however large it is."""
+        """Stores signatures, then evicts the least recently checked repositories. The most recent one is never evicted."""
         self._files -= len(stat_entry.files)
         for file, seen in now.items():
             if seen == GONE:
@@ -147,7 +147,7 @@ class StatCache:
 
 
 def _files(folder: Path) -> Iterable[tuple[str, int]]:
-    """The files that git reads in a repository that this program made."""
+    """Lists the files that git reads in a repository created by this program."""
     for name in (*FOLDERS, *ALWAYS):
         if (seen := signature(folder / name)) != GONE:
             yield name, seen

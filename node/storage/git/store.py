@@ -49,7 +49,7 @@ FREE_S = 1.0
 
 
 class DiskObjects:
-    """Implements ``ports.ObjectStore``; ended by ``close``."""
+    """Implements ``ports.ObjectStore``. Call ``close`` to shut it down."""
 
     def __init__(self, data_dir: Path, limits: GitLimits) -> None:
         self._data_dir = data_dir.resolve()
@@ -120,7 +120,7 @@ class DiskObjects:
         # Hold the packs before looking for them: a pack that is found must not be condemned before this returns.
         self._stage.hold(change, change.packs)
         absent = await self._threads.run(self._absent, change, large) if large else ()
-        self._stage.release_absent(change, absent)  # skipped if the check fails: an earlier check may have led to a yes vote
+        self._stage.release_absent(change, absent)  # skipped if the check raises: an earlier vote may rely on these holds
         return absent
 
     def _absent(self, change: Change | Needs, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:
@@ -168,7 +168,7 @@ class DiskObjects:
         small = {inline.sha256: inline for inline in (*self.inline(named), *packs)}
         for request in [request for change in changes for request in change.requests if request.parent]:
             for pack in await self._threads.run(list, filter(self._stage.has, request.packs)):
-                small.pop(pack.sha256, None)  # a fork links small packs too
+                small.pop(pack.sha256, None)  # a fork hard-links even its small packs
         sources = Sources(small, self._stage.folder)
         await self._threads.finish(self._repositories.apply, changes, after, sources)
         self._stage.release(*changes)
@@ -198,7 +198,7 @@ class DiskObjects:
     async def sync(self, name: str) -> str:
         await self._threads.finish(self._repositories.writes.sync, name)
         if self._repositories.added_enough_packs(name, NEW_PACKS):
-            # If git cannot be started, the repository is only slower; the sync is complete.
+            # If git cannot be started, the sync has still succeeded, and the repository is only slower.
             with suppress(StorageError):
                 return await self._threads.finish(self._repositories.indexes.index_packs, self._git, name)
         return ""
@@ -223,9 +223,9 @@ class DiskObjects:
             self._make_folders()
 
     def _make_folders(self) -> None:
-        """Creates the folders that only this program uses. Also called while the node runs: removing a large data directory
-        takes longer than the node needs to start again in it. Never creates the data directory itself: another program may be
-        about to put it back."""
+        """Creates the folders that only this program uses. This is also called at runtime, because the node may restart in a
+        large data directory that is still being deleted. It never creates the data directory itself, since another program may
+        be about to restore it."""
         for folder in (QUARANTINE, STAGE, TRASH):
             (self._data_dir / folder).mkdir(exist_ok=True)
         make_home(self._data_dir / HOME)
@@ -237,7 +237,7 @@ class DiskObjects:
         return DiskSpool(self._data_dir / QUARANTINE, self._threads)
 
     async def close(self) -> None:
-        """Ends downloads, warm processes and threads. Work that already runs in a thread is finished."""
+        """Stops downloads, prestarted processes and threads. Work that is already running in a thread is allowed to finish."""
         self._closed = True
         await self._stage.close()
         await self._shared.validator.close()

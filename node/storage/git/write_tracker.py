@@ -1,6 +1,6 @@
-"""Serializes the writers of a repository and records what they wrote: to sync it later, and to notice other programs' changes.
+"""Serializes a repository's writers and records the files they wrote, to sync them later and to detect outside changes.
 
-Runs in worker threads. Locks are striped by name: two repositories may share one, and each repository has exactly one.
+Runs in worker threads. Locks are striped by name: each repository has exactly one lock, which it may share with others.
 """
 
 import threading
@@ -19,7 +19,7 @@ from node.storage.git.stat_cache import StatCache
 LOCKS = 64
 
 SYNCS_MAX, SYNCS_EACH = 32, 8
-"""The most threads that sync at once, and the files per thread. 2,000 files took 0.46 s with 8 threads, 0.24 s with 32."""
+"""The maximum number of sync threads, and the files per thread. 2,000 files took 0.46 s with 8 threads, and 0.24 s with 32."""
 
 
 class WriteTracker:
@@ -60,15 +60,15 @@ class WriteTracker:
         return self._touched.setdefault(name, Touched())
 
     def removed(self, name: str) -> None:
-        """The repository's folder is gone: only its parent is left to sync."""
+        """Records that the repository's folder is gone, so only its parent folder still needs a sync."""
         self.early.pop(name, None)
         self.stat_cache.forget(name)
         touched = self._touched[name] = Touched()
         touched.entry(self._locations.path(name))
 
     def sync(self, name: str) -> None:
-        """Syncs everything that has changed since the last call. One call at a time: repairs sync too, and a call that finds
-        nothing left to sync must not return while another one is still syncing."""
+        """Syncs everything that has changed since the last call. Calls are serialized because repairs also sync, and a call
+        that finds nothing left to sync must not return while another call is still syncing."""
         with self._syncs[stripe(name)]:
             with self.lock(name):
                 touched = self._touched.pop(name, Touched())
@@ -77,7 +77,7 @@ class WriteTracker:
             except OSError:
                 with self.lock(name):
                     self.touched_of(name).paths |= touched.paths
-                    self.early.pop(name, None)  # a repair may have had them synced, too
+                    self.early.pop(name, None)  # after a repair, the failed sync may have included these packs
                 raise
 
     def suspicion(self, name: str) -> Suspicion:

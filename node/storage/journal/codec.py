@@ -1,4 +1,4 @@
-"""Structured values as JSON text in the journal's columns. Reading validates: an impossible value is damage."""
+"""Encodes structured values as JSON text for the journal's columns. Decoding treats an invalid value as damage."""
 
 from collections.abc import Mapping
 from dataclasses import asdict
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class VoterExtras(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What level 2 adds to a register's row. It shares the ``voters`` column, so rows and checksums keep their shape."""
+    """The fields that level 2 adds to a register. They share the ``voters`` column, so row layout and checksums stay valid."""
 
     labeled: int = 0
     departed_at: Position | None = None
@@ -65,7 +65,7 @@ def voters_to_text(voters: VoterSet, extras: VoterExtras) -> str:
 
 
 _KEPT_AS = {"boot_id": "nonce", "writes_at_boot": "began"}
-"""Fields of a ``JournalEpoch`` that have other names in the journal. They belong to its format."""
+"""Fields of a ``JournalEpoch`` that are stored under other names. The stored names are part of the journal's format."""
 _READ_AS = {kept: name for name, kept in _KEPT_AS.items()}
 
 

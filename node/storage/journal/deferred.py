@@ -1,8 +1,8 @@
 """Notes that need no fsync of their own: marks of synced versions, late certificates, records of transactions.
 
-None of them carries a promise. After a crash, marks are found again by replay and certificates by asking a peer; records of
-transactions are for people. So notes are written with the next transaction that is needed anyway. Until then this process reads
-them here, so it always sees its own notes. A newer note replaces an older one about the same thing.
+No promise depends on a note. After a crash, marks are recovered by replay and certificates are fetched from a peer; transaction
+records are only informational. So notes are written with the next transaction that is needed anyway. Until then this process
+reads them from here, so it always sees its own notes. A newer note replaces an older note with the same key.
 
 Contract: the event loop adds and reads notes. The writer calls ``drain``, then ``written`` or ``put_back``.
 """
@@ -29,7 +29,7 @@ class Notes:
 
 
 class Deferred:
-    """Notes that wait, and notes that are being written."""
+    """The notes that are waiting to be written or are being written."""
 
     def __init__(self, waiting_max: int) -> None:
         self._waiting_max = waiting_max
@@ -58,7 +58,7 @@ class Deferred:
             self._waiting.transactions[record.txn] = record
 
     def synced(self, repository: RepoId) -> int:
-        """The highest version that was noted as synced and is not written yet; 0 if there is none."""
+        """Returns the highest synced version among the notes that are not written yet, or 0 if there is none."""
         with self._lock:
             return max(self._writing.synced.get(repository, 0), self._waiting.synced.get(repository, 0))
 
@@ -67,18 +67,18 @@ class Deferred:
             return self._waiting.transactions.get(txn) or self._writing.transactions.get(txn)
 
     def drain(self) -> Notes:
-        """Returns all waiting notes, to be written now. They stay visible until ``written``."""
+        """Returns all waiting notes for writing. They stay visible until ``written`` is called."""
         with self._lock:
             self._writing, self._waiting = self._waiting, Notes()
             return self._writing
 
     def written(self) -> None:
-        """The drained notes are durable."""
+        """Records that the drained notes are durable."""
         with self._lock:
             self._writing = Notes()
 
     def put_back(self) -> None:
-        """The drained notes were not written. Notes that were added meanwhile are newer."""
+        """Requeues the drained notes after a failed write. Notes that were added in the meantime take precedence."""
         with self._lock:
             newer, self._waiting, self._writing = self._waiting, self._writing, Notes()
             for repository, version in newer.synced.items():

@@ -1,4 +1,4 @@
-"""Translates SQLite's errors: which are the disk's fault, which end the journal's use, which allow another try.
+"""Translates SQLite's errors, and classifies them as caused by the disk, fatal for the journal, or retryable.
 
 Reference: https://www.sqlite.org/rescode.html. Callers never see SQLite's exceptions. The messages are for the operator.
 """
@@ -10,7 +10,7 @@ from node.ports.errors import DamagedPart, DiskFull, JournalDamaged, OutOfResour
 
 DAMAGE = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB})
 FATAL = DAMAGE | {sqlite3.SQLITE_IOERR, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_NOMEM}
-"""After these errors the page cache no longer proves what is on the disk: fsync reports a lost write only once."""
+"""After these errors, the page cache may differ from the disk, because fsync reports a lost write only once."""
 
 NO_TEXT = "its schema is not valid text"
 """The reason given for a corrupt schema, which SQLite quotes in an error message that Python cannot decode."""
@@ -20,10 +20,10 @@ _NO_MEMORY = re.compile(rf"out of memory|error code[= ]({sqlite3.SQLITE_NOMEM}|{
 
 
 def check_pages(db: sqlite3.Connection, pragma: str) -> str:
-    """Runs ``quick_check`` or ``integrity_check``. Returns the first damage, or an empty string.
+    """Runs ``quick_check`` or ``integrity_check``. Returns the first problem found, or an empty string.
 
     Raises:
-        OutOfResources: SQLite had no memory for a page, which it reports like damage.
+        OutOfResources: SQLite could not allocate a page. SQLite itself reports this as if it were damage.
     """
     verdict: str = db.execute(f"PRAGMA {pragma}(1)").fetchone()[0]
     if _NO_MEMORY.search(verdict):
@@ -32,7 +32,7 @@ def check_pages(db: sqlite3.Connection, pragma: str) -> str:
 
 
 def primary_code(error: sqlite3.Error) -> int:
-    """The result code without its extension; 0 for errors that Python's module raised itself."""
+    """Returns SQLite's primary (non-extended) result code, or 0 for errors that Python's module raised itself."""
     return int(getattr(error, "sqlite_errorcode", 0) or 0) & 0xFF
 
 
@@ -41,7 +41,7 @@ def is_fatal(error: sqlite3.Error) -> bool:
 
 
 def is_full(error: sqlite3.Error) -> bool:
-    """Returns whether the log or its index ran out of space. SQLite calls the latter an I/O error, but loses nothing."""
+    """Returns whether the log or its index ran out of space. SQLite reports a full index as an I/O error, but loses no data."""
     extended = int(getattr(error, "sqlite_errorcode", 0) or 0)
     return primary_code(error) == sqlite3.SQLITE_FULL or extended == sqlite3.SQLITE_IOERR_SHMSIZE
 

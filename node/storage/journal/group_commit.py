@@ -1,28 +1,28 @@
 """Group commit: one thread writes, and all writes that wait at one moment share one transaction and one fsync.
 
-This module knows connections, savepoints and failures, not what is written: a write is a function of the connection. New writes
-gather while a transaction is being synced. So the more writers there are, the fewer fsyncs each of them costs.
+This module handles connections, savepoints and failures. It treats a write as an opaque function of the connection. New writes
+accumulate while a transaction is being synced. So the more writers there are, the fewer fsyncs each of them costs.
 
-    one write fails              all are repeated, each in a savepoint; its caller gets the exception, the others succeed
-    the disk is full             the whole transaction is rolled back, its callers get ``DiskRefused``; the next one is tried
-    an I/O error, damage         as above, with ``StorageError``: it is *not known* whether they are on the disk. Every later
-                                 write is refused: fsync reports lost writes once only, then calls the page clean
+    one write fails              all are rerun, each in a savepoint; the failed write raises, and the others succeed
+    the disk is full             the transaction is rolled back, and its callers get ``DiskRefused``; later writes are attempted
+    an I/O error or damage       callers get ``StorageError``: their writes *may or may not* be on the disk. Every later
+                                 write is refused, since fsync reports a lost write only once and then marks the page clean
                                  (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020)
-    its files are gone           the same after a transaction that succeeded: it can never be read again (``path_guard.py``,
+    the files are gone           likewise, even if the transaction succeeded: it can never be read again (``path_guard.py``,
                                  ``wal_guard.py``)
 
 Every call into SQLite releases the interpreter lock, and a busy event loop may keep it for a whole switch interval. So a write
 has few statements (no savepoints unless one fails), and the process that opens a journal should set a short interval
 (``sys.setswitchinterval(0.0001)``). With Python's default of 5 ms and an event loop that never slept, one push took 41 s.
 
-``alone`` is for statements that SQLite runs only outside of transactions (VACUUM). Earlier writes are written before them,
-later ones afterwards. Such work ends when the node stops or when it takes too long, and does not begin while the node is
-stopping. Any error in it ends all writes, like an I/O error.
+``alone`` is for statements that SQLite runs only outside of transactions (VACUUM). Such a job runs after all earlier writes and
+before all later ones. It is interrupted if it takes too long or the node stops, and does not begin while the node is
+stopping. Any error in the job blocks all further writes, as an I/O error does.
 
 A write submitted with ``later`` does not wake the thread (J1). It joins the next transaction, in queue order. If the disk is
-full it stays first in the queue, so nothing is written before it (J2).
+full, the write stays first in the queue, so nothing is written before it (J2).
 
-A cancelled caller stops waiting; its write is still made. Callers are woken once per transaction, by one
+A cancelled caller stops waiting, but its write is still performed. Callers are woken once per transaction, by one
 ``call_soon_threadsafe``, not once per write.
 """
 
@@ -71,7 +71,7 @@ class GroupCommit:
     """The writer thread and its queue. ``close`` ends both."""
 
     commits: int
-    """Transactions that wrote something. Each cost one fsync, not counting checkpoints."""
+    """The number of transactions that wrote something. Each cost one fsync, not counting checkpoints."""
 
     def __init__(
         self,
@@ -87,9 +87,9 @@ class GroupCommit:
         waiting_bytes_max: int = WAITING_BYTES_MAX,
         linger_s: float = LINGER_S,
     ) -> None:
-        """``keep`` writes notes inside a transaction. ``committed`` is called in the writer thread when a transaction is
-        durable, and may still fail it. ``closing`` may write last, if nothing has failed. ``moved`` returns why written data
-        could not be read again, or an empty string. ``copy_back`` is called after the callers are notified."""
+        """``keep`` writes notes in a transaction. ``committed`` runs in the writer thread once a transaction is durable, and
+        can still make it fail. ``closing`` makes a final write, unless the journal has failed. ``moved`` returns the reason why
+        written data is lost, or an empty string. ``copy_back`` is called after the callers are notified."""
         self.commits = 0
         self.sync_seconds = Histogram()
         self.failure: str | None = None
@@ -116,7 +116,7 @@ class GroupCommit:
         self._thread.start()
 
     def submit(self, work: Work[T], size_bytes: int = 0, *, later: bool = False) -> "asyncio.Future[T]":
-        """Queues a write. The future is done when the write is durable or has failed. A ``later`` one always has room.
+        """Queues a write. The future completes when it is durable or has failed. ``later`` writes bypass the queue limit.
 
         Raises:
             DiskRefused: the queue is full, or the journal has failed before; nothing was written.
@@ -145,11 +145,11 @@ class GroupCommit:
             self._wake.put(None)
 
     def fail(self, reason: str) -> None:
-        """Refuses all further writes, including those that wait."""
+        """Refuses all further writes, including those that are already queued."""
         self.failure = self.failure or f"no more writes are accepted until the node is restarted: {reason}"
 
     def lose(self, reason: str) -> None:
-        """Like ``fail``, but permanent: what is written can never be read again."""
+        """Like ``fail``, but permanent: the data that was written can never be read again."""
         self.gone = self.failure = reason
 
     def finish(self) -> None:
@@ -192,7 +192,7 @@ class GroupCommit:
         self._transaction(self._gather())
 
     def _gather(self) -> Sequence[_Write]:
-        """Waits for a due write or the linger timeout. Returns the queued writes, up to the next that must run alone."""
+        """Waits for a due write or the linger timeout. Returns the queued writes, up to the next ``alone`` job."""
         while True:
             try:
                 self._wake.get(not self._closing, self._patience_s)
@@ -213,7 +213,7 @@ class GroupCommit:
         return writes
 
     def _transaction(self, writes: Sequence[_Write]) -> None:
-        """All or nothing, except for writes that fail by themselves. No exception ends the thread: each goes to its caller."""
+        """Commits the writes atomically, omitting any that fail individually. Exceptions go to the callers, not the thread."""
         if self.failure:
             problem = DiskRefused(self.failure)
             self._notify([(write, None, problem) for write in writes])
@@ -236,7 +236,7 @@ class GroupCommit:
             self._tidy()
 
     def _alone(self, write: _Write) -> None:
-        if self._closing:  # it would be interrupted at once, and its first step records that it is running
+        if self._closing:  # do not start: the job would durably record its start, and then be interrupted at once
             self._notify([(write, None, StorageError("the journal is closed"))])
             return
         connection, end_at = self._connection, time.monotonic() + ALONE_S_MAX
@@ -256,7 +256,7 @@ class GroupCommit:
             self._tidy()
 
     def _tidy(self) -> None:
-        """Checkpoints the log if that is due. The writes are durable already, and on a full disk the log keeps growing."""
+        """Checkpoints the log if needed. The writes are already durable, so on a full disk the log simply keeps growing."""
         try:
             self._copy_back(self._connection)
         except sqlite3.Error as error:
@@ -332,7 +332,7 @@ class GroupCommit:
         self._notify([(write, None, problem) for write in writes])
 
     def _put_back(self, failed: Sequence[_Write]) -> Sequence[_Write]:
-        """Requeues ``later`` writes at the front (J2). Returns the others, and ``alone`` jobs that would overtake them."""
+        """Requeues ``later`` writes at the front (J2). Returns the other writes, and ``alone`` jobs that would jump ahead."""
         staying, refused = [write for write in failed if write.later], [write for write in failed if not write.later]
         with self._lock:
             while staying and self._writes and self._writes[0].alone:
@@ -341,7 +341,7 @@ class GroupCommit:
         return refused
 
     def _notify(self, results: Sequence[Result]) -> None:
-        """Wakes the callers: one call into each event loop (in a node there is one)."""
+        """Wakes the callers, with one call into each event loop. A node has only one loop."""
         by_loop: dict[asyncio.AbstractEventLoop, list[Result]] = {}
         for result in results:
             by_loop.setdefault(result[0].future.get_loop(), []).append(result)
@@ -349,7 +349,7 @@ class GroupCommit:
             try:
                 loop.call_soon_threadsafe(_deliver, told)
             except RuntimeError:
-                if not loop.is_closed():  # a closed loop has no callers left that wait
+                if not loop.is_closed():  # no caller is waiting on a closed loop
                     raise
 
     def __repr__(self) -> str:
@@ -364,7 +364,7 @@ def _problem(error: Exception) -> StorageError:
 def _deliver(results: Sequence[Result]) -> None:
     for write, value, error in results:
         if write.future.done():
-            continue  # cancelled: the caller is gone, the write was still made
+            continue  # the caller was cancelled, but the write was still performed
         if error is not None:
             write.future.set_exception(error)
         else:

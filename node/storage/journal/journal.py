@@ -1,4 +1,4 @@
-"""The journal: acceptor records, committed history, and the node that they belong to. It is the truth; refs on disk are a view.
+"""The journal stores acceptor records, committed history and the node's identity. It is authoritative; refs on disk are a view.
 
 This module is the entry point. It passes the port's queries and writes to the reader and writer threads.
 
@@ -8,8 +8,8 @@ This module is the entry point. It passes the port's queries and writes to the r
     tables/            the rows of each table, with checksums      startup/        checks and recovery at startup
     integrity/         scrub and repair while the node runs        ../lock.py      one process per data directory
 
-``write`` and ``set_aside`` are durable when they return. Marks and records of transactions are visible to this process at once
-and durable soon (after ``LINGER_S``, or with the next write). Late certificates are visible when they are durable. A
+``write`` and ``set_aside`` are durable when they return. Marks and transaction records are visible to this process at once, and
+become durable after ``LINGER_S`` or with the next write. Late certificates become visible when they are durable. A
 query waits for the queued commits (J3). This module does not decide when a voter may answer; see ``docs/rules.md``.
 """
 
@@ -62,7 +62,7 @@ T = TypeVar("T")
 TRANSACTIONS_MAX = 100_000
 
 DAMAGES_MAX = 1000
-"""The most damaged rows that are remembered at once. The scrub finds the others once these are repaired."""
+"""The maximum number of damaged rows that are remembered. The scrub finds any others once these are repaired."""
 
 
 class SqliteJournal:
@@ -87,7 +87,7 @@ class SqliteJournal:
         self.files_removed = count_removals(connection)
         self._sequence = reads.sequence(connection)
         self._transactions_max = transactions_max
-        self._kept = transactions_max  # records since the last trim; this value makes the first notes cause one
+        self._kept = transactions_max  # records written since the last trim; this initial value forces an early trim
         self._grown = False  # the open transaction may have added to history; used by the writer thread only
         self._closed = False
         self._damages: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
@@ -132,14 +132,14 @@ class SqliteJournal:
         linger_s: float = LINGER_S,
         transactions_max: int = TRANSACTIONS_MAX,
     ) -> "SqliteJournal":
-        """Locks the data directory, and checks or creates the journal. Blocking: call it in a thread. ``lost`` says why this
-        process knows that the files lack something that it wrote. Then the node has to rejoin, whatever the files contain.
+        """Locks the data directory, and checks or creates the journal. Blocking: call it in a thread. If the files are known to
+        lack a write of this process, ``lost`` gives the reason, and the node has to rejoin regardless of their content.
 
         Raises:
             DataDirectoryInUse: another process uses it.
             JournalRefused: it belongs to another node or cluster, or has an unknown format. A damaged journal is moved aside
                 instead, and the node has to rejoin (``recovery.py``).
-            MembersChanged: its repositories have other voters than ``members``.
+            MembersChanged: the voters of its repositories differ from ``members``.
             StorageError: the disk or SQLite cannot be used.
         """
         check_access(data_dir)
@@ -205,7 +205,7 @@ class SqliteJournal:
         return self._writer.gone
 
     async def check_gone(self) -> None:
-        with suppress(StorageError):  # the writer remembers it
+        with suppress(StorageError):  # the writer records the failure
             await self._writer.submit(lambda db: None)  # the writer checks the files after every transaction, even an empty one
             return
         if (reason := await asyncio.to_thread(self.path_guard.moved)) and not self._closed:
@@ -213,8 +213,8 @@ class SqliteJournal:
 
     @property
     def lost(self) -> str:
-        """Why the files at the journal's path may lack a write of this process, or an empty string. A closed journal can no
-        longer identify its files, so it counts as lost if they were ever gone."""
+        """The reason why the files at the journal's path may lack a write of this process, or an empty string. A closed journal
+        can no longer identify its files, so it counts as lost if they were ever missing."""
         if self._closed:
             return self.gone
         return self._moved()
@@ -259,7 +259,7 @@ class SqliteJournal:
             self.epochs.count(db)
             return departures.depart(db, repository, moved)
 
-        await self.flush()  # a waiting note must not mark a later copy as synced
+        await self.flush()  # a pending note must not mark a later copy of the repository as synced
         with self._noticed():
             return await self._writer.submit(work)
 
@@ -291,7 +291,7 @@ class SqliteJournal:
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
         if self._waits(repository):
             await self.flush()  # otherwise the replica would be loaded without its queued commit, and never learn of it (J3)
-        # Read the notes before the query, so that one that is written meanwhile is not missed.
+        # Read the notes before the query, so that a note that is written in between is not missed.
         noted = self._deferred.synced(repository)
         loaded = await self._query(lambda db: reads.load(db, repository, members))
         return replace(loaded, synced=max(loaded.synced, min(noted, loaded.register.position.version)))
@@ -363,7 +363,7 @@ class SqliteJournal:
         self._damages.pop((damage.repository, damage.part, damage.version), None)
 
     async def close(self) -> None:
-        """Writes the notes, ends the threads and releases the data directory. May be called again."""
+        """Writes the notes, stops the threads and releases the data directory. Idempotent."""
         await asyncio.to_thread(self._close)
 
     def _close(self) -> None:
@@ -373,8 +373,8 @@ class SqliteJournal:
         self._integrity.close()
         self._writer.write_last()
         if self.failed:
-            # SQLite's last connection copies the log back and removes the file that has its name now, unless it is read-only.
-            # That file may belong to another journal. If it is ours, the next start needs it: the stamp is still set.
+            # The last connection to close checkpoints and removes whatever file has the log's name, unless it is read-only.
+            # That file may belong to another journal. If it is ours, the next start needs it, since the stamp is still set.
             self._writer.close()
             self._reads.close()
         else:
@@ -395,7 +395,7 @@ class SqliteJournal:
             self._kept = 0
 
     async def _query_history(self, question: Callable[[sqlite3.Connection], T], repository: RepoId | None = None) -> T:
-        """Runs a query after the queued commits of that repository, or of all (J3). If they fail, it runs without them."""
+        """Runs a query once the queued commits of the repository (or of all repositories) have succeeded or failed (J3)."""
         if self._waits(repository):
             with suppress(StorageError):
                 await self.flush()

@@ -1,10 +1,10 @@
-"""The journal formats above the base format, and the cluster level that each belongs to: ``ports.LevelStore`` on SQLite.
+"""Defines the journal formats after the base format, and their cluster levels. Implements ``ports.LevelStore`` on SQLite.
 
 Every journal is created in the base format, which programs of level 1 can open. Preparing a node for a level applies the steps
 of that level and writes the new format number, in one transaction. Older programs refuse that number.
 
-To add a table or an index, append a step (U3); never edit one. A step may join a level that is not released yet: journals that
-are already prepared for that level apply it when they are opened.
+To add a table or an index, append a step (U3); never edit a step. A step may be added to a level that is not released yet.
+Journals that are already prepared for that level apply the step when they are opened.
 """
 
 import sqlite3
@@ -18,7 +18,7 @@ from node.storage.journal.tables.rows import row_sum
 
 
 class Step(NamedTuple):
-    """What a format adds to the one before it."""
+    """The changes from the previous format to this format."""
 
     level: int
     statements: tuple[str, ...] = ()
@@ -91,6 +91,6 @@ def _prepare(db: sqlite3.Connection, level: int) -> None:
 
 
 def _read_active(db: sqlite3.Connection) -> int:
-    """A damaged row counts as the lowest level. The node learns the right one from its peers, and writes it again."""
+    """Returns the lowest level if the row is damaged. The node then learns the right level from its peers, and stores it."""
     active, checksum = db.execute("SELECT active, sum FROM level").fetchone() or (LOWEST, None)
     return int(active) if checksum == row_sum("level", active) else LOWEST

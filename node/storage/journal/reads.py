@@ -40,7 +40,7 @@ READS_MAX = 10_000
 
 
 class ReadPool:
-    """Reader threads with a connection each, and a bounded queue. All connect up front, as the file may be replaced later."""
+    """Reader threads with one connection each, and a bounded queue. They connect at once, as the file may be replaced later."""
 
     def __init__(self, path: Path, *, readers: int = READERS, reads_max: int = READS_MAX) -> None:
         """Raises ``sqlite3.Error``."""
@@ -53,7 +53,7 @@ class ReadPool:
         self._closed = False
 
     async def run(self, question: Callable[[sqlite3.Connection], T]) -> T:
-        """Raises ``StorageError``, or ``DiskRefused`` if too many reads wait."""
+        """Raises ``StorageError``, or ``DiskRefused`` if too many reads are queued."""
         if self._closed:
             raise StorageError("the journal is closed")
         if self._reads >= self._reads_max:
@@ -65,14 +65,14 @@ class ReadPool:
             self._reads -= 1
 
     def close(self) -> None:
-        """Blocking; may be called again."""
+        """Waits for the threads and closes the connections. Idempotent."""
         self._closed = True
         self._threads.shutdown(wait=True)
         while not self._connections.empty():
             self._connections.get().close()
 
     def _query(self, question: Callable[[sqlite3.Connection], T]) -> T:
-        connection = self._connections.get()  # there are as many as threads
+        connection = self._connections.get()  # there is one connection per thread
         try:
             connection.execute("BEGIN")
             try:
@@ -96,7 +96,7 @@ def _hold(connection: sqlite3.Connection) -> sqlite3.Connection:
 
 
 def load(db: sqlite3.Connection, repository: RepoId, members: VoterSet) -> Loaded:
-    """Loads a repository and verifies all its rows. One with damaged rows is not loaded."""
+    """Loads a repository and verifies all its rows. A repository with damaged rows is not loaded."""
     row, accepted = read_row(db, repository)
     record = record_of(row, accepted)
     if row is not None and (moved := departure(row)):
@@ -118,7 +118,7 @@ def in_doubt(db: sqlite3.Connection) -> list[RepoId]:
 
 
 def history(db: sqlite3.Connection, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-    """Returns a page that ends before any skipped version. Raises ``HistorySkipped`` if it would begin with one."""
+    """Returns a page that ends before any skipped version. Raises ``HistorySkipped`` if its first version was skipped."""
     entries: list[HistoryEntry] = []
     size, since = 0, min(max(since, 0), versions.HIGHEST)
     with closing(versions.rows(db, repository, since, since + limit)) as rows:
@@ -159,7 +159,7 @@ def find_key(db: sqlite3.Connection, repository: RepoId, key: str) -> HistoryEnt
 
 
 def repositories(db: sqlite3.Connection, after: str, limit: int) -> list[Register]:
-    """Lists repositories, omitting damaged ones. Requesting one of those by name reports the damage."""
+    """Lists the undamaged repositories. Damage is reported only when a repository is requested by name."""
     rows = db.execute(_READ_REPOSITORIES, (after, limit)).fetchall()
     found = ((RegisterRow(*columns), value_sum) for *columns, value_sum in rows)
     return [register_of(row) for row, value_sum in found if row.value_sum == value_sum]
@@ -179,7 +179,7 @@ def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Chang
 
 
 def recent(db: sqlite3.Connection, limit: int) -> list[Committed]:
-    """Lists recent changes for display, without verifying checksums. A name that does not match its key is replaced by it."""
+    """Lists recent changes for display, without verifying checksums. Shows the key if a name does not match its key."""
     return list(map(Committed._make, db.execute(_READ_RECENT, (limit,))))
 
 
@@ -189,7 +189,7 @@ def summaries(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list
 
 
 def changed(db: sqlite3.Connection, since: int, limit: int, *, departures: bool = True) -> tuple[int, list[Held]]:
-    """Returns the sequence of the page's last row, or the journal's if the page is empty, and the changed repositories."""
+    """Returns the last row's sequence (the journal's sequence for an empty page), and a page of changed repositories."""
     rows = db.execute(_READ_CHANGED, (since, 0 if departures else 1, limit)).fetchall()
     return rows[-1][0] if rows else sequence(db), [_held(*row[1:]) for row in rows]
 
@@ -266,7 +266,7 @@ def register_of(
 
 
 def _indexed(db: sqlite3.Connection, repository: RepoId, version: int) -> HistoryEntry:
-    """Reads a change that an index points to. A missing one is damage: "not found" would imply it was never committed."""
+    """Reads a change that an index points to. A missing change is damage: "not found" would imply it was never committed."""
     if (row := versions.at(db, repository, version)) is None:
         raise JournalDamaged(repository, DamagedPart.HISTORY, "a committed change is missing", version)
     return _entry(row)

@@ -28,7 +28,7 @@ from node.storage.journal.tables.rows import row_sum
 FOLDER_NAME = ".journal"
 FILE_NAME = "journal.sqlite"
 SCHEMA = 10
-"""The format of a new journal. ``levels.py`` has the later ones."""
+"""The format of a new journal. ``levels.py`` defines the later formats."""
 BUSY_TIMEOUT_S = 5.0
 SQLITE_MIN = (3, 37)
 """The first version with STRICT tables."""
@@ -186,7 +186,7 @@ def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = 
 
 
 def check_sqlite() -> None:
-    """Raises ``UnsupportedEnvironment`` if this SQLite cannot use a journal. It would report a sound one as malformed."""
+    """Raises ``UnsupportedEnvironment`` if this SQLite cannot use a journal and would report a sound journal as malformed."""
     found = sqlite3.sqlite_version
     if sqlite3.sqlite_version_info < SQLITE_MIN:
         raise UnsupportedEnvironment(f"a node needs SQLite {SQLITE_MIN[0]}.{SQLITE_MIN[1]} or newer, and Python uses {found}")
@@ -207,7 +207,7 @@ def _no_text() -> JournalDamaged:
 
 
 _text = partial(str, encoding="utf-8", errors="surrogateescape")
-"""Text that a flipped bit has made invalid UTF-8 is still read: its row's checksum says what is damaged, and where."""
+"""Decodes text even if a flipped bit has made it invalid UTF-8, so that the row's checksum can locate the damage."""
 
 
 def connect(path: Path) -> sqlite3.Connection:
@@ -269,7 +269,7 @@ def _schema(connection: sqlite3.Connection) -> list[tuple[object, ...]]:
 
 @cache
 def _expected(number: int = SCHEMA) -> list[tuple[object, ...]]:
-    """The schema that SQLite stores for a journal of this format. A flipped letter in it renames a column."""
+    """Returns the schema that SQLite stores for this format. A corrupt letter in the stored schema could rename a column."""
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as connection:
         _make_tables(connection)
         apply_steps(connection, SCHEMA, number)
@@ -309,7 +309,7 @@ def _identity(connection: sqlite3.Connection, node: NodeId, cluster: str) -> Ide
 
 
 def _flipped(connection: sqlite3.Connection) -> bool:
-    """Whether the format's number is wrong because of damage, not because another program wrote the file."""
+    """Returns whether the format number is wrong because of damage, rather than because another program wrote the file."""
     try:
         *row, kept_sum = connection.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
     except (sqlite3.Error, TypeError):

@@ -1,11 +1,11 @@
 """How a write changes the rows, inside the writer's transaction: record, value, history and packs change together.
 
-``perform`` reads the acceptor record again, verified (``rows.py``), lets the operation decide (``protocol.acceptor``), and
-stores the result with everything that belongs to it. This module neither begins nor ends a transaction (``group_commit.py``
-does). It decides only what the record alone cannot tell: whether the digest of an old version is the one in history (V3).
+``perform`` rereads and verifies the acceptor record (``rows.py``), runs the operation on it (``protocol.acceptor``), and
+stores the result with all related rows. This module neither begins nor ends a transaction (``group_commit.py`` does). It makes
+only one check, for which the record is not enough: whether the digest of an old version matches the history (V3).
 
-Small packs are kept while an accepted change above the synced version, or a committed one that is not synced yet, names
-them.
+A small pack is kept as long as it is used by an accepted change above the synced version, or by a committed change that is not
+synced yet.
 """
 
 import sqlite3
@@ -50,7 +50,7 @@ from node.storage.journal.tables.rows import (
 Answer = tuple[WriteVerdict, AcceptorRecord]
 
 Remembered = BoundedDict[str, Accepted]
-"""Accepted changes by their text in the journal. The next two writes find them there, and need not parse them."""
+"""Caches accepted changes by their text in the journal, so that the next two writes need not parse them again."""
 ACCEPTED_MAX, ACCEPTED_LENGTH_MAX = 128, 16 * 1024
 
 
@@ -89,7 +89,7 @@ class OpWrite:
         return verdict, after
 
     def _known(self, db: sqlite3.Connection, position: Position) -> WriteVerdict:
-        """Handles a commit of a known version: a different digest raises an alarm (V3), and a first certificate is stored."""
+        """Handles a commit of a known version. A different digest raises an alarm (V3). A missing certificate is stored."""
         row = versions.at(db, self.op.repository, position.version)
         if row is not None and row.digest != position.digest:
             row.check_change()
@@ -99,7 +99,7 @@ class OpWrite:
         return WriteVerdict.REPEATED
 
     def _commit(self, db: sqlite3.Connection, change: Change, row: RegisterRow) -> RegisterRow:
-        """``row`` is at the position that ``change`` leads to. Returns it with the value of that position."""
+        """``row`` must already have the position after ``change``. Returns the row with the value at that position."""
         sequence = add_history(db, change, self.certificate, self.at_ms)
         _store_packs(db, change, "committed", self.packs)
         return values.store_change(db, row, change, sequence)
@@ -117,7 +117,7 @@ class OpWrite:
 def add_history(
     db: sqlite3.Connection, change: Change, certificate: Certificate | None, at_ms: int, sequence: int | None = None
 ) -> int:
-    """Adds a history row and returns its sequence, which is the next one unless it is given."""
+    """Adds a history row and returns its sequence number, which defaults to the next unused number."""
     repository, position = change.repository, change.position
     if certificate is not None and (certificate.repository, certificate.position) != (repository, position):
         raise StorageError("a commit came with the certificate of another change; nothing was written")
@@ -148,7 +148,7 @@ def set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside) -> No
 
 
 def store_certificate(db: sqlite3.Connection, certificate: Certificate) -> None:
-    """Stores it if history has its change without a certificate. One for another digest proves nothing about this history."""
+    """Stores the certificate if its change is in history and has none yet. A certificate for another digest is ignored."""
     position, text = certificate.position, to_text(certificate)
     old = versions.packed_at(db, certificate.repository, position.version)
     if old is not None and (old.digest, old.certificate) == (position.digest, None):
@@ -158,8 +158,8 @@ def store_certificate(db: sqlite3.Connection, certificate: Certificate) -> None:
 
 
 def keep_notes(db: sqlite3.Connection, notes: Notes) -> list[JournalDamaged]:
-    """Writes all deferred notes. Marks never decrease and never pass the committed version. A damaged row cannot be marked: it
-    is returned, and the others are written."""
+    """Writes all deferred notes. Marks never decrease and never exceed the committed version. If a row is damaged, its mark is
+    skipped and the damage is returned; the other notes are still written."""
     damaged: list[JournalDamaged] = []
     for repository, version in notes.synced.items():
         try:
@@ -179,14 +179,14 @@ def keep_notes(db: sqlite3.Connection, notes: Notes) -> list[JournalDamaged]:
 
 
 def trim_transactions(db: sqlite3.Connection, transactions_max: int) -> None:
-    """Deletes records beyond the limit, oldest first and settled ones before the others."""
+    """Deletes the records that exceed the limit. Settled records are deleted first, and older ones before newer ones."""
     (count,) = db.execute("SELECT COUNT(*) FROM transactions").fetchone()
     if count > transactions_max:
         db.execute(_TRIM_TRANSACTIONS, (count - transactions_max,))
 
 
 def _moved(row: RegisterRow, record: AcceptorRecord) -> RegisterRow:
-    """The row with another acceptor record. The accepted change has a row of its own."""
+    """Returns the row with its acceptor record replaced. The accepted change is stored in a separate row."""
     ballot, committed = record.promised, record.committed
     return row._replace(
         promised_round=ballot.round,
@@ -233,7 +233,7 @@ def _store_packs(db: sqlite3.Connection, change: Change, role: str, packs: Seque
 def _store_uses(
     db: sqlite3.Connection, repository: RepoId, role: str, named: Mapping[Digest, int], packs: Sequence[InlinePack]
 ) -> None:
-    """Stores which version needs which pack, and those of ``packs`` that are needed."""
+    """Records which version needs which pack, and stores any of ``packs`` that are needed."""
     for sha256, version in named.items():
         use = (sha256, repository, role, version)
         db.execute("INSERT OR IGNORE INTO pack_uses VALUES (?, ?, ?, ?, ?)", (*use, use_sum(*use)))

@@ -39,7 +39,7 @@ _NOTHING = sha256().hexdigest()
 _PROBE = LargeFile(Digest(sha256(b"0").hexdigest()), 1, "probe")
 _MISMATCH = LargeFile(_PROBE.sha256, 1, "mismatch")
 _KEY = re.compile(r"([0-9a-f]{64})/([0-9a-z]+-[0-9a-f-]{1,64})")
-"""Whatever else is in the bucket is never listed, and so never deleted."""
+"""Keys that do not match this pattern are never listed, and therefore never deleted."""
 
 
 class S3Bucket:
@@ -56,7 +56,7 @@ class S3Bucket:
         self._session: aiohttp.ClientSession | None = None
 
     async def check(self) -> None:
-        """Probes the bucket. A working one is only read, because each write would leave a version in a versioned bucket."""
+        """Probes the bucket. While it works, the probe only reads, since each write adds a version in a versioned bucket."""
         if not self.problem:
             with suppress(BucketFailed):
                 return await self._read_probe()
@@ -76,7 +76,7 @@ class S3Bucket:
             pass
 
     async def put(self, file: LargeFile, pieces: AsyncIterator[bytes]) -> None:
-        """Not retried, because the bytes are not kept. git-lfs sends them again."""
+        """Uploads a file without retrying, because the bytes are not kept. git-lfs sends them again after a failure."""
         if self.problem:
             await self.check()
         failures: list[Exception] = []
@@ -96,7 +96,7 @@ class S3Bucket:
             if failures:
                 raise failures[0] from None
             if not isinstance(error, BucketUnavailable):
-                self.problem = str(error)  # until a check can write again
+                self.problem = str(error)  # stays set until a check succeeds in writing
             raise
 
     async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
@@ -158,7 +158,7 @@ class S3Bucket:
         more: Mapping[str, str] | None = None,
         expected: tuple[int, ...] = (200,),
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Sends a request that declares ``body`` to be ``file``. Retries transient failures, unless ``body`` is a stream."""
+        """Sends a request with the size and hash of ``file``. Retries transient failures, unless ``body`` is a stream."""
         send = partial(self._send, method, url, file, body, more)
         try:
             async with await (send() if isinstance(body, AsyncIterator) else _retried(send)) as answer:
@@ -181,7 +181,7 @@ class S3Bucket:
             headers["X-Amz-Checksum-SHA256"] = b64encode(bytes.fromhex(file.sha256)).decode()
         self._signer.add_auth(request := AWSRequest(method, url, headers))
         sent = {**request.headers, "Accept-Encoding": "identity", **({"Content-Length": str(file.size_bytes)} if file else {})}
-        if self._session is None:  # aiohttp must be built inside the loop that it works on
+        if self._session is None:  # the session must be created inside the event loop that uses it
             timeout = aiohttp.ClientTimeout(connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S)
             connector = aiohttp.TCPConnector(limit=0)  # one connection per client, so ``connections_max`` bounds them
             self._session = aiohttp.ClientSession(connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar())

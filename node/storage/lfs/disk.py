@@ -1,9 +1,9 @@
 """Stores large files on this node's disk.
 
-    DATA_DIR/.lfs/ab/SHA256           whole, checked and synced before it gets this name
-    DATA_DIR/.lfs/ab/SHA256.damaged   found damaged; it stays until a good copy is here
+    DATA_DIR/.lfs/ab/SHA256           complete, verified and synced before it gets this name
+    DATA_DIR/.lfs/ab/SHA256.damaged   a damaged copy, kept until a good copy arrives
     DATA_DIR/.lfs/arriving/           being written
-    DATA_DIR/.lfs/journal             the journal that says which of them are needed
+    DATA_DIR/.lfs/journal             identifies the journal that records which files are needed
 
 Only the journal knows which repository has which file. Only the event loop uses the sets; worker threads access the files.
 """
@@ -31,7 +31,7 @@ from node.storage.threads import Threads
 FOLDER = ".lfs"
 DAMAGED = ".damaged"
 THREADS = 16
-"""Large files have their own threads, so that no push waits for one."""
+"""Large files have their own threads, so that no push waits for a large file's I/O."""
 
 _NAME = re.compile(rf"[0-9a-f]{{64}}(?:\{DAMAGED})?")
 
@@ -47,7 +47,7 @@ class DiskFiles:
         self._run, self._numbers = secrets.token_hex(4), count()
         self._kept: Counter[str] = Counter()
         self._spared: set[str] | None = None
-        """During a removal, the files that have been in use at any time since just before it queried the journal."""
+        """The files that have been in use since just before the current removal queried the journal."""
         self._unnamed_at: dict[str, dict[str, float]] = {}
         """When each file was first found unreferenced, by prefix and name."""
         self._dying: Collection[str] = ()
@@ -143,7 +143,7 @@ class DiskFiles:
     async def own(self, journal: str) -> None:
         def write() -> None:
             with suppress(FileNotFoundError):  # no file has arrived yet
-                (self._folder / "journal").write_text(journal)  # a torn one only makes the next start more careful
+                (self._folder / "journal").write_text(journal)  # a torn write only makes the next start more cautious
 
         await self._threads.finish(write)
 
@@ -170,7 +170,7 @@ class _Reading:
         except OSError as error:
             if error.errno != errno.EIO:
                 raise
-            piece = b""  # a file that cannot be read is as damaged as one with wrong content
+            piece = b""  # an unreadable file counts as damaged, just like a file with the wrong content
         self.left -= len(piece)
         if self._hash is not None:
             self._hash.update(piece)

@@ -16,7 +16,7 @@ PIECE_BYTES = 256 * 1024
 
 
 class DiskIncomingFile:
-    """Implements ``ports.IncomingFile``. One task appends and finishes, and any may read. Each read reopens the file."""
+    """Implements ``ports.IncomingFile``. One task appends and finishes, and any task may read. Each read reopens the file."""
 
     def __init__(self, file: LargeFile, part: Path, target: Path, threads: Threads, spare_bytes: Callable[[], int]) -> None:
         self.size_bytes = 0
@@ -45,7 +45,7 @@ class DiskIncomingFile:
 
     def _opened(self) -> int:
         if self._descriptor is None:
-            for folder in (self._part.parent.parent, self._part.parent):  # never the data directory itself
+            for folder in (self._part.parent.parent, self._part.parent):  # never create the data directory itself
                 folder.mkdir(exist_ok=True)
             self._descriptor = os.open(self._part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o444)
         return self._descriptor
@@ -78,7 +78,7 @@ class DiskIncomingFile:
             for folder in self._target.parents[:3]:
                 fsync(folder)
         except OSError:
-            if new:  # the next fsync would succeed, and prove nothing
+            if new:  # remove the file: the next fsync would succeed even if it is not durable
                 self._target.unlink(missing_ok=True)
             raise
 
@@ -89,6 +89,6 @@ class DiskIncomingFile:
 
 
 def _discard(descriptor: int, part: Path) -> None:
-    with suppress(OSError):  # the next start removes it
+    with suppress(OSError):  # otherwise the file is removed at the next start
         part.unlink()
     os.close(descriptor)

@@ -20,7 +20,7 @@ _HEAD = re.compile(rb"([0-9a-f]{40}) \d+ (\d+) (\d+)")
 
 
 class Run(NamedTuple):
-    """Consecutive lines of one commit."""
+    """Consecutive lines that were last changed by the same commit."""
 
     commit: Commit | None
     first: int
@@ -50,7 +50,7 @@ def show(git: Git, job: PageJob) -> PageResult:
 
 
 def _git_line_numbers(content: bytes, count: int) -> list[int]:
-    """Maps displayed lines to git's. Git ends a line at every 0x0A byte, which in UTF-16 also occurs in other characters."""
+    """Maps displayed line numbers to git's. Git ends a line at every 0x0A byte, which in UTF-16 occurs in other characters."""
     if not (charset := wide_charset(content)):
         return list(range(1, count + 1))
     lines = content.decode(charset, "replace").split("\n")

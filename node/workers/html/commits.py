@@ -31,7 +31,7 @@ def log(git: Git, job: PageJob) -> PageResult:
 
 
 def one(git: Git, job: PageJob) -> PageResult:
-    """A merge is compared with its first parent. Like ``git show``, this also shows the tree or file of a tag."""
+    """Shows a commit, comparing a merge with its first parent. Like ``git show``, it also shows a tagged tree or file."""
     git.advise("show", job.rev)
     if (found := git.object(job.oid, job.rev)).mode != SUBMODULE:
         return files.show(git, job)
@@ -41,7 +41,7 @@ def one(git: Git, job: PageJob) -> PageResult:
     words = ("for-each-ref", "--format=%(refname)", f"--contains={commit.oid}", "refs/heads", "refs/tags")
     try:
         refs, complete = git.limited_output(*words[:2], "--sort=creatordate", *words[2:], for_s=CONTAINS_S)
-    except TooMuch:  # one of them has a date that git cannot sort
+    except TooMuch:  # one of the refs has a date that git cannot sort
         refs, complete = b"", False
     having = _having(text_of(refs).split("\n")[:-1] if complete else [], git)
     html = render("commit.html", job, commit=commit, body=decode(body).strip(), diff=diff, having=having, new=commit.oid)
@@ -49,7 +49,7 @@ def one(git: Git, job: PageJob) -> PageResult:
 
 
 def _having(refs: list[str], git: Git) -> list[str]:
-    """Selects some branches, the default one first, and the oldest tag, which is the first release with the commit."""
+    """Selects the default branch (or else a few others), and the oldest tag, which is the first release with the commit."""
     head = text_of(git.output("symbolic-ref", "HEAD")).strip() if refs else ""
     branches = sorted((ref for ref in refs if ref.startswith("refs/heads/")), key=lambda ref: ref != head)
     tags = [ref for ref in refs if ref.startswith("refs/tags/")]

@@ -23,13 +23,13 @@ LINES_MAX, BYTES_MAX = 5000, 1024**2
 FILE_LINES_MAX = 12_000
 FILES_MAX = 1000
 WIDE_FILES_MAX = 20
-"""This many binary files of a diff are checked for UTF-16 text."""
+"""At most this many binary files in a diff are checked for UTF-16 text."""
 
 _HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
 
 
 class Row(NamedTuple):
-    """``sign`` is git's: space, plus, minus, or @ for a remark. A line's number is 0 on the side that lacks it."""
+    """``sign`` is git's prefix: space, plus, minus, or @ for a remark. The line number is 0 on the side without the line."""
 
     sign: Literal[" ", "+", "-", "@"]
     old: int
@@ -45,7 +45,7 @@ class File(ChangedFile):
 
     @property
     def encoding(self) -> str:
-        """Shown unless it is UTF-8, because a conversion changes lines that look the same."""
+        """The encoding to display, unless it is UTF-8. It is shown because re-encoding changes lines invisibly."""
         return "" if set(self.charsets) <= {UTF_8} else " → ".join(dict.fromkeys(self.charsets))
 
     @property
@@ -122,7 +122,7 @@ def _decode_rows(file: File) -> None:
 
 
 def _compare_as_text(git: Git, job: PageJob, file: File, rows_max: int) -> None:
-    """Git treats UTF-16 as binary, so it compares copies in UTF-8. Any other file, or a larger one, stays binary."""
+    """Git treats UTF-16 as binary, so this compares UTF-8 copies instead. Other files, and large ones, stay binary."""
     oids = file.old_oid, file.oid
     if any(is_binary(git.blob(oid, SNIFF_BYTES)) for oid in oids if oid != NO_OID):
         return

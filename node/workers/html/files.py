@@ -23,7 +23,7 @@ _LFS = re.compile(rb"version https://git-lfs\.github\.com/spec/v1\noid sha256:[0
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """How a file is shown. One field is set."""
+    """How a file is shown. Only one of the fields is set."""
 
     lines: list[Markup] | None = None
     prose: Markup | None = None
@@ -90,5 +90,5 @@ def is_too_long(entry: Entry, content: bytes) -> bool:
 
 
 def facts_of(entry: Entry, content: bytes, lines: int) -> str:
-    """Names the encoding unless it is UTF-8, because it may be a guess."""
+    """Summarizes the file. Includes the encoding unless it is UTF-8, because the encoding may be a guess."""
     return f"{counted(lines, 'line')}, {size(entry.size)}, {charset_of(content)}".removesuffix(f", {UTF_8}")

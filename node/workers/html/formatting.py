@@ -1,6 +1,6 @@
 """The template environment, and the formatting that all pages share: names, times, sizes and numbers.
 
-Everything that a template prints is escaped and passes ``visible``, so control and bidi characters cannot disguise it.
+All template output is escaped and passed through ``visible``, so control and bidi characters cannot disguise any text.
 """
 
 import re
@@ -27,7 +27,7 @@ _RECENT = re.compile(rb"\x00(\d{1,12})\x00")
 
 
 def environment(*folders: Path) -> Environment:
-    """Finds templates in these folders, and in that of this package."""
+    """Finds templates in these folders, and in this package's own template folder."""
     made = Environment(
         loader=FileSystemLoader((*folders, TEMPLATES)),
         autoescape=True,
@@ -48,7 +48,7 @@ def _printed(value: object) -> object:
 
 
 def exact(value: str) -> Markup:
-    """A form value that is not displayed and must come back unchanged. HTML has no references for C1 controls."""
+    """Escapes a hidden form value that must be submitted unchanged. HTML has no character references for C1 controls."""
     return Markup(
         INVISIBLE.sub(lambda found: found[0] if "\x80" <= found[0] <= "\x9f" else f"&#{ord(found[0])};", escape(value))
     )
@@ -69,7 +69,7 @@ def name(text: object) -> Markup:
 
 
 def when(at_s: float) -> Markup:
-    """Renders a time. A recent one becomes a placeholder, because the page may be cached; ``with_times`` fills in its age."""
+    """Renders a time. A recent time becomes a placeholder, as the page may be cached; ``with_times`` fills in the age."""
     at_s = min(max(int(at_s), 0), TIME_MAX_S)
     at, now = datetime.fromtimestamp(at_s, UTC), datetime.now(UTC)
     words = f"\x00{at_s}\x00" if -DAY_S < now.timestamp() - at_s < RECENT_S else day(at, now)

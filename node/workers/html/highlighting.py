@@ -1,7 +1,7 @@
 """Highlights code as lines of HTML, with three colours: for keywords, strings and comments.
 
-Pygments may never finish on a hostile file. Python's regular expressions can be interrupted, so an alarm ends it, and the file
-is shown without colours.
+Pygments may never finish on a hostile file. Python's regular expressions can be interrupted, so an alarm signal stops Pygments,
+and the file is shown without colours.
 """
 
 import re
@@ -47,7 +47,7 @@ class OutOfTime(BaseException):
 
 @contextmanager
 def in_time(left_s: float) -> Iterator[None]:
-    """Raises ``OutOfTime`` in the block, after ``left_s`` at the latest. It works only in the main thread, and not nested."""
+    """Raises ``OutOfTime`` in the block after at most ``left_s``. Works only in the main thread, and cannot be nested."""
 
     def ring(*_: object) -> None:
         raise OutOfTime

@@ -46,7 +46,7 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     base_oid: str = ""
     ignore_spaces: bool = False
     file: int = 0
-    """Only this file of a diff, counted from 1."""
+    """Show only the file with this number in the diff, counting from 1."""
 
     def too_large(self) -> PageResult:
         html = b'<p class="empty">Too large to show here. Clone the repository to see it.</p>'

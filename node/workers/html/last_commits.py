@@ -1,8 +1,8 @@
-"""Finds the last commit of every entry of a folder in one walk, with the result of ``git log -1 -- PATH`` for each.
+"""Finds the last commit of every entry of a folder in one walk. Each result equals that of ``git log -1 -- PATH``.
 
-An entry moves from a commit to the first parent that has it unchanged, and belongs to the commit where no parent has. So the
-walk enters only the merged branches that changed an entry. The process remembers how far each entry got: a walk that ran out of
-time continues at the next request, and a walk after a push reads only the new commits.
+An entry is traced from a commit to the first parent in which it is identical. If there is no such parent, the commit changed
+it. So the walk enters only the merged branches that changed an entry. The process caches how far each entry was traced: a walk
+that ran out of time continues at the next request, and a walk after a push reads only the new commits.
 """
 
 import heapq
@@ -25,28 +25,28 @@ _PARENT = re.compile(rb"\nparent ([0-9a-f]{40})")
 _TIME = re.compile(rb"\ncommitter [^>\n]*> (\d{1,19})")
 
 _FOLDER = b""
-"""Stands for the folder itself among its entries, which are in the raw form of a tree object."""
+"""Represents the folder itself in a list of entries. The real entries are in the raw format of a tree object."""
 
 _progress = BoundedDict[tuple[object, ...], dict[bytes, str]](128)
 """For each folder and starting commit, the oldest commit that each entry was traced to."""
 
 
 def last_commits(git: Git, job: PageJob, start: str, names: Collection[str]) -> dict[str, Commit]:
-    """Returns each entry's last commit by name; the empty name is the folder itself. Entries not traced in time are missing."""
+    """Maps entry names to their last commits; the empty name means the folder itself. Omits entries not traced in time."""
     ends_at = time.monotonic() + min(WALK_S, git.left_s - RESERVE_S)
     with git.reader() as reader:
         walk = _Walk(reader, job, start)
         entries = {entry: name for entry in _ENTRY.findall(walk.tree) if (name := _name(entry)) in names}
         entries[_FOLDER] = ""
         oids = walk.run(list(entries), ends_at)
-    if not job.path:  # the top folder shows the tip, even if that changed no file
+    if not job.path:  # the root folder shows the tip commit, even if it changed no file
         oids[_FOLDER] = start
     commits = {commit.oid: commit for commit in git.commits("--no-walk", *set(oids.values()))} if oids else {}
     return {entries[entry]: commits[oid] for entry, oid in oids.items()}
 
 
 class _Walk:
-    """Visits the newest commit first, so entries that took different branches meet again."""
+    """Visits the newest commit first, so that entries traced along different branches meet again at a common ancestor."""
 
     def __init__(self, reader: ObjectReader, job: PageJob, start: str) -> None:
         self._reader = reader
@@ -68,7 +68,7 @@ class _Walk:
         return found
 
     def _changed_by(self, oid: str, entries: list[bytes]) -> list[bytes]:
-        """Returns the entries that this commit changed, and moves the others to older commits."""
+        """Returns the entries that this commit changed, and passes the other entries on to its parents."""
         _, parents, tree = self._load(oid)
         if known := _progress.get((*self._key, oid)):
             for entry in entries:

@@ -11,7 +11,7 @@ from node.workers.html.rendering import render
 from node.workers.revisions import candidates, link_name, short_name
 
 SHOWN = 100
-"""The number of branches, and of tags, on one page."""
+"""One page shows this many branches and this many tags."""
 
 _FIELDS = ("%(refname)", "%(creatordate:unix)", "%(authorname)%(taggername)", "%(contents:subject)", "%(objecttype)%(type)")
 _FORMAT = f"--format={'%00'.join(_FIELDS)}%00"

@@ -16,10 +16,10 @@ from node.workers.links import fits
 NAMES_MAX, LINES_MAX, FILE_LINES_MAX = 50, 200, 10
 GREP_S = 0.8
 AROUND = 120
-"""Characters of a long line that are shown before and after what was found."""
+"""How many characters of a long line are shown before and after the match."""
 
 Hits = tuple[str, list[tuple[int, Markup]], int]
-"""A path, its first lines with their numbers, and how many more it has."""
+"""A path, its first matching lines with their numbers, and the number of further matches."""
 
 
 def show(git: Git, job: PageJob) -> PageResult:
@@ -48,7 +48,7 @@ def show(git: Git, job: PageJob) -> PageResult:
 
 
 def _names(paths: list[str], query: str) -> list[str]:
-    """Returns the paths that contain every word: first those with the last word in the file name, then the shortest."""
+    """Returns the paths that contain every word. Those with the last word in the file name sort first, then shorter paths."""
     words = query.lower().split()
     found = [path for path in paths if all(word in path.lower() for word in words)]
     return sorted(found, key=lambda path: (words[-1] not in path.lower().rpartition("/")[2], len(path))) if words else found

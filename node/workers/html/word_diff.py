@@ -1,4 +1,4 @@
-"""Marks the changed part of a line in a diff: everything between the words that both sides begin and end with."""
+"""Marks the changed part of a line in a diff, which is everything between the common leading and trailing words."""
 
 import re
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ _WORD = re.compile(r"\w+|.", re.DOTALL)
 
 
 def marked(signs: str, texts: Sequence[str]) -> list[Markup]:
-    """Renders the lines as HTML. Where as many lines were added as removed, each is compared with the one that it replaces."""
+    """Renders the lines as HTML. If equally many lines were removed and added, they are compared in pairs."""
     lines = [escape(visible(text)) for text in texts]
     for run in _REPLACED.finditer(signs):
         for old, new in zip(range(*run.span(1)), range(*run.span(2)), strict=True) if len(run[1]) == len(run[2]) else ():
@@ -40,5 +40,5 @@ def _pair(*texts: str) -> list[Markup] | None:
 
 
 def _common(one: list[str], other: list[str]) -> list[str]:
-    """The words that both begin with."""
+    """Returns the common prefix of the two word lists."""
     return [word for word, _ in takewhile(lambda pair: pair[0] == pair[1], zip(one, other, strict=False))]

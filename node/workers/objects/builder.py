@@ -1,4 +1,4 @@
-"""Builds objects in memory, and packs them for a push. The push validates them like any client's."""
+"""Builds objects in memory, and packs them for a push. They are validated like the objects of any client's push."""
 
 import re
 from dataclasses import dataclass, field
@@ -69,7 +69,7 @@ class _Folder:
 
 
 class TreeEditor:
-    """Edits the tree of ``base``, or an empty one. It reads only the folders on the edited paths. Raises ``Refused``."""
+    """Edits the tree of ``base``, or an empty tree. It reads only the folders on the edited paths. Raises ``Refused``."""
 
     def __init__(self, reader: ObjectReader, base: str) -> None:
         self._reader = reader

@@ -11,7 +11,7 @@ from node.workers.jobs import PARTIAL_CACHE_S, Job, Result
 
 TOO_LARGE = "This request exceeds the limits on time or size. Use git instead."
 FILES_MAX = 10_000
-"""The most files in one commit or tree request."""
+"""The maximum number of files in one commit or tree request."""
 
 Sha = Annotated[str, Meta(pattern=r"^[0-9a-f]{40}\Z")]
 Message = Annotated[str, Meta(max_length=256 * 1024, pattern=r"^[^\x00]*\Z")]
@@ -20,7 +20,7 @@ Body = TypeVar("Body")
 
 
 class Refused(Exception):
-    """Bad input. ``problem`` is a kind in ``api/problems.py``."""
+    """The input is invalid. ``problem`` is one of the problem kinds in ``api/problems.py``."""
 
     def __init__(self, message: str, problem: str = "invalid-request") -> None:
         super().__init__(message)
@@ -35,7 +35,7 @@ class CallResult(Result):
     """Whether ``body`` is gzipped."""
     status: int = 200
     total: int | None = 0
-    """The number of items on all pages. ``None`` means that more follow, and they were not counted."""
+    """The total number of items on all pages. ``None`` means that more items follow but were not counted."""
     oid: str = ""
     """The main object of a write, or the blob to stream if ``raw`` is set."""
     raw: bool = False
@@ -101,7 +101,7 @@ def check_unique_fields(body: bytes) -> None:
 
     try:
         json.loads(body, object_pairs_hook=check)
-    except (ValueError, RecursionError) as error:  # in a field that ``decoded`` has skipped
+    except (ValueError, RecursionError) as error:  # the error is in a field that ``decoded`` skipped
         raise Refused(f"Problems parsing JSON: {error}.", "malformed-json") from error
 
 

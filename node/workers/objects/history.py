@@ -11,7 +11,7 @@ from node.workers.objects.shapes import Json, escaped, result_of
 FILES_MAX = 300
 PATCHES_BYTES_MAX = 2 * 1024**2
 COUNT_S, ONLY_COUNT_S = 0.05, 3.0
-"""How long git counts commits for the link to the last page. Clients that want only the count request one item per page."""
+"""Time limits for counting commits for the last-page link. The longer one is for ``per_page=1``, used to get the count."""
 
 _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 
@@ -81,7 +81,7 @@ def compare(git: Git, call: Call) -> CallResult:
 
 
 def _diff(git: Git, call: Call, old: str, new: str, page: slice) -> tuple[list[ChangedFile], list[Json]]:
-    """All files, and one page of them as JSON. Files beyond the size limit have no patch."""
+    """Returns all changed files, and one page of them as JSON. Files beyond the size limit have no patch."""
     files = ChangedFile.parse(git.output(*_DIFF, old, new, "-z", "--raw", "--numstat"))
     output, complete = git.limited_output(*_DIFF, old, new, "-p", "--full-index", bytes_max=PATCHES_BYTES_MAX)
     patches = dict(patches_of((output if complete else output.rpartition(b"\ndiff --git ")[0]).decode(errors="replace")))

@@ -1,4 +1,4 @@
-"""Looks objects up by id, and parses commits and tags. Old histories have malformed ones, which dulwich refuses."""
+"""Looks up objects by id, and parses commits and tags. Old histories contain malformed objects, which dulwich refuses."""
 
 import re
 from collections.abc import Iterable, Sequence

@@ -48,8 +48,8 @@ def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str
 
 
 def _link_packs(source: Path, target: Path) -> None:
-    """Links the packs as cruft packs, marked by a ``.mtimes`` file. Otherwise git would update a pack's mtime instead of
-    writing an object that it already has, and the node would suspect damage."""
+    """Links the packs as cruft packs, marked by a ``.mtimes`` file. Otherwise, when git writes an object that a pack already
+    contains, it would update that pack's mtime instead, and the node would suspect damage."""
     target.mkdir()
     for index in source.glob("*.idx"):
         for file in (index, index.with_suffix(".pack")):

@@ -15,7 +15,7 @@ CONTENT_BYTES_MAX = 1024**2
 BLOB_BYTES_MAX = 6 * 1024**2
 FOLDER_ENTRIES_MAX = 1000
 LISTING_BYTES_MAX = 12 * 1024**2
-"""The most output read from ``git ls-tree``, which prints 62 bytes and the path for each entry."""
+"""The limit on the output of ``git ls-tree``, which prints 62 bytes plus the path for each entry."""
 
 
 def contents(git: Git, call: Call) -> CallResult:

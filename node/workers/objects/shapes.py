@@ -15,7 +15,7 @@ from node.workers.objects.lookup import Parsed, valid
 Json = dict[str, Any]
 
 COMPRESSED_ABOVE = 256 * 1024
-"""The node holds larger answers only in compressed form."""
+"""Answers above this size are kept in the node's memory only in compressed form."""
 
 _DATE = re.compile(r" (\d{1,11})(?: |$)", re.ASCII)
 

@@ -1,4 +1,4 @@
-"""Prepares writes. Each returns a pack, the id of its main object, and the response to send if the push commits.
+"""Prepares writes. Each function returns a pack, the id of its main object, and the response to send if the push commits.
 
 ``call.oid`` is the commit or tree to build on; it is empty in a repository without branches.
 """
@@ -50,7 +50,7 @@ def commit_files(git: Git, call: Call) -> CallResult:
 
 
 def repeat_commit(git: Git, call: Call) -> CallResult:
-    """Answers a repeat of the request whose idempotency key committed ``call.oid``. Tree and message must be the same."""
+    """Answers a repeated request whose idempotency key already committed ``call.oid``. The tree and message must match."""
     (first,) = parse(git, [git.commit_id(call.oid, call.rev)])
     again = _commit_files(git, call, Builder(call.login), first.one("parent"))
     if (again.one("tree"), again.message) != (first.one("tree"), first.message):

@@ -1,7 +1,7 @@
-"""Clones through the nginx configuration of docs/caching.md, in front of four nodes of which one has no copy.
+"""Clones through nginx, configured as in docs/caching.md, in front of four nodes. One node has no copy of the repository.
 
-git before 2.40 does not ask for bundles, so it is given the bundle's address. ``tools/clients all`` installs a newer one where
-it can. ``GITQUORUM_TEST_CLONED`` names a repository to clone in place of a generated one.
+git before 2.40 does not ask for bundles, so it is given the bundle's address. ``tools/clients all`` installs a newer git if
+possible. ``GITQUORUM_TEST_CLONED`` names a repository to clone instead of a generated one.
 """
 
 import os
@@ -140,7 +140,7 @@ def site(tmp_path_factory):
             yield BundledCluster(cluster, folder, port)
 
 
-def test_the_nodes_send_less_than_a_twentieth_of_fifty_clones(site, tmp_path):
+def test_the_cache_serves_over_95_percent_of_the_bytes_of_fifty_clones(site, tmp_path):
     work = site.create("many", public=True, size=2_000_000)
     if real := os.environ.get("GITQUORUM_TEST_CLONED"):
         work = Work(Path(real))
@@ -156,7 +156,7 @@ def test_the_nodes_send_less_than_a_twentieth_of_fifty_clones(site, tmp_path):
     assert from_nodes < 0.05 * to_clients
 
 
-def test_a_clone_with_an_older_bundle_has_every_push(site, tmp_path):
+def test_a_clone_from_an_outdated_bundle_includes_later_pushes(site, tmp_path):
     work = site.create("moving", public=True, size=200_000)
     file = site.bundle("moving")
     work.commit()
@@ -202,7 +202,7 @@ def test_every_node_serves_the_same_bytes_with_ranges_and_an_etag(site):
 
 
 @pytest.mark.parametrize("how", ["sweep", "rewind", "tag", "delete", "private"])
-def test_a_bundle_is_withdrawn(site, how):
+def test_a_bundle_is_withdrawn_when_its_content_is_removed_or_made_private(site, how):
     work, url = site.create(how, public=True), site.cluster.node(2).url
     file = site.bundle(how)
     match how:

@@ -31,8 +31,8 @@ def test_deleted_repository_can_be_recreated_and_its_versions_continue(direct: C
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_a_creation_without_a_quorum_is_503_and_a_write_in_doubt_202_with_a_location(direct: Cluster, work: Work) -> None:
-    """Only a sent write can be in doubt. Node 1 wrote this repository before and owns its ballot, so it sends at once (C2)."""
+def test_without_a_quorum_a_creation_returns_503_and_an_in_doubt_write_returns_202(direct: Cluster, work: Work) -> None:
+    """Only a write that was sent can be in doubt. Node 1 owns the ballot from an earlier write, so it sends at once (C2)."""
     name = direct.create(1, "doubt")
     work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")

@@ -1,6 +1,6 @@
 """Real git clients push to one node and read from another, covering every protocol, kind of push, refusal and size.
 
-Tests also run over SSH where its stateful protocol takes another path than HTTP.
+Tests also run over SSH wherever its stateful protocol takes a different code path from HTTP.
 """
 
 import io
@@ -36,7 +36,7 @@ def speaking(protocol: str) -> tuple[str, str]:
 
 
 def fill(work: Work, commits: int = 5) -> None:
-    """A line of commits, one a day from 2026-01-01 on, each with its own content."""
+    """Creates a linear history with one commit per day from 2026-01-01, each with different content."""
     lines = []
     for number in range(commits):
         text = b"line %d\n" % number
@@ -71,7 +71,7 @@ def same_everywhere(cluster: Cluster, name: str) -> dict[str, str]:
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @over("direct", "ssh")
-def test_every_protocol_pushes_to_one_node_clones_and_fetches_from_others(
+def test_push_clone_and_fetch_work_across_nodes_with_every_protocol(
     cluster: Cluster, work: Work, tmp_path: Path, protocol: str
 ) -> None:
     name = cluster.create(label="git")
@@ -96,7 +96,7 @@ def test_every_protocol_pushes_to_one_node_clones_and_fetches_from_others(
 
 @pytest.mark.parametrize("protocol", ["0", "2"])
 @over("direct", "ssh")
-def test_shallow_clones_by_depth_and_date_deepen_from_another_node(
+def test_shallow_clones_by_depth_or_date_work_and_can_be_deepened_from_another_node(
     cluster: Cluster, pushed: str, tmp_path: Path, protocol: str
 ) -> None:
     version = speaking(protocol)
@@ -203,7 +203,7 @@ def test_push_options_are_accepted_by_every_node(cluster: Cluster, pushed: str, 
     assert {f"refs/heads/by-{node}" for node in NODES} < same_everywhere(cluster, pushed).keys()
 
 
-def test_annotated_and_light_tags_notes_and_deletions_are_seen_by_the_others(
+def test_tags_notes_and_deletions_are_visible_on_the_other_nodes(
     cluster: Cluster, pushed: str, work: Work, tmp_path: Path
 ) -> None:
     work.git("tag", "light", "main~1")
@@ -249,7 +249,7 @@ def test_a_mirror_push_makes_every_node_equal_to_its_source(cluster: Cluster, pu
     assert same_everywhere(cluster, pushed) == work.refs() == cluster.clone(1, pushed, tmp_path / "m", "--mirror").refs()
 
 
-def test_small_buffers_push_in_chunks(cluster: Cluster, pushed: str, work: Work) -> None:
+def test_a_push_with_a_small_post_buffer_uses_chunked_encoding(cluster: Cluster, pushed: str, work: Work) -> None:
     oid = work.commit("chunky", size=300_000)
     settings = ("-c", "http.postBuffer=1024")
     ran = work.git(*settings, "push", cluster.url(3, pushed), "main", GIT_TRACE_CURL="1", GIT_TRACE_CURL_NO_DATA="1")
@@ -257,7 +257,7 @@ def test_small_buffers_push_in_chunks(cluster: Cluster, pushed: str, work: Work)
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": oid}
 
 
-def test_compressed_requests_are_read_for_fetch_and_push(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+def test_compressed_requests_are_accepted_for_fetch_and_push(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
     copy = cluster.clone(2, pushed, tmp_path / "copy")
     own = (b"commit refs/heads/own\ncommitter A <a@b.c> %d +0000\ndata 1\nx\n" % (4_000_000_000 + n) for n in range(100))
     git("fast-import", "--quiet", cwd=copy.path, stdin=b"".join(own))
@@ -308,7 +308,7 @@ def test_a_first_push_of_master_moves_head_on_every_node(cluster: Cluster, work:
 
 
 @over("direct", "ssh")
-def test_the_current_branch_cannot_be_deleted_and_others_can(cluster: Cluster, pushed: str, work: Work) -> None:
+def test_any_branch_except_the_default_branch_can_be_deleted(cluster: Cluster, pushed: str, work: Work) -> None:
     work.git("push", "--quiet", cluster.url(1, pushed), "main:other")
     refused = work.git("push", cluster.url(2, pushed), ":main", ":other", ok=False)
     assert "main (deletion of the current branch prohibited)" in refused.err
@@ -316,7 +316,7 @@ def test_the_current_branch_cannot_be_deleted_and_others_can(cluster: Cluster, p
 
 
 @over("direct", "ssh")
-def test_a_name_that_differs_by_case_is_the_same_repository(cluster: Cluster, pushed: str, work: Work) -> None:
+def test_names_that_differ_only_in_case_refer_to_the_same_repository(cluster: Cluster, pushed: str, work: Work) -> None:
     shouted = pushed.upper()
     for node in NODES:
         created = cluster.post(node, "/repos", {"repo_id": shouted})

@@ -1,4 +1,4 @@
-"""GitHub's API on real nodes, with an unchanged PyGithub. githubkit's models check each answer."""
+"""Tests GitHub's API on real nodes, with an unmodified PyGithub. Each response is validated against githubkit's models."""
 
 import io
 import json
@@ -166,7 +166,7 @@ def test_the_examples_in_the_manual_work(ssh, tmp_path):
 
 
 @pytest.mark.slow
-def test_objects_created_on_different_nodes_survive_a_crash_of_the_first(direct, tmp_path):
+def test_objects_created_on_different_nodes_survive_a_crash_of_the_first_node(direct, tmp_path):
     name, content = direct.create(), os.urandom(300_000)
     start = direct.post(1, f"/repos/{name}/commits", files({"a": "1"})).body["commit"]
     with client(direct, 1) as one, client(direct, 2) as two, client(direct, 3) as three:
@@ -185,5 +185,5 @@ def test_objects_created_on_different_nodes_survive_a_crash_of_the_first(direct,
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_no_increment_is_lost_or_repeated_while_a_node_is_killed(direct, tmp_path):
+def test_no_counter_increment_is_lost_or_repeated_when_a_node_is_killed(direct, tmp_path):
     counter.run(direct, tmp_path, kills=1)

@@ -49,7 +49,7 @@ LARGE = os.urandom(200_000)
 
 
 def litter(cluster: Cluster) -> dict[int, set[str]]:
-    """Returns each node's files of unfinished pushes. Ignores the quarantine of an idle, prestarted index-pack."""
+    """Returns the files that unfinished pushes left on each node. Ignores the quarantine of an idle, prestarted index-pack."""
     return {node: {path for path in cluster.leftovers(node) if "/.warm-" not in path} for node in NODES}
 
 
@@ -79,7 +79,7 @@ def moving_nothing(cluster: Cluster, name: str) -> Iterator[None]:
 
 @pytest.fixture
 def target(rabbitmq: Cluster) -> tuple[str, list[Thing]]:
-    """Creates a repository with one small commit, current on all nodes. Returns its name and objects."""
+    """Creates a repository with one small commit, up to date on all nodes. Returns its name and objects."""
     name = rabbitmq.create(label="hostile")
     things = history()
     report = push(rabbitmq.url(1), name, [(ZERO, things[-1].oid, MAIN)], pack_of(*things))
@@ -119,7 +119,7 @@ def with_dot_git(filling: bytes) -> tuple[bytes, str]:
 
 
 def delta_bomb(filling: bytes) -> tuple[bytes, str]:
-    """Builds a delta of a few hundred bytes that expands to 500 MiB, or in a large pack to 2 GiB, above git's memory limit."""
+    """Builds a tiny delta that expands to 500 MiB. In a large pack it expands to 2 GiB, which exceeds git's memory limit."""
     base = blob(bytes(65536))
     copies = 8000 if len(filling) < 65536 else 32_000
     bomb = ref_delta(base, varint(65536) + varint(65536 * copies) + b"\x80" * copies)
@@ -178,7 +178,7 @@ def test_stock_git_shows_the_pusher_why_a_tree_was_refused(rabbitmq: Cluster, wo
     assert "(unpacker error)" in refused.err
 
 
-def test_the_refusal_of_a_wrong_old_value_names_the_right_one(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
+def test_a_wrong_old_value_is_refused_with_the_current_value(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
     name, things = target
     tip = things[-1]
     child = commit(things[1], tip)
@@ -450,7 +450,7 @@ class Forger:
         return Change(self.repository, base, ChangeKind.UPDATE, (request,))
 
     def messages(self, base: Position, oid: str) -> list[Message]:
-        """Returns every message that could change state, at a ballot higher than all others."""
+        """Returns every message that could change state, each with a ballot that is higher than any existing ballot."""
         ballot = Ballot(10**9, self.me, 1)
         change, digest = self.change(base, oid), self.voters.digest
         votes = tuple(SignedVote(node, 1, b"\0" * 64) for node in self.voters.nodes)
@@ -475,7 +475,7 @@ def standing(cluster: Cluster, name: str) -> tuple[Position, str]:
 
 @pytest.fixture
 def aimed(cluster: Cluster, work: Work) -> tuple[Cluster, str]:
-    """Creates a repository with one branch. With a broker, HTTP accepts only queries; without one, all messages."""
+    """Creates a repository with one branch. Nodes accept only queries over HTTP if there is a broker, else all messages."""
     name = cluster.create(label="forged")
     work.commit()
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")
@@ -487,7 +487,7 @@ def assert_nobody_was_moved(cluster: Cluster, name: str, work: Work) -> None:
     """Asserts that the next push finds every node unchanged, and does not have to outbid a forged round."""
     work.commit()
     pushed = work.git("push", cluster.url(3, name), "HEAD:main")
-    assert "version 3 committed on " in pushed.err  # on a busy machine a voter may be too late to be named
+    assert "version 3 committed on " in pushed.err  # on a busy machine a voter may reply too late to be listed
     ballot = cluster.get(3, f"/transactions/{pushed.transaction}").body["ballot"]
     assert int(ballot.split(".")[0]) < 1000, ballot
     assert cluster.agree(name) == 3
@@ -526,7 +526,7 @@ def test_a_genuine_message_is_accepted_only_unmodified_and_by_its_receiver(aimed
 
 
 def test_no_node_accepts_a_commit_without_a_quorum_of_signatures(direct: Cluster, work: Work) -> None:
-    """Even a member's own key cannot make the others commit what they did not vote for."""
+    """Even a member's own key cannot make the other nodes commit a change that they did not vote for."""
     name = direct.create(label="forged")
     work.commit()
     work.git("push", "--quiet", direct.url(1, name), "HEAD:main")
@@ -595,7 +595,7 @@ def same_listing(cluster: Cluster) -> object:
 
 
 @pytest.mark.parametrize("bad", BAD_NAMES)
-def test_a_bad_name_is_422_and_touches_nothing(rabbitmq: Cluster, bad: str) -> None:
+def test_a_bad_name_returns_422_and_changes_nothing(rabbitmq: Cluster, bad: str) -> None:
     before = wait(lambda: same_listing(rabbitmq), 60, "all nodes list the same: earlier pushes have arrived everywhere")
     for node in NODES:
         answer = call_json(rabbitmq.url(node), "POST", "/repos", {"repo_id": bad})
@@ -621,14 +621,14 @@ def test_a_bad_name_is_422_and_touches_nothing(rabbitmq: Cluster, bad: str) -> N
     ["/repos/a/..", "/repos/../a", "/repos/a/b.git", "/repos/a/x.lock", "/repos/a/%2e%2e", "/repos/a/b%00", "/repos/a%2fb/c"],
 )
 @pytest.mark.parametrize("method", ["GET", "DELETE"])
-def test_a_bad_name_in_a_path_is_422_too(rabbitmq: Cluster, method: str, path: str) -> None:
+def test_a_bad_name_in_a_path_returns_422(rabbitmq: Cluster, method: str, path: str) -> None:
     answer = call(rabbitmq.url(2), method, path)
     assert (answer.status, answer.json["type"]) == (422, "/problems/bad-name"), answer
 
 
 @pytest.mark.parametrize("bad", ["a/b.git.git", "../x.git", "a/x.lock.git", "a/...git", "%2e%2e/x.git"])
 @pytest.mark.parametrize("service", ["git-upload-pack", "git-receive-pack"])
-def test_a_bad_name_is_422_for_git_clients_too(rabbitmq: Cluster, bad: str, service: str) -> None:
+def test_a_bad_name_returns_422_to_git_clients(rabbitmq: Cluster, bad: str, service: str) -> None:
     listed = call(rabbitmq.url(3), "GET", f"/{bad}/info/refs?service={service}")
     posted = call(rabbitmq.url(3), "POST", f"/{bad}/{service}", b"0000", {"Content-Type": f"application/x-{service}-request"})
     assert (listed.status, posted.status) == (422, 422), (listed, posted)

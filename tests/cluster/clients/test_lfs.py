@@ -38,7 +38,7 @@ def on_disk(cluster: Cluster, node: int, content: bytes) -> Path:
     return cluster.home / f"node-{node}" / "data" / ".lfs" / name[:2] / name
 
 
-def test_a_pushed_file_is_served_by_all_nodes_after_one_has_died(ssh: SshCluster, work: Work, tmp_path: Path) -> None:
+def test_a_pushed_file_is_still_served_after_one_node_has_died(ssh: SshCluster, work: Work, tmp_path: Path) -> None:
     name, logo = ssh.create(), os.urandom(3_000_000)
     track(work, logo=logo)
     ssh.kill(3)
@@ -106,7 +106,7 @@ def test_verify_replaces_a_corrupt_copy_and_reports_a_file_lost_on_all_nodes(dir
     wait(lambda: not any(direct.get(node, "/health").body["lfs_missing"] for node in NODES), PATIENCE_S, "all have it again")
 
 
-def test_a_lock_stops_a_colleague_until_an_admin_removes_it(ssh: SshCluster, work: Work, tmp_path: Path) -> None:
+def test_a_lock_blocks_another_user_until_an_admin_removes_it(ssh: SshCluster, work: Work, tmp_path: Path) -> None:
     name, bob = ssh.create(), f"bob{os.getpid()}"
     track(work, logo=b"first")
     work.git("remote", "add", "origin", ssh.url(1, name))
@@ -148,13 +148,13 @@ def test_refs_and_large_files_can_be_migrated_in_either_order(direct: Cluster, w
 
 
 @pytest.mark.slow
-def test_import_and_restore_bring_the_large_files(direct: Cluster, work: Work, tmp_path: Path) -> None:
+def test_import_and_restore_include_the_large_files(direct: Cluster, work: Work, tmp_path: Path) -> None:
     old, logo = direct.create(), os.urandom(300_000)
     track(work, logo=logo)
     work.git("push", direct.url(1, old), "main")
     new = f"{old}-imported"
     assert "1 large file" in direct.cli("repo", "import", direct.url(1, old), new).out
-    direct.cli("backup", str(tmp_path / "backups"), "--keep", "1", ok=False)  # earlier tests may have damaged theirs
+    direct.cli("backup", str(tmp_path / "backups"), "--keep", "1", ok=False)  # earlier tests may have left damaged files
     for name in (old, new):
         assert request(direct.url(1), "DELETE", f"/repos/{name}").ok
     direct.cli("restore", str(tmp_path / "backups"), "--only", new, "--trust-names")

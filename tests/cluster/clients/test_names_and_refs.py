@@ -1,4 +1,4 @@
-"""Runs a name with a leading dot, and the refs of other tools, through every operation that copies or removes data."""
+"""Tests every operation that copies or removes data, on a name with a leading dot and on refs created by other tools."""
 
 import json
 import os

@@ -40,7 +40,7 @@ def test_a_second_mirror_push_changes_nothing_and_says_so(cluster: Cluster, work
 
 
 @over("rabbitmq")
-def test_every_push_is_read_from_another_node_at_once(cluster: Cluster, work: Work) -> None:
+def test_every_push_is_immediately_readable_from_another_node(cluster: Cluster, work: Work) -> None:
     """The read barrier guarantees read-your-writes on every node."""
     name = cluster.create()
     for number in range(6):
@@ -54,7 +54,7 @@ def test_every_push_is_read_from_another_node_at_once(cluster: Cluster, work: Wo
 @pytest.mark.slow
 @pytest.mark.alone
 @over("rabbitmq")
-def test_a_large_push_travels_as_a_claim_check_and_leaves_no_quarantine(cluster: Cluster, work: Work) -> None:
+def test_a_large_push_is_staged_on_every_node_and_leaves_no_quarantine(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     oid = work.commit("large", size=9_000_000)
     with cluster.leaving_nothing(stage=False):

@@ -77,7 +77,7 @@ def test_a_repository_can_be_created_only_once_across_all_nodes(rabbitmq: Cluste
     assert rabbitmq.agree(name) == 1
 
 
-def test_deletion_is_a_version_and_re_creation_continues_the_history(rabbitmq: Cluster, work: Work) -> None:
+def test_deletion_adds_a_version_and_recreation_continues_the_history(rabbitmq: Cluster, work: Work) -> None:
     name = fresh()
     create(rabbitmq, 1, name)
     work.commit()
@@ -120,7 +120,7 @@ def test_a_repeated_idempotency_key_gets_the_same_answer_from_every_node(rabbitm
     assert len({answer.json["transaction_id"] for answer in removed}) == 1
 
 
-def test_a_key_is_honoured_by_a_node_that_was_away(direct: Cluster) -> None:
+def test_an_idempotency_key_is_honoured_by_a_node_that_was_down(direct: Cluster) -> None:
     name, key = fresh(), secrets.token_hex(16)
     direct.kill(3)
     first = create(direct, 1, name, Idempotency_Key=key)
@@ -136,7 +136,7 @@ def test_a_key_is_honoured_by_a_node_that_was_away(direct: Cluster) -> None:
 # ---------------------------------------------------------------- lists
 
 
-def test_pages_of_the_list_may_come_from_any_node(rabbitmq: Cluster) -> None:
+def test_pages_of_the_repository_list_may_come_from_different_nodes(rabbitmq: Cluster) -> None:
     owner = f"pages-{secrets.token_hex(4)}"
     names = sorted(f"{owner}/r{number}" for number in range(7))
     for number, name in enumerate(names):
@@ -283,7 +283,7 @@ def test_every_node_can_report_a_transaction(rabbitmq: Cluster, work: Work) -> N
 # ---------------------------------------------------------------- failures
 
 
-def test_without_a_majority_local_reads_are_marked_and_other_requests_refused(cluster: Cluster, work: Work) -> None:
+def test_without_a_majority_local_reads_are_marked_and_other_requests_are_refused(cluster: Cluster, work: Work) -> None:
     name = cluster.create(label="rest")
     oid = work.commit()
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")
@@ -358,7 +358,7 @@ def test_health_reports_lost_peers_and_their_return(rabbitmq: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_health_and_doctor_report_a_lost_broker_and_the_fix_works(own_rabbitmq: Cluster) -> None:
+def test_health_and_doctor_report_a_lost_broker_and_the_suggested_fix_works(own_rabbitmq: Cluster) -> None:
     own_rabbitmq.broker_kill()
     own_rabbitmq.kill(2)
     own_rabbitmq.start(2)
@@ -381,7 +381,7 @@ def test_health_and_doctor_report_a_lost_broker_and_the_fix_works(own_rabbitmq: 
 # ---------------------------------------------------------------- the document
 
 
-def test_every_node_serves_its_own_description_and_explains_its_problems(rabbitmq: Cluster) -> None:
+def test_every_node_serves_the_openapi_document_and_describes_problem_types(rabbitmq: Cluster) -> None:
     documents = [get(rabbitmq, node, "/openapi.json").json for node in NODES]
     assert documents[0]["paths"].keys() == documents[1]["paths"].keys() == documents[2]["paths"].keys()
     assert {"/repos", "/repos/{owner}/{repo}/history", "/transactions/{transaction_id}", "/health"} <= documents[0][

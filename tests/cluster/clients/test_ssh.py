@@ -98,7 +98,7 @@ def test_plink_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Work,
 
 @pytest.mark.slow
 def test_libgit2_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Work, tmp_path: Path) -> None:
-    """libgit2 does not close its side before the report, so a pack must end at its checksum (S5)."""
+    """libgit2 keeps its side open until it gets the report, so the node must detect the pack's end by its checksum (S5)."""
     need("/usr/lib/python3/dist-packages/pygit2")
     command = ["/usr/bin/python3", "-c", LIBGIT2, ssh.url(2, name), ssh.url(3, name), str(ssh.folder / "id")]
     run([*command, "clone"], git_environment(), tmp_path)
@@ -109,7 +109,7 @@ def test_libgit2_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Wor
 
 @pytest.mark.slow
 def test_jgit_clones_fetches_and_pushes_with_a_deploy_key(ssh: SshCluster, name: str, work: Work, tmp_path: Path) -> None:
-    """JGit supports only ECDSA and AES-CTR, and does not close its side before the report (S5)."""
+    """JGit supports only ECDSA and AES-CTR, and keeps its side of the channel open until it gets the report (S5)."""
     need("jgit", "java")
     (keys := tmp_path / ".ssh").mkdir()
     new_key(keys / "id_rsa", ec.generate_private_key(ec.SECP256R1()), PrivateFormat.TraditionalOpenSSL)
@@ -149,7 +149,7 @@ def test_openssh_works_with_a_full_agent_a_shared_connection_and_32_clients(ssh:
             assert len(set(listed)) == 1
 
 
-def test_keys_are_added_listed_and_removed_by_the_command(ssh: SshCluster, tmp_path: Path) -> None:
+def test_keys_are_added_listed_and_removed_through_the_cli(ssh: SshCluster, tmp_path: Path) -> None:
     fingerprint, mine = fingerprint_of_line(new_key(tmp_path / "id")), ssh_command(ssh.folder, str(tmp_path / "id"))
     assert "Permission denied (publickey)" in greet(ssh, 3, mine).err
     added = ssh.cli("key", "add", str(tmp_path / "id.pub"), "--name", "desk", "--days", "9", "--node", "1").out
@@ -167,7 +167,7 @@ def test_keys_are_added_listed_and_removed_by_the_command(ssh: SshCluster, tmp_p
 
 @pytest.mark.slow
 def test_key_rotation_is_seamless_and_a_node_with_wrong_keys_closes_its_port(ssh: SshCluster, tmp_path: Path) -> None:
-    """OpenSSH learns new keys only if it knows the old ones under one name. Other clients need new known_hosts lines (S8)."""
+    """OpenSSH learns new keys only if all old keys share one host name. Other clients need new known_hosts lines (S8)."""
     file, known = ssh.home / "node-3" / "ssh.key", tmp_path / "known_hosts"
     known.write_text(before := "".join(f"cluster {key.public}\n" for key in read_host_keys(file)))
     by_name = f"{ssh_command(tmp_path, str(ssh.folder / 'id'))} -o HostKeyAlias=cluster -o UpdateHostKeys=yes"
@@ -207,8 +207,8 @@ def test_key_rotation_is_seamless_and_a_node_with_wrong_keys_closes_its_port(ssh
 
 
 @pytest.mark.slow
-def test_a_node_that_is_killed_leaves_no_process(ssh: SshCluster, name: str, work: Work) -> None:
-    """One client is signing in, one is silent in a push, and one does not read its clone."""
+def test_a_killed_node_leaves_no_process_behind(ssh: SshCluster, name: str, work: Work) -> None:
+    """One client is signing in, one has stalled during a push, and one has stopped reading during a clone."""
     tip = work.commit("large", size=20_000_000)
     work.git("push", ssh.url(1, name), "main")
     reach = [*ssh_command(ssh.folder).split(), "-p", str(ssh.ssh_port(2)), "git@127.0.0.1"]

@@ -1,4 +1,4 @@
-"""One real node of six is killed for good under load. Its repositories get three copies again, without a command.
+"""Permanently kills one of six real nodes under load. Its repositories must return to three copies automatically.
 
 python -m tests.cluster.faults.lost_node [--repositories 60]
 """

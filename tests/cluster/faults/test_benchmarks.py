@@ -59,7 +59,7 @@ def test_availability_benchmark_counts_every_attempt() -> None:
     assert case["lost"] == 0
 
 
-def test_broker_faults_benchmark_refuses_and_loses_no_push() -> None:
+def test_broker_faults_benchmark_has_no_refused_or_lost_pushes() -> None:
     source = sources().own
     if source is None:
         pytest.skip(sources().missing())

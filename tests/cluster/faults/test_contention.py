@@ -1,6 +1,6 @@
 """Two clones push different commits to the same branch through two nodes in the same moment.
 
-Exactly one wins every round, the other gets git's usual error, and nobody waits longer than the deadline. The number of rounds
+In every round, one clone wins, the other gets git's usual error, and neither waits beyond the deadline. The number of rounds
 is ``GITQUORUM_TEST_ROUNDS``; figures are printed with ``-s``.
 """
 
@@ -53,7 +53,7 @@ class Tally:
 @pytest.mark.timeout(300 + 6 * ROUNDS)
 @pytest.mark.alone
 @over("rabbitmq")
-def test_of_two_pushes_to_one_branch_exactly_one_wins_every_round(cluster: Cluster, tmp_path: Path) -> None:
+def test_exactly_one_of_two_concurrent_pushes_to_a_branch_wins(cluster: Cluster, tmp_path: Path) -> None:
     name = cluster.create()
     clones = [cluster.clone(node, name, tmp_path / f"clone-{node}") for node in (1, 2)]
     clones[0].commit("start")
@@ -94,7 +94,7 @@ def begin_round(clone: Work, number: int) -> str:
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_pushes_to_different_branches_through_all_nodes_all_win(cluster: Cluster, tmp_path: Path) -> None:
+def test_pushes_to_different_branches_through_all_nodes_all_succeed(cluster: Cluster, tmp_path: Path) -> None:
     """The pushes share one register, but must not conflict, since none changes another's ref."""
     name = cluster.create()
     works = [Work.init(tmp_path / f"work-{number}") for number in range(6)]
@@ -121,7 +121,7 @@ def test_pushes_to_different_branches_through_all_nodes_all_win(cluster: Cluster
         assert cluster.refs(node, name) == cluster.disk_refs(node, name) == expected
 
 
-def test_creations_of_one_name_through_all_nodes_have_one_winner(cluster: Cluster) -> None:
+def test_exactly_one_concurrent_creation_of_a_name_succeeds(cluster: Cluster) -> None:
     for number in range(5):
         name = f"contest/{cluster.broker}-{number}-{time.monotonic_ns()}"
         barrier = Barrier(3)
@@ -137,7 +137,7 @@ def test_creations_of_one_name_through_all_nodes_have_one_winner(cluster: Cluste
 
 
 def test_reads_are_monotonic_across_nodes_during_pushes(cluster: Cluster, work: Work) -> None:
-    """Each read on any node sees at least what the read before it saw, on whatever node that was."""
+    """Each read sees a state at least as new as the previous read did, whichever nodes serve the two reads."""
     name = cluster.create()
     order = [work.commit(f"commit {number}") for number in range(15)]
     seen: list[str] = []
@@ -183,7 +183,7 @@ def test_push_of_a_killed_client_is_applied_fully_or_not_at_all(cluster: Cluster
             pushing.kill()
             pushing.wait(10)
             assert cluster.ls_remote(2, name)["refs/heads/main"] in (first, oid)
-    # A push whose client is gone may still be under way, and win.
+    # A push whose client is gone may still be in progress, and may still commit.
     wait(lambda: work.git("push", cluster.url(1, name), "HEAD:main", ok=False).code == 0, PATIENCE_S, "pushed in the end")
     assert cluster.ls_remote(3, name) == {"refs/heads/main": oid}
     cluster.agree(name)

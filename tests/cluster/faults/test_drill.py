@@ -62,7 +62,7 @@ def test_drill_verifies_acknowledged_pushes_and_leaves_the_cluster_unchanged(sta
     for node in NODES:
         environ = psutil.Process(staging.pid(node)).environ()
         assert environ["GITQUORUM_DRILLS"] == "true", "a killed node is started as it was"
-    # Which rounds pass depends on the machine's speed, but the verdict must always match them.
+    # Which rounds pass depends on the machine's speed, but the verdict must always agree with the rounds' results.
     assert (ran.code == Exit.OK) == seen["ok"] == all(each["ok"] for each in seen["rounds"])
     staging.wait_ready()
     assert [each["repo_id"] for each in staging.cli("repo", "list", "--json").json()] == [name]

@@ -1,8 +1,8 @@
 """Builds the reachability bitmap for the multi-pack index, so that a clone need not walk the history (K5).
 
-git makes both in a scratch repository, from the packs and refs of one version. The bitmap is named by the checksum of its
-index, so git never pairs it with another index. Only ``upload-pack`` reads it, and the client verifies what it receives. All
-functions block.
+git builds the index and the bitmap in a scratch repository, from the packs and refs of one version. The bitmap is named after
+the index's checksum, so git never pairs it with another index. Only ``upload-pack`` reads the bitmap, and the client verifies
+the objects that it receives. All functions do blocking I/O.
 """
 
 import os
@@ -21,7 +21,7 @@ from node.storage.git.packs.scratch_repository import ScratchRepository
 
 
 def make_bitmap(scratch: ScratchRepository, repository: Path, packs: Sequence[PackRef], tips: Collection[Oid]) -> list[Path]:
-    """Returns the new files in the scratch repository, synced, the index last. ``packs`` must hold all that ``tips`` reach."""
+    """Writes and syncs the files, and returns them, index last. ``packs`` must contain every object reachable from ``tips``."""
     source, linked = repository / "objects" / "pack", scratch.folder / "pack"
     names = {pack.name for pack in packs}
     _link(source, linked, names)

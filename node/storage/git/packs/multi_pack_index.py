@@ -1,10 +1,10 @@
 """One index over many packs, so that a repository does not slow down with every push.
 
 Every push leaves a pack, and git opens the index of every pack when it looks for an object: 400 small pushes made the next push
-three times slower. ``git multi-pack-index write`` puts all object names into one file beside the packs. It helps until they are
-repacked (K1), and changes none of them. For packs that are newer than the file, git uses their own index.
-The file may name a pack that is not synced yet. After a power cut, replay brings that pack back, or removes the file (F4).
-In a large repository it has a bitmap (``bitmap.py``), and is written only together with that.
+three times slower. ``git multi-pack-index write`` puts all object names into one file beside the packs. This file helps until
+the packs are repacked (K1), and does not modify them. For a pack that is newer than the file, git uses the pack's own index.
+The file may list a pack that is not synced yet. After a power cut, replay restores that pack or removes the file (F4).
+In a large repository the file has a bitmap (``bitmap.py``), and the two are always written together.
 """
 
 import os
@@ -51,7 +51,7 @@ def rewrite_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset
 
 
 def drop_index(folder: Path) -> bool:
-    """Removes the file and its bitmap. Returns whether it was there."""
+    """Removes the multi-pack index and its bitmap. Returns whether the index existed."""
     path = folder / INDEX_OVER_PACKS
     existed = os.path.lexists(path)
     for each in (path, *beside_index(path.parent)):
@@ -60,7 +60,7 @@ def drop_index(folder: Path) -> bool:
 
 
 def beside_index(packs: Path) -> list[Path]:
-    """Returns the bitmaps in a folder of packs, and the extra file that git before 2.36 writes for each."""
+    """Returns the bitmaps in a pack folder, and the extra file that git versions before 2.36 write for each bitmap."""
     return list(packs.glob(f"{PART_INDEX}-*"))
 
 
@@ -97,7 +97,7 @@ def named_in_index(folder: Path) -> set[str]:
 
 
 def drop_index_naming(folder: Path, pack_name: str) -> None:
-    """Removes the index if it lists this pack. It is rebuilt after ``NEW_PACKS`` more packs."""
+    """Removes the index if it lists this pack. The index is rebuilt after ``NEW_PACKS`` more packs."""
     path = folder / INDEX_OVER_PACKS
     if path.is_file() and pack_name.encode() in path.read_bytes():
         drop_index(folder)

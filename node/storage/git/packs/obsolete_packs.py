@@ -1,14 +1,14 @@
 """Removes packs from a repository while git processes are reading it, in three steps (K4).
 
-    left out   the multi-pack index no longer lists the pack. A git that has an older index would search nowhere else
-    hidden     its ``.idx`` is renamed. A git that has listed it fails to open it and uses another pack. Peers can fetch it
-    deleted    its files are removed. A git that has opened the index would open the pack only when it needs it
+    left out   the multi-pack index no longer lists the pack. A git that loaded an older index would look only in this pack
+    hidden     its ``.idx`` is renamed. A git that listed the pack fails to open it and uses another. Peers can still fetch it
+    deleted    its files are removed. This must wait, because a git that has opened the index opens the pack only on demand
 
 Each step waits for all git processes that started before the previous step. The files are the only state.
 
-A change may find an obsolete pack in the repository and therefore not stage it. So the packs to remove are chosen in one step
-of the event loop. A change that checked earlier holds the pack, which then stays. One that checks later finds the pack absent
-and stages it. The pack is then spared, or written again once the removal has released the lock.
+A change may find an obsolete pack in the repository and therefore not stage it. So the packs to remove are chosen atomically on
+the event loop. If a change checked for the pack earlier, it has pinned the pack, which is kept. A change that checks later sees
+the pack as absent and stages it. The pack is then spared, or written again once the removal has released the lock.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ class DiskObsoletePacks:
 
     @asynccontextmanager
     async def kept(self, name: str) -> AsyncIterator[None]:
-        """Blocks the removal of packs, for ``git fsck``, which reports damage if it cannot open a pack that it has listed."""
+        """Blocks the removal of packs. ``git fsck`` needs this: it reports damage if a pack disappears after being listed."""
         async with self._locks.setdefault(name, asyncio.Lock()):
             yield
 
@@ -137,14 +137,14 @@ def _survey(packs: Path) -> PackFiles:
 
 def _hide(base: str) -> None:
     with suppress(FileNotFoundError):
-        os.unlink(base + HIDDEN)  # between two links to one file, rename(2) does nothing
+        os.unlink(base + HIDDEN)  # rename(2) does nothing if both names are links to the same file
     with suppress(FileNotFoundError):
         os.rename(f"{base}.idx", base + HIDDEN)
-        _touch(base + HIDDEN)  # record when it was hidden; the ctime would change again when a staged link is removed
+        _touch(base + HIDDEN)  # record the time of hiding in the mtime; the ctime also changes when a staged link is removed
 
 
 def _touch(path: str) -> None:
-    """Only a file's owner may set its time, so another user's file (``git gc`` as root) is replaced by a copy."""
+    """Updates the mtime. Only the owner may do so, so another user's file (from ``git gc`` as root) is replaced by a copy."""
     try:
         os.utime(path)
     except PermissionError:

@@ -1,4 +1,4 @@
-"""Writes, links and reads a pack's two files in a repository. All functions block, and the caller holds the lock."""
+"""Writes, links and reads a pack's two files in a repository. All functions do blocking I/O; the caller must hold the lock."""
 
 import os
 import secrets
@@ -32,7 +32,7 @@ def pack_base(repository: Path, pack: PackRef) -> str:
 
 
 def holds(base: str | Path, pack: PackRef) -> bool:
-    """Whether ``base`` + .pack and .idx exist in full length."""
+    """Returns whether the ``.pack`` and ``.idx`` files at ``base`` exist and have their full size."""
     return _size(base, ".pack") == pack.size_bytes and _size(base, ".idx") == pack.index_size_bytes
 
 
@@ -51,7 +51,7 @@ def read_pack(pack: PackRef, base: str, suffix: str = ".idx") -> InlinePack:
 
 
 def _size(base: str | Path, suffix: str) -> int:
-    """Returns the file's size, or -1 if it is missing or its mode forbids reading (which root would not notice)."""
+    """Returns the file's size, or -1 if it is missing or its mode forbids reading (even if this process is root)."""
     try:
         found = os.lstat(f"{base}{suffix}")
     except FileNotFoundError:
@@ -81,7 +81,7 @@ def write_small(base: str, pack: InlinePack) -> None:
 
 
 def link_staged(base: str, pack: PackRef, stage: Path) -> None:
-    """Staged files are synced already. They are linked, not moved: the same pack may be staged for another change too."""
+    """Hard-links the staged files, which are already synced. They are not moved, since another change may need them too."""
     staged = stage / pack.sha256
     if not holds(staged, pack):
         raise DiskRefused(f"objects are missing: {pack.name} is neither staged nor in the repository")
@@ -91,4 +91,4 @@ def link_staged(base: str, pack: PackRef, stage: Path) -> None:
         try:
             temporary.replace(base + suffix)
         finally:
-            temporary.unlink(missing_ok=True)  # between two links to one file, rename(2) does nothing and reports success
+            temporary.unlink(missing_ok=True)  # rename(2) silently does nothing if both names are links to the same file

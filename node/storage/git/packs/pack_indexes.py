@@ -1,4 +1,4 @@
-"""Coordinates the writers of each repository's multi-pack-index; ``multi_pack_index.py`` has the file itself. Blocking."""
+"""Coordinates the writers of each repository's multi-pack index. ``multi_pack_index.py`` handles the file itself. Blocking."""
 
 import threading
 from collections.abc import Iterator, Sequence
@@ -26,15 +26,15 @@ class PackIndexes:
         """Packs that are about to be removed, which the multi-pack index must not list again (K4)."""
 
     def index_packs(self, git: Git, name: str, *, anew: bool = False) -> str:
-        """Runs git to write the index, without reading the old one if ``anew``. Returns git's error, or an empty string."""
+        """Writes the index with git, ignoring the old index if ``anew`` is true. Returns git's error, or an empty string."""
         folder = self._locations.find(name)
         if folder is None:
-            return ""  # deleted meanwhile
+            return ""  # the repository has been deleted in the meantime
         with self._index_of(name, folder):
             return (rewrite_index if anew else write_index)(git, folder, self.left_out.get(name, frozenset()))
 
     def adopt_index(self, name: str, files: Sequence[Path], packs: Sequence[PackRef]) -> None:
-        """Moves a bitmap and then its index into the repository, unless one of their packs is gone by now (K5)."""
+        """Moves a bitmap and then its index into the repository, unless a pack that they cover has been removed (K5)."""
         folder = self._locations.need(name)
         target = folder / "objects" / "pack"
         with self._index_of(name, folder), self._writes.lock(name):
@@ -44,8 +44,8 @@ class PackIndexes:
                     older.unlink()
 
     def leave_out(self, name: str, packs: frozenset[str]) -> None:
-        """Durably removes the index if it lists one of these packs, and keeps them out of later ones (K4). It is rebuilt after
-        ``NEW_PACKS`` more packs, not now, because startup removes git's lock files only from unsynced repositories."""
+        """Durably removes the index if it lists any of these packs, and excludes them from later indexes (K4). Rebuilding waits
+        for ``NEW_PACKS`` more packs, because startup would not remove a leftover git lock file from a synced repository."""
         folder = self._locations.need(name)
         with self._index_of(name, folder):
             self.left_out[name] = packs

@@ -1,14 +1,14 @@
-"""Reads packs and their indexes without git: checksums, names, types, and whether a small pack is a bomb.
+"""Reads packs and their indexes without git: checksums, names, types, and whether a small pack is a decompression bomb.
 
-Reference: gitformat-pack(5). git validates the packs that clients send (``quarantine.py``). This module does only what must be
-cheap (no process), or must be known *before* git gets the pack:
+Reference: gitformat-pack(5). git validates the packs that clients send (``quarantine.py``). This module does only the checks
+that are too frequent to start a process for, or that must run *before* git gets the pack:
 
-- ``scan`` walks the entries of a small pack and adds up their inflated sizes. 317 bytes can hold a delta that makes
-  500 MiB out of 64 KiB: git itself never makes a delta whose source is less than about half its target
-  (``try_delta``), so ``EXPANSION_MAX`` is generous. It inflates at most 1,032 times the small pack, and keeps only the
-  parents of its commits.
-- ``verify_*`` are a voter's checks of a pack: SHA-256 of both files, the pack's trailer, and the index's two (O2).
-- ``Pack`` says whether an object is in it, and of which type, from headers alone, so a huge blob is never loaded.
+- ``scan`` walks the entries of a small pack and adds up their inflated sizes. A delta of 317 bytes can expand a source of
+  64 KiB to 500 MiB. git itself never creates a delta whose source is less than about half the size of its target
+  (``try_delta``), so ``EXPANSION_MAX`` is generous. ``scan`` inflates at most 1,032 times the pack's size, and keeps only the
+  parents of the commits.
+- ``verify_*`` are a voter's checks of a pack: the SHA-256 of both files, the pack's trailer, and both index trailers (O2).
+- ``Pack`` looks up whether an object is in a pack, and its type. It reads only headers, so a huge blob is never loaded.
 """
 
 import os
@@ -38,7 +38,7 @@ COMMITS_MAX = 64
 """The maximum number of commits whose parents ``scan`` returns."""
 
 Parents = Mapping[Oid, tuple[Oid, ...]]
-"""Maps commits to their parents, at most the first eight."""
+"""Maps each commit to its parents. Only the first eight parents are kept."""
 _PARENTS = re.compile(rb"tree [0-9a-f]{40}\n((?:parent [0-9a-f]{40}\n){0,8})")
 
 _HEADER = struct.Struct(">4sLL")
@@ -48,9 +48,9 @@ _INDEX_MAGIC = b"\xfftOc\x00\x00\x00\x02"
 _HASH_BYTES = 20
 _CHUNK_BYTES = 1024**2
 _DELTA_HEADER_BYTES_MAX = 20
-"""Two sizes of 64 bits. Reading a longer number takes quadratic time."""
+"""Enough for two 64-bit sizes. Decoding a longer number would take quadratic time."""
 _ENTRY_BYTES_MAX = 32
-"""The header of an entry: its type and size, and the position of its source."""
+"""The maximum size of an entry's header, which contains its type, its size and the position of its delta source."""
 _PIECE_BYTES = 4096
 _NAMES_AT = 8 + 256 * 4
 """Where the names begin in an index: after the magic number and the 256 counts."""
@@ -68,7 +68,7 @@ class EntryKind(IntEnum):
 
 
 class MalformedPack(Exception):
-    """These bytes are not a pack or index. Never leaves this package."""
+    """The bytes are not a valid pack or index. This exception never escapes the package."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ class PackEntry:
 
     kind: EntryKind
     size: int
-    """The inflated size. For a delta, that of the delta itself."""
+    """The inflated size. For a delta, this is the size of the delta rather than of its target."""
     data_at: int
     base: int | Oid | None
     """The offset or name of a delta's source."""
@@ -118,7 +118,7 @@ def _distance(data: bytes, at: int) -> tuple[int, int]:
 
 
 def delta_sizes(head: bytes) -> tuple[int, int]:
-    """(source size, target size) from the first bytes of an inflated delta. Raises ``MalformedPack``."""
+    """Parses the source and target sizes from the first bytes of an inflated delta. Raises ``MalformedPack``."""
     sizes, at, head = [], 0, head[:_DELTA_HEADER_BYTES_MAX]
     try:
         for _ in range(2):
@@ -138,10 +138,10 @@ def delta_sizes(head: bytes) -> tuple[int, int]:
 
 def scan(pack: bytes, inflated_bytes_max: int) -> Parents | None:
     """Walks a small, complete pack. Returns the parents of its undeltified commits, which are valid only once git has accepted
-    the pack. Returns ``None`` if the pack cannot be read to its end; git will report why.
+    the pack. Returns ``None`` if the pack cannot be read to its end; git will report the reason.
 
     Raises:
-        PackRefused: it is readable so far, but too large when inflated.
+        PackRefused: the pack is well-formed so far, but too large when inflated.
     """
     try:
         end, parents = _scan(pack, inflated_bytes_max)
@@ -228,7 +228,7 @@ def verify_small(ref: PackRef, inline: InlinePack) -> None:
 
 
 def verify_files(ref: PackRef, pack: Path, index: Path) -> None:
-    """Raises ``PackRefused``. Reads both once."""
+    """Verifies the checksums, reading each file once. Raises ``PackRefused``."""
     _verify(ref, _sums(_pieces(pack)), _sums(_pieces(index)))
 
 
@@ -286,8 +286,8 @@ def _verify(ref: PackRef, pack: _Sums, index: _Sums) -> None:
 
 
 class Pack:
-    """One pack with its index; a context manager. It reads the files instead of mapping them: if a mapped file is emptied, this
-    process ends with SIGBUS. Every method raises ``MalformedPack`` for damaged data."""
+    """A context manager for one pack and its index. It reads the files instead of mapping them, because truncating a mapped
+    file would kill this process with SIGBUS. Every method raises ``MalformedPack`` for damaged data."""
 
     def __init__(self, base: str | Path) -> None:
         """``base`` is the path without ``.pack`` or ``.idx``."""
@@ -350,7 +350,7 @@ class Pack:
         return Oid(line[7:].decode("ascii"))
 
     def content(self, oid: Oid) -> bytes:
-        """Returns the content of an object of at most ``TAG_BYTES_MAX``."""
+        """Returns the content of an object that is no larger than ``TAG_BYTES_MAX``."""
         return self._text(self.offset(oid))
 
     def _text(self, at: int | None) -> bytes:

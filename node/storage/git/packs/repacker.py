@@ -38,7 +38,7 @@ NAMES_AT_ONCE = 20_000
 
 
 class DiskRepacker:
-    """Implements ``ports.Repacker``. It works in ``quarantine``, which the next start empties."""
+    """Implements ``ports.Repacker``. It works in the ``quarantine`` folder, which is emptied at the next start."""
 
     def __init__(self, quarantine: Path, git: Git, repositories: Repositories, stage: DiskStage) -> None:
         self._quarantine = quarantine
@@ -86,7 +86,7 @@ class DiskRepacker:
     async def make_bitmap(self, register: Register) -> None:
         def make(scratch: ScratchRepository) -> None:
             folder, packs = self._repositories.locations.need(register.name), register.needs(0).packs
-            _bases(folder, packs)  # verify the indexes first: a bitmap would preserve the errors of a damaged one
+            _bases(folder, packs)  # verify the pack indexes first: the bitmap would inherit a damaged index's errors
             files = make_bitmap(scratch, folder, packs, {ref.oid for ref in register.refs.values()})
             self._repositories.indexes.adopt_index(register.name, files, packs)
 
@@ -118,13 +118,13 @@ class DiskRepacker:
         try:
             made = await self._in_turn(make)
         finally:
-            for pack in staged:  # also if the job was interrupted in its last moment
+            for pack in staged:  # this also runs if the job was interrupted just before it finished
                 self._stage.keep(pack.sha256, UNPROPOSED_S)
         self._stage.keep(made.sha256)
         return made
 
     async def _check(self, staged: PackRef, flaw: Callable[[ScratchRepository, str], str]) -> None:
-        """Checks that this node's git builds the same index, then calls ``flaw`` with the pack's path without its suffix."""
+        """Checks that this node's git builds the same index, then calls ``flaw`` with the pack's path (without suffix)."""
         inline = self._stage.small.get(staged.sha256)
 
         def check(scratch: ScratchRepository) -> None:
@@ -149,7 +149,7 @@ class DiskRepacker:
 
 
 def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
-    """Raises ``PackRefused`` unless their indexes have the right checksums."""
+    """Returns the packs' paths without suffixes. Raises ``PackRefused`` if an index has the wrong checksum."""
     bases = [pack_base(repository, each) for each in packs]
     for each, base in zip(packs, bases, strict=True):
         with open(f"{base}.idx", "rb") as file:
@@ -166,7 +166,7 @@ def _surplus(scratch: ScratchRepository, swept: str, roots: Collection[Oid]) -> 
 
 
 def _difference(joined: str, replaced: Sequence[str]) -> str:
-    """Reports a missing or extra object. An extra one may have dangling links, and a later push could build on it."""
+    """Reports a missing or extra object. An extra object may have dangling links, and a later push could build on it."""
     with Pack(joined) as new:
         step = max(1, 256 * NAMES_AT_ONCE // max(len(new), 1))
         for first in range(0, 256, step):

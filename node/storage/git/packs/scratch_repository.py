@@ -1,4 +1,4 @@
-"""A scratch repository: a folder of its own in which git makes or checks one pack. Nothing in a repository is changed."""
+"""A scratch repository is a private folder in which git builds or checks one pack. No real repository is changed."""
 
 import os
 import secrets
@@ -19,7 +19,7 @@ _SETTINGS = {"pack.threads": "1", "core.fsync": "none", "pack.indexVersion": "2"
 
 
 async def in_scratch(git: Git, quarantine: Path, nice: int, work: Callable[["ScratchRepository"], T]) -> T:
-    """Runs ``work`` in a thread. A cancellation ends git."""
+    """Runs ``work`` in a thread. Cancelling the call terminates git."""
     scratch = ScratchRepository(git, quarantine / f".bench-{secrets.token_hex(8)}", nice)
     job = git.threads.finish(scratch.do, work)
     job.hurry = scratch.interrupt
@@ -57,7 +57,7 @@ class ScratchRepository:
         self._repository = repository
 
     def add_pack(self, pack: InlinePack | Path) -> None:
-        """Makes this pack visible to git. A path is given without its suffix."""
+        """Makes this pack visible to git. If ``pack`` is a path, it must have no suffix."""
         base = self.folder / "pack" / f"taken-{secrets.token_hex(8)}"
         if isinstance(pack, InlinePack):
             base.with_suffix(".pack").write_bytes(pack.pack)

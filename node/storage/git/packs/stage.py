@@ -1,16 +1,16 @@
-"""The stage: packs of changes that are not applied yet, by checksum; small ones in memory, large ones as files.
+"""The stage stores the packs of unapplied changes by checksum. Small packs are kept in memory, and large packs in files.
 
-A small pack (O1) waits in memory from its prepare until the journal has it. From then on the journal's copy counts, and the one
-in memory is only a cache. A large pack is a claim check: ``.stage/{sha256}.pack`` and ``.idx``. They are complete, verified and
-fsynced before they get these names. ``.part`` files are downloads, which continue from their length.
+A small pack (O1) stays in memory from the prepare until it is in the journal. After that, the copy in memory is only a cache of
+the journal's copy. Messages refer to a large pack by checksum; its files are ``.stage/{sha256}.pack`` and ``.idx``. The files
+are complete, verified and fsynced before they get these names. ``.part`` files are partial downloads, which can be resumed.
 An abandoned ``.part`` file is removed after ``UNPROPOSED_S``.
 
-Two changes may name the same pack (a retry under a new id, the same push into two repositories). So a change that looks for its
-packs (``missing``) becomes one of their holders, until it is applied or discarded. A pack without holders is condemned, and
-removed after ``CONDEMNED_S``, so that a change which is proposed again still finds it. A large pack that no change has named
-yet waits longer (``UNCLAIMED_S``), because its push may still be in progress here or on another node. If that push was refused,
-or its client went away, no message says so, and every node removes the pack after this time. Leftovers of a crash are swept at
-start, except what the journal names.
+Two changes may use the same pack (a retry under a new id, or the same push to two repositories). So a change that looks for its
+packs (``missing``) becomes a holder of each, until it is applied or discarded. A pack without holders is condemned: it is
+removed after ``CONDEMNED_S``, so that a change which is proposed again still finds it. A large pack that no change has claimed
+yet is kept longer (``UNCLAIMED_S``), because its push may still be in progress on any node. Nodes are not told when a push is
+refused or its client disconnects, so every node removes the pack after this time. Files left by a crash are removed at
+startup, unless the journal references them.
 
 Only the event loop uses the dictionaries, and only worker threads access the files.
 """
@@ -39,18 +39,18 @@ from node.storage.threads import Threads, wait_shielded
 
 MEMORY_BYTES_MAX = 64 * 1024**2
 HASHED_HERE_BYTES_MAX = 64 * 1024
-"""The most that is hashed on the event loop (G3). Hashing this much costs about as much as handing it to a thread."""
+"""The most bytes that are hashed on the event loop (G3). Hashing this much costs about as much as a handoff to a thread."""
 PENDING_S = 120.0
-"""A small pack that is unclaimed for this long is in the journal, or was never needed. It may make room for others."""
+"""A small pack that stays unclaimed for this long is either in the journal or was never needed, so it may be evicted."""
 
 CONDEMNED_S = 60.0
 REAP_S = 1.0
-"""Packs that become due within this time are removed together."""
+"""Packs that become due for removal within this interval are removed together."""
 UNCLAIMED_S = 2 * 3600.0
-"""Twice as long as a peer may take to download a pack (``node.replica.transfer.distribute``); counted from the last request for
-it."""
+"""How long an unclaimed pack is kept after the last request for it. This is twice the time that a peer may take to download a
+pack (``node.replica.transfer.distribute``)."""
 UNPROPOSED_S = 600.0
-"""Like ``UNCLAIMED_S``, for broken downloads and packs that no client awaits. They must be gone soon after a sweep (K3)."""
+"""Like ``UNCLAIMED_S``, for interrupted downloads and packs that no client awaits. These must not long outlive a sweep (K3)."""
 WRITE_BYTES = 1024**2
 """Downloads are written in pieces of this size, each with one call to a thread."""
 
@@ -79,11 +79,11 @@ class Leaving:
     repository: str
     names: frozenset[str]
     spared: set[str]
-    """Packs that a change has asked for meanwhile."""
+    """Packs that a change has requested since the removal began."""
 
 
 class SmallPacks:
-    """Small packs in memory, bounded. A pending pack is never dropped to make room."""
+    """A bounded in-memory store of small packs. A pending pack is never evicted to make room."""
 
     def __init__(self, bytes_max: int = MEMORY_BYTES_MAX, now: Callable[[], float] = time.monotonic) -> None:
         self._bytes_max = bytes_max
@@ -105,7 +105,7 @@ class SmallPacks:
         return held.inline if held else None
 
     def release(self, sha256: Digest) -> None:
-        """The pack is no longer needed. It stays until its memory is needed, or ``drop_released``."""
+        """Marks the pack as no longer needed. It stays until its memory is needed or ``drop_released`` is called."""
         if sha256 in self._held:
             self._held[sha256].released = True
             self._held.move_to_end(sha256, last=False)
@@ -144,9 +144,9 @@ class DiskStage:
         """For each pack and holder, the holder's repository and version, and the pack's name."""
         self.leaving: Leaving | None = None
         self._condemned: dict[Digest, float] = {}
-        """When each pack is removed, unless it is needed again before."""
+        """The time at which each pack will be removed, unless it is needed again before then."""
         self._dying: set[Digest] = set()
-        """Packs that are being removed now. They count as absent, whatever the disk says."""
+        """Packs that are being removed now. They count as absent even if their files still exist."""
         self._reaper: asyncio.TimerHandle | None = None
 
     # ------------------------------------------------------------ which change needs which pack
@@ -166,7 +166,7 @@ class DiskStage:
         return {name for key, version, name in self._held.values() if key == repository and version > on_disk}
 
     def release_absent(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
-        """These packs are absent, so ``change`` does not hold them. A broken download may have left a part of one."""
+        """Releases the hold of ``change`` on these absent packs. An interrupted download may have left a partial file."""
         for pack in packs:
             self._remove_holder(pack.sha256, change.position.digest)
             self.keep(pack.sha256, UNPROPOSED_S)
@@ -178,21 +178,21 @@ class DiskStage:
             self._schedule()
 
     def postpone_removal(self, sha256: Digest) -> None:
-        """Postpones the removal of a pack that a peer is downloading. If no change holds it, its push is still in progress."""
+        """Postpones the removal of a pack that a peer is downloading. An unclaimed pack belongs to a push in progress."""
         if (at := self._condemned.get(sha256)) is not None:
             self.keep(sha256, None if at - time.monotonic() > UNPROPOSED_S else UNPROPOSED_S)
 
     def keep_always(self, sha256s: Iterable[str]) -> None:
-        """Keeps packs until the next start: the journal names them, but the stage does not know for which change."""
+        """Keeps packs until the next start. The journal references them, but the stage does not know for which change."""
         for sha256 in sha256s:
             self._holders.setdefault(Digest(sha256), set()).add("journal")
 
     def release(self, *changes: Change | Needs) -> None:
-        """Releases the packs of changes that are applied, or never can be."""
+        """Releases the packs of changes that have been applied or can never be applied."""
         self._release([(pack.sha256, change.position.digest) for change in changes for pack in change.packs])
 
     def release_up_to(self, repository: RepoId, version: int) -> None:
-        """Releases the packs of all changes up to ``version``, which is now written to the repository."""
+        """Releases the packs of all changes up to ``version``. Those changes are now written to the repository."""
         self._release([hold for hold, (key, at, _) in self._held.items() if key == repository and at <= version])
 
     def _release(self, holds: Iterable[tuple[Digest, str]]) -> None:
@@ -223,7 +223,7 @@ class DiskStage:
         return due
 
     def _schedule(self) -> None:
-        """Sets the timer that removes condemned packs. A pack that is condemned later is not due before it fires."""
+        """Sets the timer that removes condemned packs. No pack that is condemned later becomes due before the timer fires."""
         if self._condemned and self._reaper is None:
             delay_s = max(min(min(self._condemned.values()) - time.monotonic(), CONDEMNED_S), REAP_S)
             self._reaper = asyncio.get_running_loop().call_later(delay_s, self._reap)
@@ -236,7 +236,7 @@ class DiskStage:
 
     def _reaped(self, due: list[Digest], removal: "asyncio.Future[None]") -> None:
         self._dying.difference_update(due)
-        if error := removal.exception():  # the next start sweeps what is left
+        if error := removal.exception():  # any remaining files are removed at the next start
             log.debug("staged packs not removed", error=str(error))
 
     def _unlink(self, sha256s: Iterable[str]) -> None:
@@ -279,7 +279,7 @@ class DiskStage:
         return pack.sha256 not in self._dying and holds(self.base(pack), pack)
 
     def forget(self, pack: PackRef) -> None:
-        """Drops the staged files, which cannot be trusted; in a thread."""
+        """Deletes staged files that cannot be trusted. Runs in a thread."""
         self._unlink([pack.sha256])
 
     def adopt(self, folder: Path, pack: PackRef) -> None:
@@ -293,7 +293,7 @@ class DiskStage:
             fsync(self.folder)
 
     async def link(self, base: str, pack: PackRef) -> bool:
-        """Hard-links the files at ``base`` into the stage. Returns false if they are damaged or have 65,000 links."""
+        """Hard-links the files at ``base`` into the stage. Returns false if they are damaged or at the 65,000-link limit."""
         if pack.sha256 in self._dying or pack.sha256 in self._downloads:
             return False
         if self._condemned.get(pack.sha256, 0) < time.monotonic() + UNPROPOSED_S:
@@ -319,7 +319,7 @@ class DiskStage:
         return True
 
     async def download(self, pack: PackRef, read: Read) -> None:
-        """Downloads what is missing. Callers that want the same pack share one download. It ends with its last caller."""
+        """Downloads the missing bytes. Callers for the same pack share one download, which stops when no caller is left."""
         while pack.sha256 in self._dying:  # noqa: ASYNC110  (as long as one unlink)
             await asyncio.sleep(0.01)
         if await self._threads.run(self.has, pack):
@@ -398,8 +398,8 @@ class DiskStage:
 
     @contextlib.contextmanager
     def _or_nothing(self, pack: PackRef) -> Iterator[None]:
-        """Drops files that could not be made durable, so that they are received or downloaded again. After a failed fsync the
-        next one succeeds, whatever happened to the bytes, so a resumed download would be trusted wrongly."""
+        """Deletes files that could not be made durable, so that they are received or downloaded again. After a failed fsync,
+        the next fsync succeeds even if the data was lost, so a resumed download would wrongly be trusted."""
         try:
             yield
         except OSError:
@@ -408,7 +408,7 @@ class DiskStage:
             raise
 
     async def close(self) -> None:
-        """Ends the downloads. Their parts stay for the next start if the journal still names them."""
+        """Stops the downloads. Their partial files are kept for the next start if the journal still references them."""
         tasks = [task for task, _ in self._downloads.values()]
         for task in tasks:
             task.cancel()
@@ -424,7 +424,7 @@ def _verify_all(packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
 
 
 def _usable(part: Path, size: int) -> int:
-    """The length of a partial download. One that is too long is deleted."""
+    """Returns the length of a partial download. Deletes the file if it is too long."""
     part.parent.mkdir(exist_ok=True)  # the stage may have been deleted together with the repository's files
     try:
         there = part.stat().st_size

@@ -14,7 +14,7 @@ from node.storage.git.process import Git
 def read_blobs(git: Git, folder: Path, oids: Collection[Oid], newest: str = "") -> Mapping[Oid, bytes]:
     """Returns the blobs that exist and match their IDs. Runs in a worker thread, and keeps all of them in memory.
 
-    For speed, git is not started if all are in the pack at ``newest``: a revoked token works until its record is read."""
+    Avoids starting git if all are in the pack at ``newest``. Speed matters: a revoked token works until its record is read."""
     if newest:
         with suppress(MalformedPack, OSError), Pack(newest) as pack:
             found = {oid: pack.content(oid) for oid in oids}
@@ -39,7 +39,7 @@ def _by_git(git: Git, folder: Path, oids: Collection[Oid]) -> Mapping[Oid, bytes
         oid, kind, *size = output[at:end].decode("ascii", "replace").split()
         at = end + 1
         if not size:
-            continue  # "missing"
+            continue  # git reported the object as missing
         content = output[at : at + int(size[0])]
         at += len(content) + 1
         if kind == "blob" and _is(oid, content):

@@ -24,7 +24,7 @@ def in_tiny(pack: bytes) -> dict[Oid, Digest] | None:
 
 
 def in_scratch_packs(scratch: ScratchRepository) -> dict[Oid, Digest]:
-    """Finds the pointers in all packs of the scratch repository, reachable or not."""
+    """Finds the pointers in all packs of the scratch repository, including unreachable pointers."""
     listing = ["cat-file", "--batch-all-objects", "--unordered", "--buffer", "--batch-check"]
     small, found = scratch.read(listing, _small_blobs), dict[Oid, Digest]()
     for first in range(0, len(small), BLOBS_AT_ONCE):

@@ -1,10 +1,10 @@
-"""Streams the output of ``git upload-pack --stateless-rpc`` for one fetch request, with back-pressure. Downloads work alike.
+"""Streams the output of ``git upload-pack --stateless-rpc`` for one fetch request, with back-pressure. Also streams downloads.
 
 The request is written while the answer is read, so neither can block the other. The process starts with the first read. It
-ends, with its child, when the iterator is closed or exhausted.
+and its child are terminated when the iterator is closed or exhausted.
 
-The beginning of the answer is held back: git usually meets damage before it has sent much, and then the client need not
-notice. After that every piece is passed on as it comes, including git's keep-alives.
+The beginning of the answer is held back, because git usually hits any damage early, and the failure can then be hidden from the
+client. After that, every piece is forwarded as it arrives, including git's keep-alives.
 """
 
 import asyncio
@@ -20,12 +20,12 @@ from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, error
 from node.storage.git.receive.index_pack import objects_of
 
 HELD_BYTES = 1024**2
-"""Most fetches are shorter, so their clients get a whole answer or none. Git writes this much in some milliseconds."""
+"""Most responses are shorter than this, so clients get a whole answer or none. Git writes this much in a few milliseconds."""
 HELD_S, HELD_QUIET_S = 1.0, 10.0
-"""How long the beginning is held back if a person waits for git's progress, and if the client asked for none."""
+"""How long the beginning is held back. The second value applies if the client has turned off git's progress messages."""
 
 NICE = 10
-"""Gives votes, pushes and repairs priority: sixteen fetches would otherwise leave the node a seventeenth of the CPU."""
+"""Gives priority to votes, pushes and repairs. Otherwise 16 fetches would leave only 1/17 of the CPU for the node."""
 
 PROTOCOL_LENGTH_MAX = 256
 _PROTOCOL = re.compile(r"version=[012](?::[a-z0-9-]+(?:=[A-Za-z0-9._/-]+)?)*")
@@ -35,16 +35,16 @@ _REASON = re.compile(rb"([0-9a-f]{4})(?:ERR |\x03)")
 
 DIED = 128
 _OURS = re.compile(r"error: (?!object \w+ is a )|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)")
-"""Matches the start of git's error if the request was not the cause. Text quoted from a request only appears later."""
+"""Matches the start of git errors that the request did not cause. Text quoted from a request never appears at the start."""
 
 SETTINGS = {
     "pack.threads": "2",
     "pack.useBitmaps": "true",
-    "pack.allowPackReuse": "false",  # else git copies a delta of a pushed thin pack without its base, if no ref reaches that
+    "pack.allowPackReuse": "false",  # otherwise git may copy a thin pack's delta without its base, if the base is unreachable
     "uploadpack.allowSidebandAll": "true",
     "uploadpackfilter.sparse:oid.allow": "false",
 }
-"""With a sparse filter any reader can make pack-objects die, which looks like damage."""
+"""Sparse filters are disabled because any reader could use one to make pack-objects fail, which looks like damage."""
 
 SNAPSHOT_SETTINGS = {"pack.window": "0"}
 """Settings for ``clone --depth 1`` of one branch. On Flask, Starlette and git, searching for new deltas among the files of one
@@ -54,12 +54,12 @@ _DEPTH_1 = re.compile(rb"000cdeepen 1|000ddeepen 1\n")
 
 
 def safe_protocol(text: str) -> str:
-    """The client's ``Git-Protocol`` header if it is valid, else an empty string: it becomes an environment variable."""
+    """Returns the client's ``Git-Protocol`` header, or an empty string if it is invalid. It becomes an environment variable."""
     return text if len(text) <= PROTOCOL_LENGTH_MAX and _PROTOCOL.fullmatch(text) else ""
 
 
 def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
-    """``find`` returns the repository's folder; it runs in a thread. Raises its errors, ``FetchFailed``, ``ShortOfMemory``."""
+    """``find`` runs in a thread and returns the folder. Raises ``FetchFailed``, ``ShortOfMemory`` or any error of ``find``."""
 
     def spawn() -> Spawned:
         folder = find()
@@ -143,7 +143,7 @@ async def _streamed(git: Git, spawn: Callable[[], Spawned], request: bytes, held
 
 
 def _failure(code: int, errors: str, held: bytes) -> FetchFailed:
-    """Classifies a failure as the client's or the node's (W1). upload-pack exits with ``DIED`` on an invalid request."""
+    """Decides whether the client or the node caused a failure (W1). upload-pack exits with ``DIED`` on an invalid request."""
     said, answer = error_line(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b""
     return (FetchRefused if code == DIED and not _OURS.match(errors) else FetchFailed)(said, answer)
 

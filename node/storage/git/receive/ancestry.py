@@ -1,4 +1,4 @@
-"""Detects whether a push rewinds a branch, by searching the new commit's history for the old one."""
+"""Detects whether a push rewinds a branch, by searching the new commit's history for the old commit."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from node.storage.git.receive.index_pack import objects_of
 
 
 def leads_to(parents: Parents, old: Oid, new: Oid) -> bool:
-    """Returns whether the pushed commits prove that ``new`` descends from ``old``, as is usual. If not, use ``descends``."""
+    """Returns whether the pushed commits prove that ``new`` descends from ``old``. They usually do; else call ``descends``."""
     seen, left = {new}, [new]
     while left:
         found = set(parents.get(left.pop(), ())) - seen

@@ -1,7 +1,7 @@
 """Makes a push independent of the objects that a sweep removes (K3).
 
 ``index-pack`` only checks that the repository has the objects that a pack links to. During a sweep that is not enough: only
-objects reachable from refs are sure to stay. So git repacks the push, as would a client that knows only these refs.
+objects reachable from refs are sure to stay. So git repacks the push to include every object that these refs do not reach.
 """
 
 import os
@@ -26,7 +26,7 @@ def completed(
     folder: str,
     scratch: ScratchRepository,
 ) -> Indexed | None:
-    """Repacks the push into the new ``folder``. ``source`` is its pack, or the pack's path without a suffix. Blocking."""
+    """Repacks the push into the new ``folder``. ``source`` is the pushed pack, or its path without a suffix. Blocking."""
     if source is not None:
         scratch.add_pack(source)
     scratch.borrow(repository)

@@ -1,7 +1,7 @@
 """Runs the operator's program to validate a push, with the interface of git's ``pre-receive`` hook.
 
-It gets a line of old, new and ref for each update, and finds the pushed objects through its environment. What it prints goes to
-the client. Any exit code but 0 refuses the push.
+For each update, the program reads a line with the old id, the new id and the ref. It finds the pushed objects through its
+environment. Its output is sent to the client. A non-zero exit code refuses the push.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ async def run_pre_receive(
     environment: Mapping[str, str],
     say: Callable[[str], None],
 ) -> str:
-    """Returns why the hook refused the push, or an empty string. ``say`` gets its output. Raises ``PreReceiveFailed``."""
+    """Returns why the hook refused the push, or an empty string. Passes its output to ``say``. Raises ``PreReceiveFailed``."""
 
     def spawn() -> Spawned:
         objects = objects_of(repository, quarantine)

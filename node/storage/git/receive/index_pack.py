@@ -1,11 +1,11 @@
-"""``git index-pack`` in a quarantine: the process that validates a client's pack. Everything here blocks, and runs in threads.
+"""Runs ``git index-pack`` in a quarantine to validate a client's pack. All functions do blocking I/O, and run in threads.
 
 Each process has its own quarantine folder as its object directory, with the repository's objects as alternates. It runs in a
 separate git directory (``.git-home``), so that only the repository's objects can influence it.
 
-``--strict`` does three things (git 2.39, ``builtin/index-pack.c``): fsck of every object, with the severities below; every
-object that an object of the pack links to must be in the pack or in the repository, with the right type
-(``did not receive expected object``); SHA-1 collision detection. docs/design.md explains why this amounts to a full
+``--strict`` does three things (git 2.39, ``builtin/index-pack.c``). It runs fsck on every object, with the severities below. It
+checks that every object referenced from the pack is in the pack or in the repository, and has the right type
+(``did not receive expected object``). It also detects SHA-1 collisions. docs/design.md explains why this amounts to a full
 connectivity check here.
 
 The client receives git's own ``error:`` and ``fatal:`` lines, with local paths removed.
@@ -41,7 +41,7 @@ IGNORED = (
     "zeroPaddedFilemode",
 )
 """The ignored fsck checks, which concern authors, dates and the spelling of modes. All others keep git's severity; docs/git.md
-has the full table. git fails on an unknown name, but 2.31 knows all of these."""
+has the full table. git fails on an unknown check name, but git 2.31 supports all of these."""
 
 _STRICT = "--strict=" + ",".join(f"{name}=ignore" for name in IGNORED)
 
@@ -50,10 +50,10 @@ POLL_MS = 100
 """How often a thread that waits for git checks for a timeout or an interruption."""
 
 WHOLE_FILES = "if a large file was changed, send it whole: git -c core.bigFileThreshold=16m push"
-"""A delta costs git twice the file's size in memory, while a whole file costs almost nothing."""
+"""Resolving a delta takes git twice the file's size in memory, while a file that is sent whole takes almost no memory."""
 
 _STAND_IN = "base"
-"""The alternate of a prestarted process: an empty repository, until ``point`` links the real one's packs into it."""
+"""A prestarted process's alternate. It is an empty repository until ``point`` links the real repository's packs into it."""
 
 _RESULT = re.compile(rb"^pack\t([0-9a-f]{40})$", re.MULTILINE)
 
@@ -143,7 +143,7 @@ class IndexPack:
         self._git.memory.add(self._spawned)
 
     def index(self, pack: bytes) -> Indexed:
-        """Feeds git a whole pack and returns its ``verdict``. Avoids ``Popen.communicate``, which sleeps until the exit."""
+        """Feeds git a whole pack and returns its ``verdict``. Avoids ``Popen.communicate``, which sleeps until git exits."""
         assert self._spawned is not None
         stdin, stdout = self._spawned.process.stdin, self._spawned.process.stdout
         assert stdin is not None
@@ -164,14 +164,14 @@ class IndexPack:
         raise self.too_slow()
 
     def interrupt(self) -> None:
-        """Ends ``index``, from another thread."""
+        """Interrupts ``index`` from another thread."""
         self._interrupted = True
 
     def too_slow(self) -> PackRefused:
         return PackRefused(f"index-pack took more than {self.timeout_s:.0f} s")
 
     def verdict(self, output: bytes) -> Indexed:
-        """Reaps git, which has ended its ``output``. Raises ``PackRefused``, ``DiskRefused`` or ``ShortOfMemory``."""
+        """Reaps git after it has written all of ``output``. Raises ``PackRefused``, ``DiskRefused`` or ``ShortOfMemory``."""
         assert self._spawned is not None
         code, errors = self._spawned.wait()
         found = _RESULT.search(output)
@@ -183,7 +183,7 @@ class IndexPack:
             raise DiskRefused("git's output has disappeared from this node's disk") from error
 
     def received(self, size_bytes: int) -> IO[bytes] | None:
-        """Opens a failed git's temporary pack, if it has at least ``size_bytes``. It stays readable after ``discard``."""
+        """Opens the temporary pack that git left on failure, if it has at least ``size_bytes``. It outlives ``discard``."""
         found = next(Path(self.folder, "pack").glob("tmp_pack_*"), None)
         return None if found is None or found.stat().st_size < size_bytes else found.open("rb", buffering=0)
 
@@ -209,7 +209,7 @@ def written(folder: str, name: str) -> Indexed:
     """Describes the pack that git wrote to this object directory. Raises ``ValueError`` or ``MalformedPack`` if it is gone."""
     base = f"{folder}/pack/{name}"
     pack, index = f"{base}.pack", f"{base}.idx"
-    Pack(base).close()  # raises unless it has an index
+    Pack(base).close()  # raises if the pack has no index
     if os.path.getsize(pack) + os.path.getsize(index) > INLINE_PACK_BYTES_MAX:
         return Indexed(folder, describe(name, Path(pack), Path(index)), None)
     with open(pack, "rb", buffering=0) as first, open(index, "rb", buffering=0) as second:
@@ -219,7 +219,7 @@ def written(folder: str, name: str) -> Indexed:
 
 
 def _unwritten(pipe: int, data: bytes) -> bytes:
-    """Writes once and returns the rest of ``data``, or nothing if git has stopped reading (its verdict says why)."""
+    """Writes once and returns the rest of ``data``, or empty bytes if git has stopped reading (``verdict`` reports why)."""
     try:
         return data[os.write(pipe, data) :]
     except BrokenPipeError:
@@ -236,7 +236,7 @@ def make_home(home: Path) -> None:
 
 
 def name_alternate(folder: str, repository: Path) -> None:
-    """Lets a git whose object directory is ``folder`` see the objects of ``repository``, if that exists."""
+    """Makes the objects of ``repository``, if it exists, visible to a git process whose object directory is ``folder``."""
     objects = f"{repository}/objects"
     if os.path.isdir(objects):
         with open(f"{folder}/info/alternates", "wb") as file:
@@ -244,7 +244,7 @@ def name_alternate(folder: str, repository: Path) -> None:
 
 
 def objects_of(repository: Path, quarantine: str | None) -> dict[str, str]:
-    """Returns the environment variables that let git see the repository's objects, and those of a push if it has any."""
+    """Returns the environment variables that let git see the repository's objects and any objects in ``quarantine``."""
     objects = repository / "objects"
     if quarantine is None:
         return {"GIT_OBJECT_DIRECTORY": str(objects)}

@@ -1,8 +1,8 @@
 """Validates a small pack in a single thread job, using a prestarted ``git index-pack``.
 
-git opens packs only when it needs an object, and it needs none before it has read a pack's header. So a process can start
-before there is a push, and get its repository's packs with it (G1). Its list of alternates does not change meanwhile: git 2.56
-reads that at its start. This saves about two thirds of the time. Few processes wait, and they end when the node is idle.
+git opens packs only when it needs an object, and it needs none before it has read a pack's header. So a process can be started
+in advance, and get the repository's packs when a push arrives (G1). This saves about two thirds of the time. The list of
+alternates stays fixed, because git 2.56 reads it at startup. Only a few processes are kept, and none on an idle node.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ log = structlog.get_logger()
 
 
 class PackValidator:
-    """Validates the small packs of one node, each in a folder below ``quarantine``; ended by ``close``."""
+    """Validates the small packs of one node, each in a folder below ``quarantine``. Call ``close`` to stop it."""
 
     def __init__(self, quarantine: Path, git: Git) -> None:
         self._quarantine = quarantine
@@ -42,10 +42,10 @@ class PackValidator:
         self._closed = False
 
     async def validate(self, pack: bytes, repository: Path, txn: TxnId) -> Indexed:
-        """Validates the pack. The caller removes the result's folder. Raises like ``IndexPack.verdict``, leaving no files."""
+        """Validates the pack; the caller removes the result's folder. Raises ``IndexPack.verdict``'s errors after cleanup."""
         indexed = None
         if self._warm:
-            waiting, timer = self._warm.popitem()  # use the newest, so that surplus ones expire
+            waiting, timer = self._warm.popitem()  # use the newest process, so that surplus processes expire
             timer.cancel()
             indexed = await self._by(waiting, pack, repository)
         indexed = indexed or await self._by(IndexPack(self._git, f"{self._quarantine}/{txn}"), pack, repository)
@@ -77,7 +77,7 @@ class PackValidator:
         return indexed
 
     def _job(self, process: IndexPack, pack: bytes, repository: Path) -> Indexed | None:
-        """Runs in a thread. Returns ``None`` if a prestarted process cannot decide, and a new one has to validate (G2)."""
+        """Runs in a thread. Returns ``None`` if a prestarted process's result is inconclusive and a new one must retry (G2)."""
         parents = scan(pack, self._git.limits.inflated_bytes_max)
         waited = process.started
         if waited and not process.ready:
@@ -93,7 +93,7 @@ class PackValidator:
                 return None
             raise
         if waited:
-            name_alternate(process.folder, repository)  # or later processes would open each pack by two paths
+            name_alternate(process.folder, repository)  # otherwise later processes would open each pack through two paths
         if parents is None:
             raise PackRefused("pack cannot be read")
         return replace(indexed, parents=parents)

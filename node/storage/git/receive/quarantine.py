@@ -1,8 +1,8 @@
 """Receives one push: git validates the pack in an isolated folder, and the pack is then promoted or discarded.
 
 A small pack is received whole (``pack_validator.py``) and kept in memory, to be included in messages and in the journal. A
-larger one is streamed to git with back-pressure, limited by size and free space; ``promote`` makes it durable in the stage.
-Small and large packs each have ``pushes_max`` slots. While others wait, a large pack must keep a minimum rate.
+larger pack is streamed to git with back-pressure, limited by size and free space; ``promote`` makes it durable in the stage.
+Small and large packs each have ``pushes_max`` slots. While other pushes are waiting, a large pack must arrive fast enough.
 """
 
 import asyncio
@@ -44,7 +44,7 @@ TURN_WAIT_S = 15.0
 
 PACE_BYTES_PER_S = 32 * 1024
 PACE_GRACE_S = 5.0
-"""While others wait, a large pack must arrive at this rate, once it has held its slot for the grace period."""
+"""While other pushes are waiting, a large pack must arrive at the minimum rate, after an initial grace period."""
 
 INDEX_THREADS = min(os.cpu_count() or 1, 4)
 """The number of threads that resolve the deltas of a large pack."""
@@ -165,7 +165,7 @@ class Intake:
             return await self.shared.threads.finish(index_pack.verdict, output)
 
     async def _feed(self, process: GitProcess, head: bytes, rest: AsyncIterator[bytes]) -> None:
-        """Streams the pack to git. If git stops reading, it has an error to report, and the rest is ignored."""
+        """Streams the pack to git. If git stops reading, it has an error to report, so the rest of the pack is ignored."""
         fed, looked, began_at = len(head), 0, time.monotonic()
         going = await process.feed(head)
         async for chunk in rest:
@@ -243,7 +243,7 @@ class ReceivedObjects:
         shared, source = self._shared, self._source
         if source is None:
             return {}
-        if isinstance(source, InlinePack) and (found := pointers.in_tiny(source.pack)) is not None:  # bounded work (G3)
+        if isinstance(source, InlinePack) and (found := pointers.in_tiny(source.pack)) is not None:  # the work is bounded (G3)
             return found
 
         def search(scratch: ScratchRepository) -> Mapping[Oid, Digest]:
@@ -317,7 +317,7 @@ class ReceivedObjects:
 
 
 async def _output(process: GitProcess, index_pack: IndexPack) -> bytes:
-    """Returns git's few lines of stdout, which it closes when it is done."""
+    """Reads git's few lines of stdout until git closes it."""
     output = b""
     try:
         async with asyncio.timeout(index_pack.timeout_s):

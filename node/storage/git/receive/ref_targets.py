@@ -1,7 +1,7 @@
-"""Checks a push's new values as git does, once its objects are accepted: they exist, branches are commits, tags peel.
+"""Checks a push's new ref values as git does: the objects must exist, branches must point to commits, and tags must peel.
 
-Answers come from pack indexes and entry headers (``packfile.Pack``), so no process starts and no large object is read. Objects
-are in packs only: everything enters through ``index-pack``, and nothing is ever unpacked.
+This runs after the pack is accepted, and reads only indexes and entry headers (``packfile.Pack``), so it starts no process and
+loads no large object. All objects are in packs, because everything enters through ``index-pack`` and is never unpacked.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,14 +19,14 @@ NAMES = {EntryKind.COMMIT: "commit", EntryKind.TREE: "tree", EntryKind.BLOB: "bl
 
 
 class ObjectLookup:
-    """Looks objects up in folders of packs, in the given order. Opens packs as needed and closes all at the end."""
+    """Looks up objects in pack folders, in the given order. Opens packs as needed, and closes them all at the end."""
 
     def __init__(self, folders: Sequence[Path], bases: Sequence[Path] = ()) -> None:
         self._unopened = _bases(folders, bases)
         self._packs: list[Pack] = []
 
     def kind(self, oid: Oid) -> EntryKind | None:
-        """The object's type, or ``None`` if it is not found. A damaged pack also gives ``None``; the caller finds out why."""
+        """Returns the object's type, or ``None`` if it is missing or its pack is damaged. The caller determines which."""
         try:
             found = self._find(oid)
             return found.kind(oid) if found else None
@@ -48,7 +48,7 @@ class ObjectLookup:
         return tuple(good), refused
 
     def _check(self, update: RefUpdate) -> Oid | None:
-        """Returns what an annotated tag peels to."""
+        """Checks one update. For an annotated tag, returns the object that it peels to."""
         if not storable(update.ref):
             raise _Refused(f"cannot lock ref '{update.ref}': File name too long")
         kind = self.kind(update.new)
@@ -99,7 +99,7 @@ class ObjectLookup:
 
 
 class _Refused(Exception):
-    """Why a ref cannot be updated; ``examine`` turns it into a value."""
+    """Carries the reason why a ref cannot be updated. ``examine`` catches it and returns the reason."""
 
 
 def _bases(folders: Sequence[Path], bases: Sequence[Path]) -> Iterator[Path]:

@@ -1,6 +1,6 @@
 """Reads the objects of a very small pack in memory (gitformat-pack(5)), after git has accepted it.
 
-Its work is bounded, because it runs on the event loop (G3). The caller gives git whatever this module cannot read.
+Its work is bounded, because it runs on the event loop (G3). If this module cannot read a pack, the caller falls back to git.
 """
 
 import zlib
@@ -29,7 +29,7 @@ class SmallPack:
     """A parsed pack. ``objects`` maps binary object names to objects.
 
     Raises:
-        MalformedPack: it is not a pack, is too large, has an object twice, or has a delta before its source.
+        MalformedPack: the data is not a pack, is too large, contains an object twice, or has a delta before its source.
     """
 
     def __init__(self, pack: bytes) -> None:
@@ -59,7 +59,7 @@ class SmallPack:
             self._add(at, Object(source.kind, _patched(source.content, delta, steps)))
 
     def _inflate(self, entry: PackEntry) -> tuple[bytes, int]:
-        """The content of an entry, and where the next one begins."""
+        """Returns the content of an entry, and the offset of the next entry."""
         self._spend(entry.size)
         stream = zlib.decompressobj()
         try:
@@ -92,7 +92,7 @@ class SmallPack:
 
 
 def _patched(source: bytes, delta: bytes, steps: Iterator[int]) -> bytes:
-    """Applies a delta like ``patch-delta.c``, for sizes of up to three bytes. Needs 1 to ``steps`` instructions."""
+    """Applies a delta like ``patch-delta.c``. Its sizes must fit in three bytes. Each instruction consumes one of ``steps``."""
     source_size, size = delta_sizes(delta)
     at = 0
     for _ in range(2):

@@ -63,7 +63,7 @@ class DiskChecker:
             while count := await self._threads.finish(hashing.step):
                 await spend(count)
         except (DiskFailed, WrongKind):
-            return ""  # a file that cannot be read is as damaged as one with wrong content
+            return ""  # an unreadable file counts as damaged, just like a file with the wrong content
         finally:
             hashing.close()
         return hashing.hexdigest()

@@ -22,7 +22,7 @@ class DiskCleanup:
     def __init__(self, threads: Threads, repositories: Repositories, stage: DiskStage) -> None:
         self._threads = threads
         self._data_dir = repositories.locations.data_dir
-        self._opened_at_ns = time.time_ns() - 10**8  # file systems have coarser clocks
+        self._opened_at_ns = time.time_ns() - 10**8  # file system timestamps are coarser than this clock
         self._repositories = repositories
         self._stage = stage
 

@@ -1,8 +1,8 @@
-"""Removes what a crash left behind. ``remove_leftovers`` runs at start, under the data directory's lock, before all else.
+"""Removes the files that a crash left behind. ``remove_leftovers`` runs first at startup, under the data directory's lock.
 
 Everything that the journal references is kept (O4). In repositories, only files whose names mark them as unfinished are
 removed: ``*.lock`` (created by git and this program; not a valid ref name) and ``tmp_*``. The caller chooses the repositories:
-at startup those that were being written, in a scrub all of them.
+startup cleans those that were being written, and a scrub cleans all of them.
 """
 
 import os
@@ -22,18 +22,18 @@ def remove_leftovers(data_dir: Path, repositories: Repositories, packs_in_use: s
     """Cleans the quarantine, stage and trash folders. Returns how many entries were removed from each."""
     quarantines = _children(data_dir / QUARANTINE)
     for folder in quarantines:
-        shutil.rmtree(folder, ignore_errors=True)  # a git that has outlived a killed node may be writing there just now
+        shutil.rmtree(folder, ignore_errors=True)  # a git process that outlived a killed node may still be writing there
         remove(folder)
     stages = _stages(data_dir / STAGE, packs_in_use)
     return {"quarantines": len(quarantines), "stages": stages, "trash": repositories.empty_trash()}
 
 
 def tidy(repositories: Repositories, name: str, before_ns: int | None) -> Mapping[str, int]:
-    """Removes a repository's unfinished files: those last written before ``before_ns``, or all."""
+    """Removes a repository's unfinished files. If ``before_ns`` is given, only files last written before then are removed."""
     counts: Counter[str] = Counter()
     with repositories.alone(name) as folder:
         for path in list(_unfinished(folder)) if folder else ():
-            with suppress(FileNotFoundError):  # git has finished it
+            with suppress(FileNotFoundError):  # git has finished the file in the meantime
                 if before_ns is None or path.lstat().st_mtime_ns < before_ns:
                     path.unlink()
                     counts["locks" if path.name.endswith(".lock") else "temporaries"] += 1
@@ -56,7 +56,7 @@ def _stages(folder: Path, packs_in_use: set[str]) -> int:
 
 
 def on_disk(data_dir: Path) -> Generator[str, None, None]:
-    """Names of the repositories on disk. Anything else in the data directory does not belong to this program."""
+    """Yields the names of the repositories on disk. Other entries in the data directory do not belong to this program."""
     for owner in _children(data_dir):
         if owner.name.startswith(".") or owner.is_symlink() or not owner.is_dir():
             continue

@@ -28,7 +28,7 @@ class DiskRepairer:
         try:
             await self._threads.finish(self._repositories.rewrite, register)
         except DiskFailed as error:
-            raise StorageError(f"it cannot be written: {error}") from error  # not a failed fsync: none has run yet
+            raise StorageError(f"it cannot be written: {error}") from error  # not a disk failure, since no fsync has run yet
         if register.exists:
             await self._threads.finish(self._repositories.writes.sync, register.name)
 
@@ -41,8 +41,8 @@ class DiskRepairer:
         await self._threads.finish(self._repositories.restore_small, name, packs, self._stage.folder)
 
     async def restage(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
-        self._stage.keep(pack.sha256)  # a change may have released it a minute ago; it must not be removed now
-        await self._threads.finish(self._stage.forget, pack)  # the staged file may be the damaged one, under another name
+        self._stage.keep(pack.sha256)  # the pack may be about to expire, and must not be removed during the repair
+        await self._threads.finish(self._stage.forget, pack)  # the staged file may be a hard link to the damaged file
         await self._stage.download(pack, read)
 
     async def restore_pack(self, name: str, pack: PackRef) -> None:

@@ -33,7 +33,7 @@ def rescue(repositories: Repositories, register: Register, label: str) -> str:
 
 
 def keep_aside(repositories: Repositories, name: str) -> str:
-    """Takes a repository out of service with its refs as they are, since the correct ones are unknown. Returns its new path."""
+    """Takes a repository out of service. Leaves its refs unchanged, since the correct refs are unknown. Returns the path."""
     with repositories.writes.writing(name):
         found = repositories.locations.need(name)
         target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{time.time_ns() // 1_000_000}"

@@ -1,10 +1,10 @@
-"""Compares a repository on disk with the journal, for the scrub. Reads files, never what a process has in memory.
+"""Compares a repository on disk with the journal, for the scrub. It always reads the files, never a process's cached state.
 
 This program writes refs, ``packed-refs``, HEAD and the configuration itself (``refs.py``), so they are compared strictly: a
-line that it would not have written is damage, even if git accepts it. A loose ref overrides its packed one, whose old value may
-be any object name: a flipped bit in an overridden name changes nothing, and is not found. Packs and their indexes are compared
-with the checksums that their change names. That is stronger than git's own check, which does not know the original content. git
-checks the rest: whether all objects that the refs lead to exist, and the index over all packs.
+line that it would not have written is damage, even if git accepts it. A loose ref overrides its entry in ``packed-refs``, so
+that entry may hold any object name: a flipped bit there is harmless, and is not detected. Packs and their indexes are compared
+with the checksums in their change. This is stronger than git's own check, since git does not know the original content. git
+checks the rest: that all objects reachable from the refs exist, and that the multi-pack index is valid.
 """
 
 import os
@@ -94,7 +94,7 @@ def _content(path: Path) -> bytes | None:
 
 
 def _readable(path: Path) -> bool:
-    """Returns whether it is a file that its owner may read. Checks the mode, so that root gets the same result."""
+    """Returns whether ``path`` is a file that its owner may read. Checks the mode, so that root gets the same result."""
     mode = path.lstat().st_mode
     return stat.S_ISREG(mode) and bool(mode & stat.S_IRUSR)
 
@@ -147,20 +147,20 @@ def _loose(folder: Path) -> Iterator[tuple[RefName, Oid | None]]:
         for name in [*files, *(name for name in folders if Path(here, name).is_symlink())]:
             path = Path(here, name)
             if name.endswith(".lock"):
-                continue  # not a ref: left by a crash, or being written
+                continue  # a temporary file, which was left by a crash or is still being written
             content = _content(path) or b""
             whole = len(content) == 41 and content.endswith(b"\n") and _OID.fullmatch(content[:-1])
             yield RefName(str(path.relative_to(folder))), Oid(content[:-1].decode()) if whole else None
 
 
 def _raise_environmental(error: OSError) -> None:
-    """Raises permission and resource errors, unless the folder's own mode is the cause: the repair resets that."""
+    """Raises permission and resource errors, except those caused by the folder's own mode, which the repair resets."""
     if is_environmental(error) and usable(Path(error.filename)):
         raise error
 
 
 def pack_files(locations: Locations, name: str, pack: PackRef) -> list[tuple[Path, str, str]]:
-    """Returns (path, description, sha256) for the pack and its index, if both exist in full length. Blocking."""
+    """Returns (path, description, sha256) for the pack and its index, if both exist and have their full size. Blocking."""
     folder = locations.find(name)
     base = folder / "objects" / "pack" / pack.name if folder else None
     if base is None or not holds(base, pack):
@@ -172,7 +172,7 @@ def pack_files(locations: Locations, name: str, pack: PackRef) -> list[tuple[Pat
 
 
 def verify_presence(locations: Locations, name: str, packs: Sequence[PackRef]) -> list[Finding]:
-    """The packs that do not exist in full length. Blocking."""
+    """Returns the packs that are missing or have the wrong size. Blocking."""
     folder = locations.find(name)
     absent = (pack for pack in packs if folder is None or not holds(pack_base(folder, pack), pack))
     return [Finding("pack", f"{pack.name} is absent or has the wrong size", pack) for pack in absent]
@@ -207,7 +207,7 @@ class Hashing:
         self._hash = sha256()
 
     def step(self, size: int = READ_BYTES) -> int:
-        """Reads one piece. Returns its length; 0 at the end."""
+        """Reads one piece, and returns its length. Returns 0 at the end of the file."""
         piece = os.read(self._descriptor, size)
         self._hash.update(piece)
         return len(piece)
@@ -224,7 +224,7 @@ def verify_index(locations: Locations, name: str) -> Finding | None:
     if (folder := locations.find(name)) is None:
         return None
     for path in (folder / INDEX_OVER_PACKS, *beside_index(folder / "objects" / "pack")):
-        with suppress(FileNotFoundError):  # there is none, or it was replaced meanwhile
+        with suppress(FileNotFoundError):  # the file does not exist, or has just been replaced
             if (not _readable(path) and os.path.lexists(path)) or not has_valid_trailer(path):
                 return Finding(PART_INDEX, "its checksum is wrong")
     return None

@@ -1,11 +1,11 @@
-"""Detects that the journal's files are no longer at their paths. A write into a file that was removed, renamed or replaced is
-synced as usual and never read again: a vote in it is worthless.
+"""Detects that the journal's files are no longer at their paths. A write to a file that was removed, renamed or replaced is
+synced as usual but never read again, so a vote that is stored there is worthless.
 
-The writer checks after each transaction, when it is durable and before its callers are woken. Three calls of stat(2) are
-enough: for the data directory, whose repositories contain what the journal calls synced, for the database and for its log.
-SQLite keeps these two for as long as it has them open, through checkpoints, truncation and VACUUM. While they are open no other
-file can have their inode numbers. Once they are closed a copy may get them, and ``moved`` proves nothing any more. What was
-written *into* these files is recognised by its content: see ``wal_guard.py``.
+The writer checks after each transaction is durable, and before it wakes the callers. It calls stat(2) on three paths: the data
+directory (which holds the repositories that the journal considers synced), the database, and the log. SQLite keeps using the
+same two files through checkpoints, truncation and VACUUM. While they are open, no other file can have their inode numbers.
+Once they are closed, a copy may reuse those numbers, so ``moved`` is no longer reliable. If the files are overwritten
+*in place*, ``wal_guard.py`` detects that from their content.
 """
 
 import os
@@ -28,7 +28,7 @@ class PathGuard:
         self._mount = _mount_of(data_dir.resolve())
 
     def moved(self) -> str:
-        """Returns why written data could not be read again, or an empty string."""
+        """Returns the reason why written data could not be read back, or an empty string if the files are in place."""
         for path, known in self._known:
             try:
                 if identity(path) != known:
@@ -40,8 +40,8 @@ class PathGuard:
         return ""
 
     def obstacle(self) -> str:
-        """Returns what is missing before a journal can be reopened here, or an empty string. An unmounted mount point does not
-        qualify: it is still a folder, but on the wrong disk."""
+        """Returns what is missing before a journal can be reopened here, or an empty string. If the disk is unmounted, it
+        counts as missing, even though its mount point is still a folder on another disk."""
         try:
             if not self._mount.is_mount() and self._data_dir.resolve().is_relative_to(self._mount):
                 return f"a disk: nothing is mounted at {self._mount}"
@@ -55,10 +55,10 @@ class PathGuard:
 
 
 def open_files() -> dict[tuple[int, int], int]:
-    """This process's descriptors, by file identity. Opens no file: closing one of the database would drop SQLite's locks."""
+    """Maps open files to this process's descriptors. Opens nothing: closing a database descriptor drops SQLite's locks."""
     found = {}
     for name in os.listdir("/dev/fd"):
-        with suppress(OSError):  # it was closed meanwhile
+        with suppress(OSError):  # the descriptor has been closed in the meantime
             status = os.fstat(int(name))
             found[status.st_dev, status.st_ino] = int(name)
     return found

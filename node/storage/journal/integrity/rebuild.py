@@ -1,12 +1,12 @@
 """Rewrites the journal's file while the node runs, if SQLite's pages are still damaged after REINDEX.
 
-VACUUM copies what SQLite can read of each table into a new file, then over the old one, in one transaction of the log: a reader
-keeps its snapshot, and a crash leaves the old file or the new one. VACUUM copies rows as they are: rows in a wrong order stay
-in it, and a wrong index stays wrong. Of 120 flipped bits that REINDEX had not repaired it repaired half. Rows of an unreadable
-page are missing afterwards. So it runs only while the node is marked as rejoining (R4), and the result is checked.
+VACUUM copies the readable rows of each table to a new file, then copies that over the old file in one WAL transaction. Readers
+keep their snapshots, and a crash leaves the old file or the new one. VACUUM copies rows as they are, so misordered rows and
+wrong indexes remain. It repaired half of 120 flipped bits that REINDEX had not repaired. The rows of an unreadable page are
+lost. So VACUUM runs only while the node is marked as rejoining (R4), and the result is checked.
 
-A file that cannot be repaired is marked as such before the attempt, because the next start may not detect the damage. The next
-start moves such a file aside (``recovery.py``), like a file that is not a database.
+The file is marked as damaged before the attempt, because the next start may not detect the damage. If the repair fails, the
+next start moves the file aside (``recovery.py``), as it does with a file that is not a database.
 """
 
 import sqlite3
@@ -36,7 +36,7 @@ def rebuild(db: sqlite3.Connection, path: Path) -> None:
     drop_damaged(db)
     repair.reindex(db)
     db.execute("COMMIT")
-    db.execute("PRAGMA wal_checkpoint(PASSIVE)")  # over the damaged pages; later if a reader prevents it now
+    db.execute("PRAGMA wal_checkpoint(PASSIVE)")  # overwrite the damaged pages; if a reader blocks this, it happens later
     if wrong := "" if has_its_tables(db) else "its tables do not match the expected schema":
         raise JournalDamaged(None, DamagedPart.DATABASE, wrong)
     with closing(connect_reader(path)) as anew:

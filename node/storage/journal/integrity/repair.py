@@ -2,7 +2,7 @@
 
 Each function runs inside the writer's transaction. None of them decides what may be trusted. Callers pass changes whose digests
 lead to the position in the (intact) acceptor record, certificates with verified signatures, and packs with verified checksums.
-A row whose acceptor record is damaged is not repaired: that is amnesia (R4).
+A row whose acceptor record is damaged is not repaired, because the node has lost its promises and must rejoin (R4).
 """
 
 import sqlite3
@@ -62,12 +62,12 @@ def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
     versions.thaw(db, change.repository, position.version)
     is_old = db.execute(_IS_OLD, (change.repository, position.version)).fetchone()
     db.execute(_REPAIR_HISTORY, (versions.old_sequence(db) if is_old else None, change.repository, position.version, *values))
-    # A row whose version was altered occupies the place of a later change.
+    # A row whose version number is corrupt may occupy the slot of a later change.
     db.execute(_DROP_BEYOND, (change.repository, change.repository))
 
 
 def repair_value(db: sqlite3.Connection, value: Register) -> bool:
-    """Stores the value that was rebuilt from history. Unknown marks become 0. Returns false if history has grown since."""
+    """Stores the value that was rebuilt from history. Unknown marks become 0. Returns false if history has grown meanwhile."""
     repository = value.repository
     found, _ = read_record_row(db, repository)
     if found is None or (found[0].version, found[0].digest) != (value.position.version, value.position.digest):
@@ -82,7 +82,7 @@ def repair_value(db: sqlite3.Connection, value: Register) -> bool:
 
 
 def _believed(row: RegisterRow) -> SetAside | None:
-    """Returns why a damaged row was set aside. An unreadable cause counts as ``HISTORY``, which no repair clears."""
+    """Returns why a damaged row was set aside. An unreadable cause is treated as ``HISTORY``, which repairs never clear."""
     if row.aside == "":
         return None
     detail = row.aside_detail.encode("utf-8", "backslashreplace").decode() if isinstance(row.aside_detail, str) else ""
@@ -127,7 +127,7 @@ def _all_history(db: sqlite3.Connection, row: RegisterRow) -> Iterator[Change]:
 
 
 def waited_for(db: sqlite3.Connection, repository: RepoId) -> list[PackRef]:
-    """Packs that this repository's accepted change names, or a committed change that is not synced yet."""
+    """Returns the packs that are used by the repository's accepted change, or by committed changes that are not synced yet."""
     row, accepted = read_row(db, repository)
     if row is None:
         return []
@@ -142,12 +142,12 @@ def repair_pack(db: sqlite3.Connection, pack: InlinePack) -> None:
 
 
 def drop_pack(db: sqlite3.Connection, sha256: str) -> None:
-    """Drops a damaged pack. The repository contains it already, or it is downloaded like a large one."""
+    """Drops a damaged pack. Either the repository already contains it, or it will be downloaded like a large pack."""
     db.execute("DELETE FROM inline_packs WHERE sha256 = ?", (sha256,))
 
 
 def drop_obsolete(db: sqlite3.Connection) -> None:
-    """Drops rows with unknown keys. They are missing from their real repository, whose repair recreates them."""
+    """Drops rows whose key is unknown. They belong to some other repository, whose own repair recreates them."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
 

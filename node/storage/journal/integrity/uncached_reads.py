@@ -1,8 +1,8 @@
 """Runs queries on new connections, because the cached pages of other connections may hide damage on the disk.
 
 A thread keeps running when the task that awaits it is cancelled. So ``close`` interrupts every query and waits for it.
-Otherwise a stop would wait for the check of the whole file, and the writer would not be the last connection: SQLite would keep
-the log, and the next start would check everything (``clean_shutdown.py``).
+Otherwise shutdown would wait for the check of the whole file, and the writer would not be the last connection to close. SQLite
+would then keep the log, and the next start would check everything (``clean_shutdown.py``).
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from node.storage.journal.errors import NO_TEXT, storage_error
 from node.storage.journal.schema import connect_reader
 
 INTERRUPT_S = 0.01
-"""The interval between interrupts. They are repeated because one that falls between two statements has no effect."""
+"""The interval between interrupts. They are repeated because an interrupt between two statements has no effect."""
 
 T = TypeVar("T")
 
@@ -33,11 +33,11 @@ class FreshReads:
         self._closed = False
 
     async def query(self, question: Callable[[sqlite3.Connection], T]) -> T:
-        """Raises ``StorageError``; ``JournalDamaged`` if SQLite finds damaged pages."""
+        """Raises ``JournalDamaged`` if SQLite finds damaged pages, and ``StorageError`` for other failures."""
         return await asyncio.to_thread(self._query, question)
 
     def close(self) -> None:
-        """Blocking; may be called again."""
+        """Interrupts all queries and waits for them. Idempotent."""
         with self._changed:
             self._closed = True
             while self._open:

@@ -1,8 +1,8 @@
-"""What the scrub checks in the journal: all rows of one repository, and the file as a whole.
+"""The scrub's checks of the journal. They cover all rows of one repository, or the file as a whole.
 
-Each query uses a new connection (``uncached_reads.py``). Rows are compared with their checksums, then with each other:
-history is one chain of digests that ends at the acceptor record's position, its transactions are found by their ids, and the
-packs that are still needed are named. ``repair.py`` repairs what is found here.
+Each query uses a new connection (``uncached_reads.py``). Rows are compared with their checksums, then with each other. History
+must be one chain of digests that ends at the acceptor record's position. Its transactions must be indexed by their ids, and the
+packs that are still needed must be listed. ``repair.py`` repairs the damage that is found here.
 """
 
 import sqlite3
@@ -52,7 +52,7 @@ def committed(db: sqlite3.Connection, repository: RepoId) -> Position:
 
 
 def verify(db: sqlite3.Connection, repository: RepoId, since: int) -> tuple[list[JournalDamaged], int | None]:
-    """Checks one page, starting with ``since`` 0. Returns the damage, and the next ``since`` or ``None`` at the end."""
+    """Checks one page; pass ``since=0`` for the first. Returns the damage and the next ``since`` (``None`` at the end)."""
     try:
         found, accepted = read_record_row(db, repository)
     except JournalDamaged as error:
@@ -89,7 +89,7 @@ def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
 
 
 def _obsolete_packs(db: sqlite3.Connection) -> str:
-    """Reports a row with an unknown key, which means that it is missing from its real repository."""
+    """Reports a row with an unknown key. Such a row is missing from the repository that it really belongs to."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         query = f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM registers) LIMIT 1"
         if (row := db.execute(query).fetchone()) is not None:
@@ -117,7 +117,7 @@ def _value(db: sqlite3.Connection, row: RegisterRow, value_sum: int) -> Iterator
 
 
 def _history(db: sqlite3.Connection, register: RegisterRow, since: int, skipped: range) -> Iterator[JournalDamaged]:
-    """One page of the chain: checks the sums, then that each change follows the one before and leads to its own digest."""
+    """Checks one page of history: the checksums, then that each change follows the previous one and matches its digest."""
     repository = RepoId(register.repository)
     last = min(since + HISTORY_STEP, register.version)
     before: Digest | None = ORIGIN.digest if since == 0 else None

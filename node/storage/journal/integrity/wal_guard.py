@@ -1,17 +1,17 @@
-"""Detects that something else was written into the journal's open files, and copies the log back into the database.
+"""Detects that another program has overwritten the journal's open files. Also checkpoints the log into the database.
 
-SQLite answers from its caches, and keeps appending to whatever the files now contain. No start could read that. So after
+SQLite would not notice: it reads from its caches and keeps appending, and the result is unreadable after a restart. So after
 each transaction this module reads two places, through SQLite's own descriptors (opening others could fail, and closing them
 would drop SQLite's locks):
 
-    the log         the last frame of the previous transaction, found through SQLite's index. Each frame has a checksum over
-                    all earlier frames, so an older, emptied or truncated log lacks it
-    the database    its stamp (``file_check.py``) and its size. An older copy has another stamp
+    the log         the last frame of the previous transaction, found through SQLite's index. A frame's checksum covers all
+                    earlier frames, so an older, emptied or truncated log cannot contain that frame
+    the database    its stamp (``file_check.py``) and its size. An older copy has a different stamp
 
-Times of modification would prove less: a copy may keep them, and two writes within one tick of the clock have the same.
+Modification times would be weaker evidence: a copy may preserve them, and two writes within one clock tick get the same time.
 
-SQLite would copy the log back inside a commit, over whatever is there. Here the writer does it between two transactions, after
-a check of both files, and gives the database a new stamp each time.
+SQLite would checkpoint during a commit, regardless of the files' content. Instead, the writer checkpoints between transactions,
+after checking both files, and gives the database a new stamp each time.
 
 References: https://www.sqlite.org/walformat.html, https://www.sqlite.org/fileformat2.html#walformat
 """
@@ -28,9 +28,9 @@ from node.storage.journal.integrity.path_guard import identity, open_files
 from node.storage.journal.startup import file_check
 
 CHECKPOINT_PAGES = 4000
-"""The log is copied back after 16 MiB. With SQLite's 1,000 pages, more pushes pay the extra fsyncs."""
+"""The log is checkpointed after 16 MiB. With SQLite's default of 1,000 pages, more pushes would wait for the extra fsyncs."""
 RETRY_PAGES = 1000
-"""If a reader has blocked a checkpoint, it is retried after this many more pages."""
+"""If a reader has blocked a checkpoint, the checkpoint is retried after this many more pages."""
 
 _INDEX = struct.Struct("=14xHI4xII8s")
 """The header of the log's index: size of a page, frames, checksum of the last frame, salt."""
@@ -49,10 +49,10 @@ class End(NamedTuple):
 
 
 class WalGuard:
-    """Guards the open files. Use it only in the writer thread or after that has ended, while the connection is open."""
+    """Guards the open files while the connection is open. Use it only in the writer thread, or after that thread has exited."""
 
     def __init__(self, database: Path, connection: sqlite3.Connection) -> None:
-        """Raises ``OSError`` if SQLite has other files open than those at the paths."""
+        """Raises ``OSError`` if the files that SQLite has open are not the ones at these paths."""
         self._paths = (str(database), f"{database}-wal", f"{database}-shm")
         ours = open_files()
         try:
@@ -79,7 +79,7 @@ class WalGuard:
             return f"{self._paths[0]} cannot be read any more: {error.strerror}"
 
     def _is_database_intact(self) -> bool:
-        """Checks stamp and size. After VACUUM the header has the smaller size; a partial checkpoint leaves the file larger."""
+        """Checks stamp and size. The file may be larger than its header says, if a VACUUM is only partly checkpointed."""
         header, size = os.pread(self._database, file_check.HEADER_BYTES, 0), os.fstat(self._database).st_size
         stamp = file_check.stamp_in(header)
         if (
@@ -111,7 +111,7 @@ class WalGuard:
         another connection ran ``PRAGMA wal_checkpoint``, in which case the database needs a new stamp.
 
         Raises:
-            StorageError: something else was written into the files. They are left as they are.
+            StorageError: another program has overwritten the files. They are left as they are.
         """
         if self._end.frames >= self._due or self._end.salt != self._salt:
             self._copy_back(connection, erase=False)
@@ -129,7 +129,7 @@ class WalGuard:
         return self._end.salt != salt and os.fstat(self._log).st_size <= _ERASED_BYTES_MAX
 
     def _copy_back(self, connection: sqlite3.Connection, *, erase: bool) -> None:
-        self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt  # if it fails, as on a full disk
+        self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt  # applies if this fails, e.g. on a full disk
         file_check.renew_stamp(connection, self._stamp)
         self._stamps = file_check.stamps(connection)
         if reason := self.overwritten():

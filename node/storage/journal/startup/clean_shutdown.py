@@ -1,9 +1,9 @@
 """Detects whether the journal's file is unchanged since a clean stop. Only then may a start skip the full check.
 
-A clean stop sets the file's time of modification to a whole second, as for packs (``git/stat_cache.py``). Every write sets it
-to the nanosecond: that of the next start, and that of any other program. So a file that was copied, edited or left by a crash
-is checked. Not noticed: bytes that rot below the file system, and a copy that keeps times. Rows have checksums for that, which
-each read and the scrub verify.
+A clean stop rounds the file's mtime to a whole second, as is done for packs (``git/stat_cache.py``). Any later write, by the
+next start or by another program, sets an mtime with nanoseconds. So a file that was copied, edited or left by a crash is
+checked. Bit rot below the file system is not detected, nor is a copy that preserves times. For those cases, rows have
+checksums, which each read and the scrub verify.
 """
 
 import os
@@ -16,7 +16,7 @@ _SECOND_NS = 10**9
 
 
 def seal(database: Path) -> None:
-    """Marks the file as cleanly closed, after its last connection. Without the mark, the next start checks everything."""
+    """Marks the file as cleanly closed, once no connection is open. Without the mark, the next start checks everything."""
     with suppress(OSError):
         at_ns = database.stat().st_mtime_ns // _SECOND_NS * _SECOND_NS
         os.utime(database, ns=(at_ns, at_ns))

@@ -1,22 +1,22 @@
-"""Checks that none of the journal's files is missing, and that they belong together. SQLite does not check: it accepts an empty
-file, or one without its log, as a whole database, removes a log that lies beside an empty file, and reads a log over any file.
+"""Checks that all of the journal's files exist and belong together. SQLite does not check this. It accepts an empty file, or a
+file without its log, as a complete database. It deletes a log that lies beside an empty file, and applies a log to any file.
 
 While a node runs, its latest acknowledged writes are in ``journal.sqlite-wal`` only. So a stamp in the database's header
-(``user_version``, https://www.sqlite.org/fileformat2.html, offset 60) says that the file is in use and needs its log. A clean
-stop copies the log back and clears the stamp.
+(``user_version``, https://www.sqlite.org/fileformat2.html, offset 60) marks the file as in use and as needing its log. A clean
+stop checkpoints the log and clears the stamp.
 
-The log contains only what changed since it was copied back last. An older database under it lacks the rest, and neither SQLite
-nor the other nodes would notice: the count of writes is in the log. So the database gets a new stamp each time, and the log
-begins with it (``application_id``):
+The log contains only the changes since the last checkpoint. If it were paired with an older database, data would be missing,
+and neither SQLite nor the other nodes would notice, because the write count is in the log. So the database gets a new stamp at
+each checkpoint, and the log records the stamp that it is based on (``application_id``):
 
     in the log                    in the database file
-    over 17, stamp 17             17
-    over 17, stamp 18             17, or 18 if the log was copied back and nothing was written since
+    based on 17, stamp 17         17
+    based on 17, stamp 18         17, or 18 if the log was checkpointed and nothing was written since
 
-An empty or missing database counts as new only if the data directory has no repositories, since they are never older than their
-journal. Otherwise the journal was lost, which ``recovery.py`` handles (R4).
+An empty or missing database counts as new only if the data directory has no repositories, since the journal is always created
+first. Otherwise the journal was lost, which ``recovery.py`` handles (R4).
 
-All checks run before SQLite opens the file: closing any other descriptor of it later would drop SQLite's locks.
+All checks run before SQLite opens the file, because closing another descriptor for it later would drop SQLite's locks.
 """
 
 import contextlib
@@ -38,8 +38,8 @@ def check(data_dir: Path, database: Path) -> None:
     """Checks that the journal's files are present, without changing anything.
 
     Raises:
-        JournalDamaged: a part of it is missing.
-        OSError: it cannot be read.
+        JournalDamaged: a part of the journal is missing.
+        OSError: the files cannot be read.
     """
     log = database.with_name(f"{database.name}-wal")
     header = _header(database)
@@ -69,23 +69,23 @@ def size_in(header: bytes) -> int:
 
 
 def stamps(connection: sqlite3.Connection) -> tuple[int, int]:
-    """Returns the two stamps that the log allows its database file to have."""
+    """Returns the two stamps that a database file may have if it belongs to this log."""
     ((over,), (stamp,)) = (connection.execute(f"PRAGMA {name}").fetchone() for name in ("application_id", "user_version"))
     return over, stamp
 
 
 def check_pair(connection: sqlite3.Connection, stamp: int) -> None:
-    """Checks that the log belongs to the database file. ``stamp`` is the file's, read before SQLite opened it.
+    """Checks that the log belongs to the database file. ``stamp`` was read from the file before SQLite opened it.
 
     Raises:
-        JournalDamaged: the log was written over another state of the file.
+        JournalDamaged: the log is based on a different state of the file.
     """
     if stamp not in stamps(connection):
         raise _damaged("its database and its log do not belong together: one of them is an older copy")
 
 
 def mark_in_use(connection: sqlite3.Connection, over: int) -> None:
-    """Stamps the file as in use, and checkpoints what a crash left, space permitting. The log must exist durably."""
+    """Stamps the file as in use, and checkpoints any log left by a crash if space permits. The log file must be durable."""
     renew_stamp(connection, over)
     try:
         copy_back(connection, erase=True)
@@ -95,13 +95,13 @@ def mark_in_use(connection: sqlite3.Connection, over: int) -> None:
 
 
 def renew_stamp(connection: sqlite3.Connection, over: int) -> None:
-    """Sets a new random stamp, which no earlier copy has. ``over`` is the current one. Call it before each ``copy_back``."""
+    """Replaces the stamp ``over`` with a random one that no earlier copy has. Call it before each ``copy_back``."""
     _stamp(connection, over, secrets.randbelow(2**31 - 1) + 1)
 
 
 def copy_back(connection: sqlite3.Connection, *, erase: bool = False) -> None:
-    """Copies the log back into the file, and begins the next log with the file's stamp. If another connection is reading the
-    log, it keeps growing instead, and remains valid. With ``erase``, the old log is truncated rather than overwritten."""
+    """Checkpoints the log, and begins the next log with the file's stamp. If another connection is reading the log, the log
+    keeps growing instead, and remains valid. With ``erase``, the old log is truncated rather than overwritten."""
     busy, pages, copied = connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
     if busy or pages != copied:
         return
@@ -110,14 +110,14 @@ def copy_back(connection: sqlite3.Connection, *, erase: bool = False) -> None:
     try:
         _stamp(connection, stamp, stamp)
     except sqlite3.Error as error:
-        if not is_full(error):  # the next log begins with another transaction, and ``wal_guard.py`` does all this again
+        if not is_full(error):  # on a full disk the log restarts without a stamp, and ``wal_guard.py`` retries later
             raise
     finally:
         connection.execute(f"PRAGMA journal_size_limit = {LOG_BYTES_KEPT}")
 
 
 def mark_closed(connection: sqlite3.Connection, over: int) -> None:
-    """Clears the stamp, before the last connection is closed, which copies the log back and removes it."""
+    """Clears the stamp. Call it before closing the last connection, which checkpoints the log and removes it."""
     _stamp(connection, over, CLOSED)
 
 
@@ -136,8 +136,8 @@ def _stamp(connection: sqlite3.Connection, over: int, stamp: int) -> None:
 def abandon(connection: sqlite3.Connection, database: Path) -> None:
     """Closes the connection after an error at start. The stamp may be set already.
 
-    SQLite removes the log when the last connection closes, and a full disk may have no room for another. The next start
-    would take that for a lost log. So a read-only connection, which removes nothing, closes last.
+    SQLite removes the log when the last connection closes, and a full disk may have no room for a new log. The next start
+    would then conclude that the log was lost. So a read-only connection, which removes nothing, closes last.
     """
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError, sqlite3.Error, UnicodeError, MemoryError):
@@ -150,8 +150,8 @@ def abandon(connection: sqlite3.Connection, database: Path) -> None:
 
 
 def after_close(database: Path) -> None:
-    """Creates an empty log if a disk failure kept the stamp from being cleared. SQLite has still checkpointed and removed its
-    log, which it does only after a successful fsync, and the empty log records that. Without it, the next start treats the
+    """Creates an empty log if a disk failure kept the stamp from being cleared. SQLite removes its log only after a successful
+    checkpoint and fsync, so no data was lost. The empty log records this; without it, the next start would treat the
     journal as damaged."""
     log = database.with_name(f"{database.name}-wal")
     with contextlib.suppress(OSError):

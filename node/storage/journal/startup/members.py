@@ -1,6 +1,6 @@
 """Compares the ``members`` setting with the voters that the journal's repositories were created with.
 
-Only node ids count, so addresses and keys may change. Every release has stored the voters, so the check needs no new record.
+Only node ids are compared, so addresses and keys may change. Every release has stored the voters, so no new record is needed.
 """
 
 import sqlite3
@@ -15,8 +15,8 @@ from node.storage.journal.tables.rows import read_record_row
 def check_members(db: sqlite3.Connection, members: VoterSet) -> None:
     """Raises ``MembersChanged`` if there are repositories and none of them has these voters.
 
-    One match is enough: earlier releases accepted an edited list, and a journal with repositories of both lists must open.
-    A handover shows that the list of nodes has taken the place of ``members``.
+    One match is enough, because earlier releases accepted an edited list, and a journal may have repositories from both lists.
+    If a handover has taken place, the cluster's list of nodes has superseded ``members``.
     """
     stored = None
     for (repository,) in db.execute("SELECT repository FROM registers WHERE version > 0"):

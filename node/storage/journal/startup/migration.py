@@ -53,7 +53,7 @@ def stored_format(database: Path) -> int | None:
 def migrate(db: sqlite3.Connection, database: Path, stamp: int, owner: tuple[str, str], schema: Schema) -> None:
     """Does nothing unless the journal has format 4.
 
-    ``stamp`` is the file's (``file_check.py``), ``owner`` the configured node and cluster, and ``schema`` that of format 10.
+    ``stamp`` is the file's stamp (``file_check.py``). ``owner`` is the configured node and cluster. ``schema`` is format 10's.
 
     Raises:
         JournalRefused: the operator has to act first.
@@ -112,7 +112,7 @@ def _check(db: sqlite3.Connection) -> None:
 
 
 def _copy(db: sqlite3.Connection, copy: Path) -> None:
-    """Replaces the copy of an earlier attempt, because the old release may have run since."""
+    """Copies the journal. Replaces any copy from an earlier attempt, because the old release may have run since then."""
     partial = copy.with_suffix(".partial")
     for path in (copy, partial):
         path.unlink(missing_ok=True)
@@ -131,7 +131,7 @@ def _copy(db: sqlite3.Connection, copy: Path) -> None:
 
 
 def _migrate_tables(db: sqlite3.Connection, schema: Schema) -> list[str]:
-    """Returns the repositories that are left for repair."""
+    """Migrates the tables, and returns the repositories that are damaged and still need repair."""
     statements = {name: str(sql) for _, name, _, sql in reversed(schema) if sql}  # tables before indexes
     db.execute("CREATE TABLE old_registers AS SELECT * FROM registers")
     db.execute("DROP TABLE registers")
@@ -158,7 +158,7 @@ def _migrate_tables(db: sqlite3.Connection, schema: Schema) -> list[str]:
 
 
 def _migrate_register(db: sqlite3.Connection, repository: RepoId) -> bool:
-    """Lists the packs, which would otherwise be deleted as obsolete (K4). Returns ``False`` on damage."""
+    """Records the register's packs, which would otherwise be deleted as obsolete (K4). Returns ``False`` on damage."""
     try:
         found, _ = read_record_row(db, repository)
         assert found is not None
@@ -176,7 +176,7 @@ def _migrate_register(db: sqlite3.Connection, repository: RepoId) -> bool:
 
 
 def _packs(db: sqlite3.Connection, row: RegisterRow) -> list[tuple[object, ...]]:
-    """Returns the packs of all changes since the last deletion, each with the last version that named it."""
+    """Returns the packs of all changes since the last deletion, each with the last version that referenced it."""
     packs: dict[str, tuple[object, ...]] = {}
     count = 0
     with closing(versions.plain(db, row.repository, row.floor, row.version)) as history:

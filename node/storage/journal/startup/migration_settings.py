@@ -1,7 +1,7 @@
 """Completes the ``node.toml`` of a node whose journal is about to be migrated from format 4.
 
 Release c5eb477 had no accounts, so its clients send no token and its settings have no ``access``. Today's default would lock
-those clients out. A cluster on loopback therefore stays open. On a network the operator has to choose.
+those clients out. A cluster on loopback addresses therefore stays open. For any other cluster, the operator has to choose.
 """
 
 import os
@@ -37,7 +37,7 @@ If clients use host names that are not in members or public_url:
 
 
 def journal_format(config_path: Path) -> int | None:
-    """Returns the format of the node's journal, even if today's rules refuse its settings."""
+    """Returns the format of the node's journal, even if the node's settings are invalid under the current rules."""
     data_dir = _setting(config_path, "data_dir")
     return stored_format(config_path.resolve().parent / data_dir / FOLDER_NAME / FILE_NAME) if data_dir else None
 
@@ -84,7 +84,7 @@ def _setting(config_path: Path, name: str) -> str:
 
 
 def _prepend(path: Path, line: str) -> None:
-    """Keeps the file's owner and mode: it may hold the broker's password."""
+    """Prepends a line. Preserves the file's owner and mode, because the file may contain the broker's password."""
     status, temporary = path.stat(), path.with_name(f"{path.name}.new")
     try:
         temporary.touch(mode=0o600)

@@ -1,16 +1,16 @@
-"""A journal that cannot be trusted at start needs no operator: its files are kept aside, and the node rejoins (R4).
+"""Recovers from an untrustworthy journal at startup, without an operator. Its files are preserved, and the node rejoins (R4).
 
     the file is not a journal, is incomplete,   it is moved to ``.journal/damaged-…``, and a new one is filled from peers
     or could not be rebuilt
-    acceptor records are damaged                they are dropped with their rows; the rest is not trusted either
+    acceptor records are damaged                they are dropped with their rows; the other rows are not trusted either
     this process knows of a lost write          the files are kept as they are
 
 In all three cases the node is durably marked as rejoining, and answers nothing until it has relearned everything from a
-majority. A journal of another node, cluster or format is not damaged: it is refused. So is one that cannot be read for lack of
-a feature, a permission or memory.
+majority. A journal of another node, cluster or format is refused rather than treated as damaged. A journal is also refused if a
+missing feature, a missing permission or a lack of memory prevents reading it.
 
-A recovery may be killed between creating the new journal and marking it. So every start marks a journal that is still new if
-its data directory was used before. Otherwise a cluster of such nodes would be founded again, empty.
+The process may be killed between creating the new journal and marking it as rejoining. So every start sets the mark if the
+journal is new but the data directory was used before. Otherwise such nodes could found a new, empty cluster.
 """
 
 import os
@@ -54,7 +54,7 @@ log = structlog.get_logger()
 
 
 def open_checked(data_dir: Path, node: NodeId, cluster: str, lost: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
-    """Like ``open_database``, but recovers from damage. ``lost`` is the reason, if writes are known to be missing."""
+    """Like ``open_database``, but recovers from damage. If writes are known to be missing, ``lost`` gives the reason."""
     connection, identity = _open_checked(data_dir, node, cluster, untouched)
     try:
         if reason := lost or _earlier_use(connection, data_dir):
@@ -85,7 +85,7 @@ def moved_aside(folder: Path) -> list[Path]:
 
 
 def _earlier_use(db: sqlite3.Connection, data_dir: Path) -> str:
-    """Why a new, empty journal must not found a cluster; or an empty string."""
+    """Returns the reason why a new, empty journal must not found a cluster. Returns an empty string if it may."""
     if epochs.read_member_record(db).state is not MemberState.NEW or db.execute("SELECT 1 FROM registers").fetchone():
         return ""
     if kept := moved_aside(data_dir / FOLDER_NAME):
@@ -129,7 +129,7 @@ def _open_checked(data_dir: Path, node: NodeId, cluster: str, untouched: bool) -
 
 
 def damaged_records(db: sqlite3.Connection) -> list[str]:
-    """Keys whose acceptor record is damaged. Damaged keys are included."""
+    """Returns the keys whose acceptor record is damaged, including keys that are themselves damaged."""
     found = []
     for (repository,) in db.execute("SELECT repository FROM registers").fetchall():
         try:
@@ -160,7 +160,7 @@ def drop_damaged(db: sqlite3.Connection) -> None:
 
 
 def check_header(path: Path) -> None:
-    """Checks the header. SQLite mistakes some damage there for another version's format, and refuses to write or read.
+    """Checks the header. SQLite mistakes some header damage for another version's format, and then refuses to write or read.
 
     Raises:
         JournalDamaged: it is not the kind of database that this program creates.
@@ -201,7 +201,7 @@ def _move_aside(folder: Path) -> str:
 
 
 def _interrupted_move(folder: Path) -> Path | None:
-    """The folder of a database that was moved without its log. The two are only useful together."""
+    """Returns the folder to which a database was moved without its log, if any. The two files are only useful together."""
     for aside in moved_aside(folder)[-1:]:
         if stamp_of(aside / FILE_NAME) != CLOSED and not (aside / f"{FILE_NAME}-wal").exists():
             return aside

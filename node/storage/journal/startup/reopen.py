@@ -18,11 +18,11 @@ node that loses its journal repeatedly from spinning."""
 log = structlog.get_logger()
 
 Open = Callable[[str], SqliteJournal]
-"""Opens a journal; blocking. The argument is ``lost`` of ``SqliteJournal.open``."""
+"""Opens a journal, blocking the thread. Its argument is passed to ``SqliteJournal.open`` as ``lost``."""
 
 
 async def reopen_journal(old: SqliteJournal, open_: Open, say: Callable[[str], None]) -> SqliteJournal:
-    """Closes ``old``, and returns its replacement. Calls ``say`` with what it waits for, whenever that changes."""
+    """Closes ``old``, and returns its replacement. Calls ``say`` with the reason for waiting, whenever the reason changes."""
     told = ""
     while True:
         await asyncio.sleep(PAUSE_S)
@@ -32,7 +32,7 @@ async def reopen_journal(old: SqliteJournal, open_: Open, say: Callable[[str], N
             try:
                 await old.close()
                 journal = await _opened(open_, lost)
-            except Exception as error:  # any error: no other task would try again
+            except Exception as error:  # retry after any error, because no other task would
                 wants, fault = f"its disk: {error}", not isinstance(error, StorageError | OSError)
             else:
                 log.warning("journal reopened", reason=old.gone, rejoins=bool(lost))

@@ -1,6 +1,6 @@
 """The format of old history (K7): consecutive rows of one repository, compressed into one row of ``history_blocks``.
 
-A block stores its rows' text, so they read back byte for byte. Its checksum replaces theirs, and also covers its keys.
+A block stores its rows' text, so they read back byte for byte. Its checksum replaces the rows' checksums and covers its keys.
 """
 
 import zlib
@@ -13,7 +13,7 @@ from node.storage.journal.tables.rows import HistoryRow, row_sum
 
 ROWS_MAX = 256
 TEXT_BYTES_MAX = 1024**2
-"""Reading one row unpacks all of its block. A single change that is larger has a block of its own."""
+"""Limits a block's text, since reading one row unpacks the whole block. A larger change gets a block of its own."""
 
 
 class Block(NamedTuple):
@@ -29,7 +29,7 @@ class Block(NamedTuple):
     def of(cls, rows: Sequence[HistoryRow]) -> "Block":
         """Compresses the rows. Takes a few milliseconds, mostly without holding the GIL."""
         kept = [(row.sequence, row.digest, row.change, row.certificate, row.committed_at_ms) for row in rows]
-        packer = zlib.compressobj(strategy=zlib.Z_FILTERED)  # short matches between hashes cost more than they save
+        packer = zlib.compressobj(strategy=zlib.Z_FILTERED)  # short matches in hashes cost more bytes than they save
         packed = packer.compress(msgspec.msgpack.encode(kept)) + packer.flush()
         keys = rows[0].repository, rows[0].version, rows[-1].version
         return cls(*keys, row_sum("history_blocks", *keys, packed), packed)

@@ -14,7 +14,7 @@ from node.storage.journal.tables.blocks import Block
 from node.storage.journal.tables.rows import HistoryRow, read_row
 
 NEWEST_PLAIN = 1000
-"""This many of the newest rows stay uncompressed at any age, because ``reads.recent`` lists them."""
+"""This many of the newest rows stay uncompressed regardless of their age, because ``reads.recent`` lists them."""
 
 
 class Piece(NamedTuple):
@@ -29,13 +29,13 @@ class Piece(NamedTuple):
 
 
 def candidates(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
-    """Returns the repositories that may have enough uncompressed rows for a block. The query skips the others."""
+    """Returns the repositories that may have enough uncompressed rows for a block. The query never reads the others."""
     found = db.execute(_CANDIDATES, {"after": after, "rows": blocks.ROWS_MAX, "limit": limit})
     return [RepoId(repository) for (repository,) in found]
 
 
 def piece(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> Piece | None:
-    """The next block, if one is due. Raises ``JournalDamaged``: a block's checksum must not vouch for a damaged row."""
+    """Builds the next block if one is due. Raises ``JournalDamaged``, so that a valid block never hides a damaged row."""
     if not (rows := _due(db, repository, before_ms)):
         return None
     for row in rows:
@@ -75,7 +75,7 @@ def _due(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> list[His
 
 
 def _settled(db: sqlite3.Connection, repository: RepoId) -> int:
-    """Returns the highest version that may be compressed: synced, and not the newest. It is 0 while history has a gap (K10)."""
+    """Returns the highest version that may be compressed (synced, and not the newest), or 0 while history has a gap (K10)."""
     row, _ = read_row(db, repository)
     return 0 if row is None or row.skipped else min(row.synced, row.version - 1)
 

@@ -1,8 +1,8 @@
 """The tombstone that the journal keeps for a repository whose copy this node has deleted (P7).
 
-One row of ``registers`` stays, at version 0. It names a voter set without this node, and a position at which that set was in
-force. Its promise is the first ballot of that set (P11), so it refuses all earlier sets, even if the node copies the repository
-again. The row takes the next sequence, so the numbers of the deleted history are never used again.
+One row stays in ``registers``, at version 0. It records a voter set without this node, and a position at which that set was in
+force. Its promise is the first ballot of that set (P11), so the node refuses ballots of all earlier sets, even if it copies the
+repository again. The row takes the next sequence number, so the numbers of the deleted history are never reused.
 """
 
 import sqlite3
@@ -19,7 +19,7 @@ SEQUENCE = """(
 """The highest sequence of a change or a departure."""
 
 PARSED_MAX = 1000
-"""``history_txns`` has no index by repository. Beyond this many changes, scanning it is cheaper than parsing them."""
+"""``history_txns`` has no index by repository. Above this many changes, a table scan is cheaper than parsing the changes."""
 
 _TABLES = ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks", "history_keys", "pack_uses")
 

@@ -1,7 +1,7 @@
 """Stores the journal's own incarnation and member record, and the known incarnations of other nodes (R4).
 
     life       one row: counts of starts and of writes (acceptor records, grants), and the member record
-    enrolled   newer incarnations of other nodes, stored before they are granted
+    enrolled   newer incarnations of other nodes; each is stored before this node grants it
     seen       the newest epoch ever seen of each other node; written lazily
 
 Everything except ``seen`` is durable when the call returns. A start is counted before the journal is used for anything else. A
@@ -50,7 +50,7 @@ CREATE TABLE seen (node TEXT PRIMARY KEY, life TEXT NOT NULL, sum INTEGER NOT NU
 """
 
 DAMAGED = "what its journal knew of lives is not what was written"
-"""The reason to rejoin if the rows of this file are damaged. The node then also learns again what it had granted to others."""
+"""The reason for rejoining if these tables are damaged. The node then also relearns which incarnations it had granted."""
 
 
 def create(db: sqlite3.Connection) -> None:
@@ -91,7 +91,7 @@ TORN = "its file is damaged and was not made whole: "
 
 
 def mark_torn(db: sqlite3.Connection) -> None:
-    """Marks the file as torn, so that no start trusts it even if it is readable. Needs a transaction and a rejoining node."""
+    """Marks the file as torn, so that it is not trusted even if readable. Call it in a transaction, while the node rejoins."""
     mark = (TORN, MemberState.REJOINING.value, TORN)
     db.execute("UPDATE life SET reason = ? || reason WHERE state = ? AND substr(reason, 1, length(?)) != ?", (*mark, TORN))
     _seal(db)
@@ -120,7 +120,7 @@ def _seal(db: sqlite3.Connection) -> None:
 
 
 class SqliteEpochs:
-    """Implements ``ports.Epochs``. Its fields cache the rows, and are updated only after those are durable."""
+    """Implements ``ports.Epochs``. Its fields cache the rows, and are updated only after the rows are durable."""
 
     def __init__(self, journal: str, db: sqlite3.Connection) -> None:
         self._journal = journal
@@ -133,7 +133,7 @@ class SqliteEpochs:
         self.seen: Mapping[NodeId, JournalEpoch] = {NodeId(node): epoch_from_text(epoch) for node, epoch in whole}
         self.unrestored = unrestored.read(db)
         self._written = False  # the open transaction counted a write; used by the writer thread only
-        self.forgot = False  # the open transaction dropped history; likewise
+        self.forgot = False  # the open transaction dropped history; used by the writer thread only
 
     def begin(self, submit: Submit, run: Run) -> None:
         """Sets the functions that run writes and reads on the journal's own threads."""
@@ -172,7 +172,7 @@ class SqliteEpochs:
         return Enrolment(incarnation > FIRST and known == (incarnation, epoch), known[0])
 
     def _enrol(self, db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-        """Counts a grant as a write, so that peers notice if the journal is rolled back past it, as they would for a vote."""
+        """Counts a grant as a write, like a vote, so that peers notice if the journal is rolled back to before the grant."""
         changes = db.total_changes
         known = _enrol(db, node, incarnation, epoch)
         if db.total_changes != changes:
@@ -239,10 +239,10 @@ def read_member_record(db: sqlite3.Connection) -> MemberRecord:
 
 
 def read_records(db: sqlite3.Connection, after: str, limit: int, members: VoterSet) -> tuple[list[HeldRecord], bool]:
-    """Returns one page in key order, and whether more follow. ``members`` are the voters of a register that was never created.
+    """Returns one page in key order, and whether more follow. Registers that were never created use ``members`` as voters.
 
     Raises:
-        JournalDamaged: a record is not as it was written; it must not be sent.
+        JournalDamaged: a record is corrupt, and must not be sent.
     """
     page: list[HeldRecord] = []
     size_bytes = 0
@@ -277,7 +277,7 @@ def _held(row: RegisterRow, accepted: str | None, members: VoterSet) -> HeldReco
 
 
 def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-    """Stores a higher incarnation, and returns the stored one. An equal number stays with the epoch that claimed it first."""
+    """Stores the incarnation if it is higher, and returns the stored one. On a tie, the epoch that claimed it first wins."""
     known: tuple[int, str] | None = db.execute("SELECT incarnation, life FROM enrolled WHERE node = ?", (node,)).fetchone()
     if incarnation <= (known[0] if known else FIRST):
         return known or (FIRST, "")

@@ -31,7 +31,7 @@ class SqliteFollowed:
 
 
 def _lacking(db: sqlite3.Connection, summaries: Sequence[Summary]) -> list[Summary]:
-    """Verifies no checksums: the scrub finds a damaged row, and ``anti_entropy.py`` finds the changes that it hid."""
+    """Skips checksums: the scrub finds a damaged row, and ``anti_entropy.py`` finds any changes missed because of it."""
     query = f"SELECT repository, version, digest FROM registers WHERE repository IN ({', '.join('?' * len(summaries))})"
     own = {key: (version, digest) for key, version, digest in db.execute(query, [each.repository for each in summaries])}
 

@@ -1,17 +1,17 @@
-"""Rows of the journal with their checksums: written together, and verified at every read that the protocol relies on.
+"""The journal's rows and their checksums. Each checksum is written with its row, and verified whenever the protocol reads it.
 
-A disk may return other bytes than were written, and SQLite does not notice as long as its pages still make sense: a flipped bit
-in ``promised`` is a forgotten promise. So every row carries 64 bits of BLAKE2b over its table's name and its columns, keys
-included (a row cannot stand for another one). A repository's row also covers its rows in other tables: ``accepted_sum`` is the
-sum of its accepted row (0: there is none), ``refs_sum`` that of all its refs, combined by XOR, and likewise for the others.
-So missing rows are noticed too.
+A disk may return different bytes than were written, and SQLite does not notice as long as its pages are well-formed: a flipped
+bit in ``promised`` loses a promise. So every row carries 64 bits of BLAKE2b over its table's name and its columns, including
+the keys, so that no row can pass for another. A repository's row also covers its rows in other tables. ``accepted_sum`` is the
+checksum of its accepted row, or 0 if there is none. ``refs_sum`` is the XOR of the checksums of all its refs, and the other
+tables work the same way. So missing rows are detected too.
 
-The row of ``registers`` has two sums: ``sum`` over the acceptor record, whose loss is amnesia (R4), and ``value_sum`` over what
-can be made again from history. Contract: every change of a row goes through this module. ``verify.py`` checks rows that are not
-read.
+A row of ``registers`` has two checksums. ``sum`` covers the acceptor record, whose loss forces the node to rejoin (R4).
+``value_sum`` covers the columns that can be rebuilt from history. Contract: every change to a row goes through this module.
+``verify.py`` checks the rows that are not otherwise read.
 
 Reference: "Protocol-Aware Recovery for Consensus-Based Storage" (Alagappan et al., FAST 2018): a corrupted record must never be
-taken for one that was not written.
+mistaken for one that was never written.
 """
 
 import sqlite3
@@ -57,7 +57,7 @@ class RegisterRow(NamedTuple):
     skipped_stop: int = 0
     synced: int = 0
     aside: str = ""
-    """The name of the cause."""
+    """The name of the cause for which the replica is set aside."""
     aside_detail: str = ""
 
     @property
@@ -86,7 +86,7 @@ class RegisterRow(NamedTuple):
 
 
 _RECORD = RegisterRow._fields.index("sequence")
-"""The columns before this one are the acceptor record."""
+"""The columns before this index make up the acceptor record."""
 
 
 class HistoryRow(NamedTuple):
@@ -121,21 +121,21 @@ class HistoryRow(NamedTuple):
             raise JournalDamaged(RepoId(self.repository), DamagedPart.CERTIFICATE, detail, self.version)
 
     def check_change(self) -> None:
-        """Like ``check``, without the certificate."""
+        """Like ``check``, but does not verify the certificate."""
         if history_sum(self.repository, self.version, self.digest, self.change, self.committed_at_ms) != self.sum:
             detail = "a committed change is corrupt"
             raise JournalDamaged(RepoId(self.repository), DamagedPart.HISTORY, detail, self.version)
 
 
 def row_sum(table: str, *columns: object) -> int:
-    """64 bits over a row. SQLite must return the values (text, integer, bytes, NULL) exactly as they were written.
+    """Returns a row's 64-bit checksum. SQLite must return the values (text, integer, bytes, NULL) exactly as they were written.
 
     MessagePack encodes each such value in only one way, with its type and length, so different rows have different
     encodings.
     """
     try:
         encoded = _encode((table, *columns))
-    except UnicodeEncodeError:  # a lone surrogate: the disk had invalid UTF-8, which was never written
+    except UnicodeEncodeError:  # a lone surrogate: the disk returned invalid UTF-8, which this program never writes
         encoded = ascii((table, *columns)).encode()
     return int.from_bytes(blake2b(encoded, digest_size=8).digest(), "big", signed=True)
 
@@ -149,7 +149,7 @@ def history_sum(repository: str, version: int, digest: str, change: str, committ
 
 
 def certificate_sum(repository: str, version: int, certificate: str | None) -> int:
-    """Separate from the rest of the row: a certificate may come later, and may be downloaded again."""
+    """A certificate has its own checksum, because it may arrive after the rest of the row, and can be downloaded again."""
     return row_sum("certificate", repository, version, certificate)
 
 
@@ -169,7 +169,7 @@ def read_row(db: sqlite3.Connection, repository: RepoId) -> tuple[RegisterRow | 
     """Returns the repository's row and the text of its accepted change, both verified.
 
     Raises:
-        JournalDamaged: RECORD; or VALUE if the acceptor record is intact.
+        JournalDamaged: the damaged part is RECORD, or VALUE if the acceptor record is intact.
     """
     row, text = read_record_row(db, repository)
     if row is None:
@@ -181,7 +181,7 @@ def read_row(db: sqlite3.Connection, repository: RepoId) -> tuple[RegisterRow | 
 
 
 def read_record_row(db: sqlite3.Connection, repository: RepoId) -> tuple[tuple[RegisterRow, int] | None, str | None]:
-    """Like ``read_row``, but verifies only the acceptor record: ((row, its value's sum), accepted text)."""
+    """Like ``read_row``, but verifies only the acceptor record. Returns ((row, value checksum), accepted text)."""
     found = db.execute(_READ, (repository,)).fetchone()
     if found is None:
         if db.execute(_TRACES, (repository, repository)).fetchone():
@@ -223,4 +223,4 @@ _WRITE = f"""
     ON CONFLICT (repository) DO UPDATE SET
     {", ".join(f"{column} = excluded.{column}" for column in (*RegisterRow._fields[1:], "sum", "value_sum"))}"""
 _TRACES = "SELECT 1 FROM accepted WHERE repository = ? UNION ALL SELECT 1 FROM history WHERE repository = ? LIMIT 1"
-"""Detects a register whose key is damaged: its row is not found, but its rows in other tables are."""
+"""Detects a register whose key is damaged: its own row is missing, but it still has rows in other tables."""

@@ -1,7 +1,7 @@
 """Tracks the versions that snapshots have skipped, and backfills them (K10).
 
-A register's row has one range for them. A second snapshot widens it, so some rows within it may be there. None of them is
-in a block (``compaction.py``).
+A register's row stores the skipped versions as one range. A second snapshot widens the range, so some versions within it may
+have rows. Those rows are never compressed into a block (``compaction.py``).
 """
 
 import sqlite3
@@ -16,7 +16,7 @@ from node.storage.journal.writes import add_history
 
 
 def skipped(db: sqlite3.Connection, repository: RepoId) -> range:
-    """Returns the skipped versions. For a damaged row it is empty, so missing history counts as damage and is repaired."""
+    """Returns the skipped versions, or none if the row is damaged. Missing history then counts as damage and is repaired."""
     try:
         row, _ = read_row(db, repository)
     except JournalDamaged:
@@ -29,14 +29,14 @@ def with_skipped(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]
 
 
 def fill(db: sqlite3.Connection, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
-    """Backfills ``entries``, if the last of them is the base of the change that follows the gap. They get negative sequences,
+    """Backfills ``entries`` if they connect to the first change after the gap. They get negative sequence numbers,
     so that peers and users do not see them as new changes."""
     row, _ = read_row(db, repository)
     first, last = entries[0].change.position.version, entries[-1].change.position
     if row is None or last.version + 1 != row.skipped.stop or first not in row.skipped:
         return
     if db.execute(_BASE, (repository, row.skipped.stop)).fetchone() != (last.digest,):
-        return  # it was forgotten and learned again meanwhile
+        return  # the history has been dropped and learned again in the meantime
     for entry in reversed(entries):
         if db.execute(_HAS, (repository, entry.change.position.version)).fetchone() is None:
             add_history(db, entry.change, entry.certificate, entry.committed_at_ms, old_sequence(db))

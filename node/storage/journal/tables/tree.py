@@ -1,10 +1,10 @@
 """Stores the hash tree in three tables, so that it needs no memory and is not rebuilt at startup.
 
 The tree follows the journal's sequence with a short delay, in separate transactions, so no push writes it. Its rows need no
-checksums, because the tree is itself a checksum. Damage makes two nodes differ, the peer descends to the damaged subtree, and
-its children do not add up to its sum. The tree is then rebuilt.
+checksums, because the tree is itself a checksum. Damage makes two nodes' trees differ. The peer then descends to the damaged
+subtree, whose children do not add up to its sum, and this causes the tree to be rebuilt.
 
-The trees of peers share these tables. Their keys begin with ``~PEER/``, which sorts after all others.
+The trees of peers share these tables. Their keys begin with ``~PEER/``, which sorts after all other keys.
 """
 
 import sqlite3
@@ -81,7 +81,7 @@ def _grow(db: sqlite3.Connection, limit: int, *, anew: bool, per_peer: bool) -> 
 
 
 def leaves(held: Held, me: NodeId, peers: Iterable[str]) -> dict[str, Position | None]:
-    """The repository's leaf in each peer's tree. After a handover it may have to leave the tree of any of ``peers``."""
+    """Returns the repository's leaf in each peer's tree. A handover may remove the leaf from the tree of any of ``peers``."""
     if held.voters is None:
         return {}
     shared = held.voters.others(me) if me in held.voters.nodes else ()
@@ -99,7 +99,7 @@ def _peers(db: sqlite3.Connection) -> Iterator[str]:
 
 
 class _Cells:
-    """Implements ``hash_tree.Cells`` in one transaction. A page's leaves share upper sums, so those are written last."""
+    """Implements ``hash_tree.Cells`` in one transaction. A page's leaves share ancestors, whose sums are written last."""
 
     def __init__(self, db: sqlite3.Connection, peer: str) -> None:
         self._scope = peer and f"~{peer}/"

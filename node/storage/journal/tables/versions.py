@@ -1,7 +1,7 @@
 """Reads history rows by version, whether they are plain or in a block (K7). All readers of old versions use this module.
 
 A version is in one of the two tables. The newest change of a repository is always plain. Before changing an old row, call
-``thaw`` first. A damaged block has no rows: its versions are missing, and are repaired like any that are missing.
+``thaw``. A damaged block yields no rows, so its versions are repaired like any other missing versions.
 """
 
 import heapq
@@ -17,7 +17,7 @@ from node.storage.journal.tables.blocks import Block
 from node.storage.journal.tables.rows import HistoryRow
 
 HIGHEST = 2**62
-"""No version reaches it, and sums with it fit SQLite's integers."""
+"""Higher than any version, yet low enough that adding to it does not overflow SQLite's integers."""
 
 
 def rows(db: sqlite3.Connection, repository: str, since: int, until: int) -> Generator[HistoryRow, None, None]:
@@ -55,7 +55,7 @@ def all_packed(db: sqlite3.Connection) -> Iterator[HistoryRow]:
 
 
 def thaw(db: sqlite3.Connection, repository: str, version: int) -> None:
-    """Expands the block that holds this version into plain rows. A damaged block is deleted, as is one with an empty range."""
+    """Expands the block that holds this version into plain rows. Deletes a block that is damaged or has an empty range."""
     for found in db.execute(_THAW, (repository, version)).fetchall():
         for row in Block._make(found).rows():
             taken = db.execute("SELECT 1 FROM history WHERE sequence = ?", (row.sequence,)).fetchone()

@@ -35,7 +35,7 @@ class _Translator(HTMLTranslator):
     """Writes the same elements as Markdown does, so that one stylesheet fits both."""
 
     def visit_image(self, node: nodes.image) -> None:
-        """The inherited method reads a local file for ``:loading: embed``, even with file insertion disabled."""
+        """Overridden because the base method reads a local file for ``:loading: embed``, even if file insertion is off."""
         options = {name: node[name] for name in ("alt", "width", "height") if name in node}
         self.body.append(self.emptytag(node, "img", "", src=node["uri"], **options))
         raise nodes.SkipNode

@@ -1,7 +1,7 @@
-"""Makes a document's HTML safe to show. ``nh3`` runs last and decides on every tag and attribute.
+"""Makes a document's HTML safe to show. ``nh3`` runs last and filters every tag and attribute.
 
-Links and images lead into the repository, and a link without a target becomes text. An image from another server becomes a
-link, so that server does not learn who reads the page.
+Relative links and images resolve within the repository, and a broken link becomes text. An image from another server becomes a
+link, so that the other server does not learn who reads the page.
 """
 
 import re
@@ -122,7 +122,7 @@ class _Rewriter(HTMLParser):
             self._html.append(escape(_BETWEEN_MARKS.sub(lambda found: visible(found[0]), data)))
 
     def _new_id(self, name: str) -> dict[str, str]:
-        """The attribute for this anchor, unless the document has it already."""
+        """Returns the ``id`` attribute for this anchor, unless the document already uses that id."""
         if not (name := anchor(name)) or name in self._ids:
             return {}
         self._ids.add(name)

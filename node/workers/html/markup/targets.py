@@ -11,7 +11,7 @@ from node.workers.links import Links, fits
 ID_PREFIX = "md-"
 """Keeps a document's ids apart from those of the page."""
 FOLDERS_MAX = 64
-"""Each folder costs a git process. Links into further folders are not checked."""
+"""Checking a folder takes one git process. Links into folders beyond this limit are not checked."""
 
 _LINES = re.compile(r"L\d+(-L\d+)?")
 _REPOSITORY_PAGE = re.compile(r"\.\./\.\./((?:blob|tree|raw|commits?|compare|archive)/.+|commits|tags|branches)")
@@ -19,7 +19,7 @@ _REPOSITORY_PAGE = re.compile(r"\.\./\.\./((?:blob|tree|raw|commits?|compare|arc
 
 
 def anchor(name: str) -> str:
-    """The id without ``ID_PREFIX``. Links written for GitHub may differ in case, or carry its prefix."""
+    """Returns the id without ``ID_PREFIX``. Links written for GitHub may differ in case, or carry GitHub's own prefix."""
     return name.lower().removeprefix("user-content-")
 
 
