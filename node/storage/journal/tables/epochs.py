@@ -49,7 +49,7 @@ CREATE TABLE enrolled (node TEXT PRIMARY KEY, incarnation INTEGER NOT NULL, life
 CREATE TABLE seen (node TEXT PRIMARY KEY, life TEXT NOT NULL, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
 """
 
-DAMAGED = "what its journal knew of lives is not what was written"
+DAMAGED = "its record of node incarnations is not what was written"
 """The reason for rejoining if these tables are damaged. The node then also relearns which incarnations it had granted."""
 
 
