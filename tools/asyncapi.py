@@ -1,10 +1,10 @@
 """Generates an AsyncAPI 3 document of all broker messages, from the tables that the code itself uses.
 
-Exchanges, queues and their arguments come from ``topology.py``, kinds and sizes from ``kinds.py``, the envelope from
-``codec.py``, bodies from the message classes, properties and headers from ``publisher.py``. ``docs/asyncapi.json`` is this
-document for one node; ``docs/generate_asyncapi.py`` writes it. Messages over direct HTTP are not included.
+Exchanges, queues and their arguments come from ``topology.py``, kinds and sizes from ``kinds.py``, and the envelope from
+``codec.py``. Bodies come from the message classes, and properties and headers from ``publisher.py``. Messages sent over direct
+HTTP are not included. ``docs/generate_asyncapi.py`` writes this document for one node to ``docs/asyncapi.json``.
 
-Each AMQP message is one envelope. The last word of its routing key says what is in it: one message of that kind, or several.
+Each AMQP message is one envelope. The last word of its routing key names the content: one message of that kind, or several.
 """
 
 from collections.abc import Sequence

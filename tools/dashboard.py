@@ -1,7 +1,7 @@
 """The Grafana dashboard, as a table of titles, units and queries.
 
-``python -m tools.dashboard`` writes ``dashboard.json``; a test compares the two. In a
-query, ``{C`` stands for the selector of the chosen cluster, and ``[R]`` for Grafana's interval of a rate.
+``python -m tools.dashboard`` writes ``dashboard.json``, and a test checks that the file is current. In a query,
+``{C`` stands for the selector of the chosen cluster, and ``[R]`` stands for Grafana's rate interval.
 """
 
 import json
@@ -12,7 +12,7 @@ from typing import Any
 
 FILE = Path(__file__).parents[1] / "node/command/observability/dashboard.json"
 COLUMNS, WIDTH, HEIGHT = 3, 8, 8
-"""The panels per row, and the size of each. Grafana's grid is 24 units wide."""
+"""The number of panels per row, and the size of each panel. Grafana's grid is 24 units wide."""
 SOURCE = {"type": "prometheus", "uid": "${source}"}
 
 

@@ -33,7 +33,7 @@ def source(node: str, how: str, holding: Holding | None) -> Source:
     return Source(node, how, holds={"alice/one": holding} if holding else {})
 
 
-def test_refs_that_only_the_disk_of_a_silent_node_has_are_listed() -> None:
+def test_refs_that_exist_only_on_the_disk_of_a_silent_node_are_listed() -> None:
     assert lost(source("node-1", "answers", OLD), source("node-2", "disk", NEW)) == [
         ("node-2", "refs/heads/main", "3", "1"),
         ("node-2", "refs/heads/new", "4", None),
@@ -91,7 +91,7 @@ def run(monkeypatch: pytest.MonkeyPatch, *sources: Source) -> tuple[dict[str, An
     return said[0], ""
 
 
-def test_a_change_that_a_silent_disk_has_accepted_may_have_been_acknowledged(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_change_accepted_on_a_silent_disk_may_have_been_acknowledged(monkeypatch: pytest.MonkeyPatch) -> None:
     """The lost coordinator may have counted this vote and acknowledged the push."""
     silent = Holding(3, "a" * 64, OLD.refs, in_doubt=True, accepted=(("refs/heads/main", "7"),))
     sources = source("node-1", "answers", OLD), source("node-2", "disk", silent), source("node-3", "nothing", None)
@@ -104,7 +104,7 @@ def test_a_change_that_a_silent_disk_has_accepted_may_have_been_acknowledged(mon
     assert (result["undecided"], said) == (False, ""), "version 4 is decided, whatever it is"
 
 
-async def test_all_pages_are_read_and_refs_only_where_something_would_be_lost(
+async def test_all_pages_are_read_but_refs_are_read_only_for_repositories_that_would_lose_data(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """Stopping after one page would wrongly report that nothing would be lost."""
@@ -172,7 +172,7 @@ def test_a_log_that_is_reset_during_the_copy_is_copied_again(monkeypatch: pytest
     ("voters", "proposed", "unrestored", "certain"),
     [("125", "", "", True), ("156", "", "", False), ("125", "156", "", False), ("125", "", "2", False)],
 )
-def test_four_known_nodes_of_six_prove_nothing_unless_they_are_voters(voters, proposed, unrestored, certain):
+def test_four_known_nodes_of_six_give_certainty_only_if_they_are_voters(voters, proposed, unrestored, certain):
     held = replace(OLD, voters=VoterSet.of(f"node-{n}" for n in voters))
     held.next_voters = held.voters.successor((f"node-{n}" for n in proposed), 1) if proposed else None
     known = [

@@ -1,4 +1,4 @@
-"""No advice destroys data. Destructive commands ask on a terminal, and run unasked in scripts."""
+"""No suggested command destroys data. Destructive commands prompt on a terminal, and run without a prompt in scripts."""
 
 import io
 import os
@@ -45,7 +45,7 @@ def test_deleting_a_cluster_lists_what_will_be_lost(home, monkeypatch, capsys, c
 
 
 @pytest.mark.parametrize("in_script", [False, True])
-def test_a_script_on_a_real_terminal_is_not_asked(home, monkeypatch, in_script):
+def test_a_script_on_a_real_terminal_is_not_prompted(home, monkeypatch, in_script):
     monkeypatch.delenv("MAKELEVEL", raising=False)
     command = [sys.executable, "-m", "node", "down", "--purge"]
     if in_script:
@@ -85,7 +85,7 @@ def test_purging_a_folder_without_a_cluster_deletes_nothing(tmp_path):
     assert {path.name for path in tmp_path.iterdir()} == {"broker", "passwords.json"}
 
 
-def test_no_advice_deletes_the_cluster(home, capsys):
+def test_no_suggested_command_deletes_the_cluster(home, capsys):
     assert main(["up", "--base-port", "4001"]) == Exit.USAGE
     assert main(["init"]) == Exit.FAILED
     home.file.write_text("{")

@@ -1,4 +1,4 @@
-"""Faults that leave every node ready, which doctor must still find."""
+"""Faults that doctor must find even though every node stays ready."""
 
 import asyncio
 import json
@@ -39,28 +39,28 @@ def problems(node, capsys):
         ({"ssh": "closed"}, {"ssh": "the SSH port is closed on node-1"}),
     ],
 )
-def test_a_broken_part_of_a_ready_node_is_a_problem(node, capsys, monkeypatch, health, expected):
+def test_a_broken_component_of_a_ready_node_is_reported(node, capsys, monkeypatch, health, expected):
     monkeypatch.setattr("node.command.doctor.run.RECHECK_S", 0)
     node.answer("GET /health", 200, HEALTH | health)
     assert problems(node, capsys) == expected
 
 
 @pytest.mark.parametrize(("state", "expected"), [("alive", []), ("suspected", ["nodes"])])
-def test_a_member_that_a_laptop_cannot_reach_is_judged_by_its_peers(node, capsys, state, expected):
+def test_doctor_asks_the_peers_about_a_member_that_a_laptop_cannot_reach(node, capsys, state, expected):
     with answering(Server()) as stopped:
         peer = {"node_id": "node-2", "url": stopped.url, "state": state, "reason": ""}
     node.answer("GET /health", 200, HEALTH | {"peers": [peer]})
     assert list(problems(node, capsys)) == expected
 
 
-async def test_an_ssh_port_that_drops_every_connection_is_a_problem(node, capsys):
+async def test_an_ssh_port_that_drops_every_connection_is_reported(node, capsys):
     async with await asyncio.start_server(lambda _, writer: writer.transport.abort(), "127.0.0.1") as server:
         node.answer("GET /-/ssh", 200, {"url": f"ssh://git@127.0.0.1:{server.sockets[0].getsockname()[1]}", "known_hosts": []})
         assert "the handshake failed" in (await asyncio.to_thread(problems, node, capsys))["ssh"]
 
 
 @pytest.mark.parametrize(("encoding", "cause"), [("utf-8-sig", "with a byte order mark"), ("utf-16", "as UTF-16")])
-def test_a_resaved_webhook_key_is_named_with_its_cause(tmp_path, encoding, cause):
+def test_a_webhook_key_altered_by_an_editor_is_reported_with_the_cause(tmp_path, encoding, cause):
     here = init(Home(tmp_path), nodes=2).nodes[0]
     here.config.write_text('hook_targets = ["https://ci.example.org"]\n' + here.config.read_text())
     file = here.folder / "hook.key"

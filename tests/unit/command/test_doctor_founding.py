@@ -1,4 +1,4 @@
-"""Which cluster doctor advises to keep when two were founded."""
+"""Which cluster doctor recommends keeping when two were founded."""
 
 from pathlib import Path
 
@@ -25,7 +25,7 @@ def node(number, cluster, *, peers=2, ready=False, repositories=1):
         pytest.param([node(1, OLD), *(node(n, NEW, ready=True, repositories=5) for n in (2, 3))], [], id="both in use"),
     ],
 )
-def test_the_older_cluster_is_kept_unless_an_equal_one_is_in_use(nodes, reset):
+def test_doctor_recommends_keeping_the_older_cluster_unless_both_are_in_use(nodes, reset):
     (found,) = one_cluster(dict(nodes))
     assert found.state == "problem"
     assert found.commands == tuple(f"gitquorum node reset node-{number} --join {OLD} --yes" for number in reset)

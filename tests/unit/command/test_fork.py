@@ -1,4 +1,4 @@
-"""``gitquorum repo fork`` gets 404 for both a hidden parent and another owner's namespace, and reports which it was."""
+"""``gitquorum repo fork`` gets 404 for a hidden parent and for another owner's namespace, and reports the right cause."""
 
 import pytest
 

@@ -34,7 +34,7 @@ def refs(node, name):
     return {each["name"]: each["oid"] for each in node.do("GET", f"/repos/{name}/refs")["refs"]}
 
 
-def test_user_add_is_finished_by_the_next_one_unless_it_has_made_the_token(node):
+def test_rerunning_an_interrupted_user_add_finishes_it_unless_the_token_was_already_created(node):
     def run(step):
         return users.add(node.url, f"ada-{step}", Recorder(), admin=True)
 
@@ -53,7 +53,7 @@ def test_user_add_does_not_hand_over_an_account_that_has_rights_but_no_token(nod
         users.add(node.url, "bob", Recorder(), admin=False)
 
 
-def test_repo_import_is_finished_by_the_next_one(node, monkeypatch):
+def test_rerunning_an_interrupted_repo_import_finishes_it(node, monkeypatch):
     def run(step):
         import_(node.url, str(node.source), f"imported/r{step}", Recorder())
 
@@ -63,7 +63,7 @@ def test_repo_import_is_finished_by_the_next_one(node, monkeypatch):
         assert refs(node, f"imported/r{step}") == refs(node, "acme/web")
 
 
-def test_repo_import_does_not_bring_back_what_was_deleted_after_it(node):
+def test_rerunning_repo_import_does_not_restore_data_deleted_since_the_import(node):
     import_(node.url, str(node.source), "acme/used", Recorder())
     node.git("push", node.remote("acme/used"), ":refs/tags/v1", cwd=node.source)
     with pytest.raises(CommandError, match="exists already"):
@@ -71,8 +71,8 @@ def test_repo_import_does_not_bring_back_what_was_deleted_after_it(node):
     assert "refs/tags/v1" not in refs(node, "acme/used")
 
 
-def test_fork_rename_and_delete_are_done_or_not_and_say_which_when_run_again(node):
-    """Each is one request, which the node finishes without its client."""
+def test_fork_rename_and_delete_are_atomic_and_a_rerun_reports_whether_they_took_effect(node):
+    """Each command is a single request, which the node finishes even if the client dies."""
 
     def fork(step):
         repos.fork(node.url, "acme/web", f"forks/r{step}", Recorder())
@@ -95,7 +95,7 @@ def test_fork_rename_and_delete_are_done_or_not_and_say_which_when_run_again(nod
     assert [get(node.url, f"/repos/forks/new{step}").status for step in (0, 1)] == [404, 404]
 
 
-def test_access_import_is_finished_by_the_next_one(node, tmp_path, monkeypatch):
+def test_rerunning_an_interrupted_access_import_finishes_it(node, tmp_path, monkeypatch):
     file = tmp_path / "access.json"
 
     def prepare(step):
@@ -111,7 +111,7 @@ def test_access_import_is_finished_by_the_next_one(node, tmp_path, monkeypatch):
         assert records.records(node.url) == json.loads(file.read_text())
 
 
-def test_a_backup_is_finished_by_the_next_one(tmp_path, monkeypatch):
+def test_rerunning_an_interrupted_backup_finishes_it(tmp_path, monkeypatch):
     folder, earlier = tmp_path / "backups", tmp_path / "earlier"
 
     def prepare(_):
@@ -133,7 +133,7 @@ def test_a_backup_is_finished_by_the_next_one(tmp_path, monkeypatch):
             verify(folder, Recorder())
 
 
-def test_login_is_finished_by_the_next_one(node, tmp_path, monkeypatch):
+def test_rerunning_an_interrupted_login_finishes_it(node, tmp_path, monkeypatch):
     token = users.add(node.url, "carol", Recorder(), admin=False)["token"]
 
     def prepare(step):

@@ -114,7 +114,7 @@ def test_lists_are_paginated_under_a_path_prefix(node, capsys):
     assert "ada/web" in capsys.readouterr().out
 
 
-def test_urls_are_normalized_and_tokens_never_leave_tls():
+def test_urls_are_normalized_and_tokens_are_never_shared_with_a_plain_http_node():
     assert node_url(" Git.Example.org:443/Code/ ") == "https://git.example.org/Code"
     assert may_share_token("https://a.example", "https://b.example")
     assert not may_share_token("https://a.example", "http://b.example")

@@ -1,4 +1,4 @@
-"""The commands name a repository as ``--id ID``, and accept that back in any state."""
+"""The commands print a repository as ``--id ID``, and accept that argument whatever state the repository is in."""
 
 import asyncio
 import hashlib
@@ -69,7 +69,7 @@ async def test_a_trashed_repository_is_checked_saved_and_recovered_by_id(tmp_pat
 
 
 @pytest.mark.long
-async def test_without_a_majority_for_the_access_records_the_survivors_are_saved_for_a_new_cluster(tmp_path, capsys):
+async def test_surviving_repositories_are_saved_for_a_new_cluster_if_the_access_records_have_no_majority(tmp_path, capsys):
     with capture_logs():
         async with forwarding_site(tmp_path) as here:
             tips = {name: await here.create(name, {"name": name}) for name in (WEB, "acme/gone")}

@@ -47,19 +47,19 @@ def test_an_existing_repository_is_a_failure(server: Server) -> None:
         repos.create(server.url, "alice/project", Recorder())
 
 
-def test_an_aborted_write_is_exit_4_and_says_why(server: Server) -> None:
+def test_an_aborted_write_exits_with_4_and_prints_the_reason(server: Server) -> None:
     server.answer("POST /repos", 503, {"title": "Quorum not reached", "detail": "quorum not reached (1/2): node-2 no answer"})
     with refused(Exit.UNAVAILABLE, r"alice/project was not created: quorum not reached \(1/2\)"):
         repos.create(server.url, "alice/project", Recorder())
 
 
-def test_an_unknown_outcome_is_exit_5_and_names_the_transaction(server: Server) -> None:
+def test_an_unknown_outcome_exits_with_5_and_names_the_transaction(server: Server) -> None:
     server.answer("POST /repos", 202, {}, Location="/transactions/tx-7?repo=a/b&base=0")
     with refused(Exit.UNKNOWN, "gitquorum tx show tx-7 --repo a/b --base 0"):
         repos.create(server.url, "alice/project", Recorder())
 
 
-def test_a_write_whose_answer_never_comes_is_unknown_not_failed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unanswered_write_is_reported_as_unknown_not_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(writes, "request", partial(client.request, timeout_s=0.3))
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
@@ -67,7 +67,7 @@ def test_a_write_whose_answer_never_comes_is_unknown_not_failed(monkeypatch: pyt
             repos.create(url, "alice/project", Recorder())
 
 
-def test_a_write_that_reaches_nobody_is_unavailable() -> None:
+def test_a_write_that_reaches_no_node_is_reported_as_unavailable() -> None:
     with refused(Exit.UNAVAILABLE, "nothing listens there"):
         repos.create(f"http://127.0.0.1:{free_ports(1)[0]}", "alice/project", Recorder())
 
@@ -80,7 +80,7 @@ def test_a_bad_name_is_refused_before_any_request(server: Server, name: str) -> 
     assert server.asked == []
 
 
-def test_delete_asks_first_and_a_no_changes_nothing(server: Server) -> None:
+def test_delete_prompts_first_and_declining_changes_nothing(server: Server) -> None:
     server.answer("GET /repos/alice/project", 200, {"version": 7})
     questions: list[str] = []
 
@@ -94,19 +94,19 @@ def test_delete_asks_first_and_a_no_changes_nothing(server: Server) -> None:
     assert [method for method, *_ in server.asked] == ["GET"]
 
 
-def test_delete_after_a_yes_deletes(server: Server) -> None:
+def test_delete_proceeds_after_confirmation(server: Server) -> None:
     server.answer("GET /repos/alice/project", 200, {"version": 7})
     server.answer("DELETE /repos/alice/project", 200, {"deleted": True, **COMMITTED})
     assert repos.delete(server.url, "alice/project", Recorder(as_json=True), lambda _: True)["deleted"]
 
 
-def test_a_missing_repository_is_not_found(server: Server) -> None:
+def test_a_missing_repository_is_reported_as_not_found(server: Server) -> None:
     server.answer("GET /repos/alice/project", 404, {"detail": "there is no such repository"})
     with refused(Exit.NOT_FOUND, "alice/project: there is no such repository"):
         repos.show(server.url, "alice/project", Recorder())
 
 
-def test_the_list_follows_its_pages_and_stops_at_the_bound(server: Server) -> None:
+def test_the_list_follows_pagination_and_stops_at_the_limit(server: Server) -> None:
     def page(*names: str) -> dict[str, Any]:
         return {"repositories": [{"repo_id": name} for name in names]}
 
@@ -147,7 +147,7 @@ def test_tx_show_returns_what_the_node_knows(server: Server) -> None:
     assert transactions.show(server.url, "tx-1", Recorder()) == record
 
 
-def test_tx_show_takes_the_address_of_an_unknown_outcome_and_asks_its_own_node(server: Server) -> None:
+def test_tx_show_accepts_the_url_of_an_unknown_outcome_and_asks_its_own_node(server: Server) -> None:
     record = {"outcome": "aborted"}
     server.answer("GET /transactions/tx-1.2?repo=a/b&base=0", 200, record)
     assert transactions.show(server.url, "http://gone:1/transactions/tx-1.2?repo=a/b&base=0", Recorder()) == record

@@ -44,7 +44,7 @@ FROM_FILE = Config.from_file
 
 
 class Killed(BaseException):
-    """Stands for SIGKILL: no handler of the command catches it."""
+    """Simulates SIGKILL: none of the command's exception handlers catches it."""
 
 
 class Machines:
@@ -59,7 +59,7 @@ class Machines:
         self.configs = {number: Config.from_file(folder / "node.toml") for number, folder in self.folders.items()}
         self.down, self.removed, self.wire, self._capsys = set(), set(), [], capsys
         by_path = {config.private_key.parent: config for config in self.configs.values()}
-        monkeypatch.setattr(Config, "from_file", lambda path: by_path[path.parent])  # it is slow
+        monkeypatch.setattr(Config, "from_file", lambda path: by_path[path.parent])  # parsing the file is slow
         monkeypatch.setattr("node.command.rotation.holders.request", self.request)
 
     def exchange(self, number, question):
@@ -253,7 +253,7 @@ def test_a_machine_that_joins_during_a_rotation_gets_both_keys(machines, tmp_pat
     assert [joined[kind].fingerprints for kind in KINDS] == [machines.keys(kind)[0] for kind in KINDS]
 
 
-def test_a_read_only_folder_is_named_and_can_be_served_on_its_own_machine(machines, monkeypatch):
+def test_a_read_only_folder_is_reported_and_can_be_updated_from_its_own_machine(machines, monkeypatch):
     opened = os.open
 
     def refuse(path, flags, *more):
@@ -271,7 +271,7 @@ def test_a_read_only_folder_is_named_and_can_be_served_on_its_own_machine(machin
     assert len(set(machines.keys("hook"))) == 1
 
 
-def test_a_ca_is_not_rotated_where_that_would_do_nothing_or_cut_the_nodes_off(machines):
+def test_ca_rotation_is_refused_if_it_would_have_no_effect_or_disconnect_the_nodes(machines):
     machines.configs[2] = machines.configs[2].model_copy(update={"mutual_tls": "off"})
     assert machines.run(1, "ca rotate") == Exit.FAILED
     assert "node-2 cannot follow" in machines.said
@@ -316,7 +316,7 @@ def test_two_commands_cannot_start_different_rotations_on_one_node(tmp_path):
         files.write(KeyChange("ssh", before.fingerprints, (*before.keys, new_key("ssh"))))
 
 
-def test_the_folders_of_compose_are_rotated_on_the_host(tmp_path, monkeypatch, capsys):
+def test_docker_compose_folders_are_rotated_on_the_host(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "compose.yaml").touch()
     assert main(["init", "--compose"]) == Exit.OK

@@ -1,4 +1,4 @@
-"""``gitquorum repo sweep`` while a large repository keeps it waiting."""
+"""``gitquorum repo sweep`` while it waits for the sweep of a large repository."""
 
 from types import SimpleNamespace
 

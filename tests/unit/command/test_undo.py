@@ -53,7 +53,7 @@ def repo(node):
     return Repository(node)
 
 
-def test_a_deleted_branch_and_tag_come_back_as_an_ordinary_push(node, repo):
+def test_a_deleted_branch_and_tag_are_restored_by_an_ordinary_push(node, repo):
     repo.push("v1")
     before = repo.refs()
     repo.push(":topic", ":v1")
@@ -67,7 +67,7 @@ def test_a_deleted_branch_and_tag_come_back_as_an_ordinary_push(node, repo):
     wait(lambda: TOPIC in str(node.server.service.cluster.receiver.events), 60, "the webhook is sent")
 
 
-def test_an_overwritten_branch_comes_back_in_place_or_under_another_name(node, repo):
+def test_an_overwritten_branch_is_restored_in_place_or_under_another_name(node, repo):
     repo.push("main~1:topic")
     repo.push("main~2:topic")
     repo.restore("topic")
@@ -75,7 +75,7 @@ def test_an_overwritten_branch_comes_back_in_place_or_under_another_name(node, r
     assert [repo.refs()[ref] for ref in (TOPIC, "refs/heads/rescued")] == node.commits[1:]
 
 
-def test_a_push_that_comes_in_between_is_not_overwritten(node, repo):
+def test_a_concurrent_push_is_not_overwritten(node, repo):
     repo.push("main~2:topic")
     with pytest.raises(CommandError, match="changed meanwhile"):
         repo.restore("topic", confirm=lambda question: repo.push("main~1:topic"))

@@ -14,7 +14,7 @@ OLD = HIGHEST - 1
 
 
 def answer(state, *supported):
-    """The answer of the first of these nodes."""
+    """Returns the first node's response, in a cluster whose nodes support the given levels."""
     members = [
         {
             "node_id": f"node-{number}",
@@ -29,7 +29,7 @@ def answer(state, *supported):
     return SimpleNamespace(ok=True, body={"state": state, "level": OLD, "supported_level": supported[0], "members": members})
 
 
-def test_finalize_fails_although_an_old_node_calls_the_cluster_finalized(monkeypatch):
+def test_finalize_fails_even_if_an_old_node_reports_the_cluster_as_finalized(monkeypatch):
     monkeypatch.setattr(upgrade, "get", lambda *_: answer("finalized", OLD, HIGHEST, None))
     with pytest.raises(CommandError, match=f"nothing was changed: node-1: version v does not support level {HIGHEST}$"):
         upgrade.finalize(["old"], Recorder(), pytest.fail)

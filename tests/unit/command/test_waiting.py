@@ -12,18 +12,18 @@ from node.command.output import CommandError
 
 
 def wait_for(left: Iterable[int]) -> Mock:
-    """Each look at the clock takes a second. The node serves when no repository is ``left``. Returns the output."""
+    """Each clock reading takes a second. The node is ready when no repository is ``left``. Returns the output."""
     answers = (NodeAnswer(503 if number else 200, {"detail": f"it waits for {number} repositories"}) for number in left)
     with patch.multiple(waiting, get=Mock(side_effect=answers), time=Mock(monotonic=count().__next__), processes=Mock()):
         waiting.wait_serving(Mock(), output := Mock())
     return output
 
 
-def test_a_long_rejoin_is_no_failure_and_says_why_it_takes_long() -> None:
+def test_a_long_rejoin_does_not_fail_and_the_delay_is_explained() -> None:
     assert "does not serve yet: it waits for" in wait_for(reversed(range(100))).progress.call_args.args[0]
 
 
 @pytest.mark.parametrize(("left", "seconds"), [(repeat(7), 31), (count(1), 600)], ids=["stuck", "endless"])
-def test_the_wait_has_an_end(left: Iterable[int], seconds: int) -> None:
+def test_the_wait_eventually_times_out(left: Iterable[int], seconds: int) -> None:
     with pytest.raises(CommandError, match=f"does not serve after {seconds} s: it waits for"):
         wait_for(left)

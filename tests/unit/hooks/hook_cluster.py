@@ -41,7 +41,7 @@ class HookCluster(InProcessCluster):
         return found
 
     def set(self, **settings: Any) -> None:
-        """Changes the settings of nodes that start from now on."""
+        """Changes the settings for nodes that are started after this call."""
         self._settings |= settings
 
     async def edit(self, patch: dict[str, Any], by: Credential = OPERATOR) -> None:

@@ -7,7 +7,7 @@ from node.hooks.backlog import Backlog
 from node.protocol.model.ids import RepoId
 
 
-def test_a_receiver_that_is_away_for_a_day_is_tried_every_ten_minutes() -> None:
+def test_a_receiver_that_is_down_for_a_day_is_retried_every_ten_minutes() -> None:
     backlog, tries = Backlog("hook:ci", Hook("https://ci.example.org", ("*",), "ada", 0)), []
     for number in range(5):
         backlog.moved(RepoId(f"acme/r{number}"), 2, 0)

@@ -58,7 +58,7 @@ async def test_a_hook_that_is_added_on_a_node_whose_clock_is_ahead_misses_nothin
 
 @simulated
 async def test_a_first_push_is_not_hidden_by_a_later_change_with_an_earlier_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A large push checked before the hook was added has such a time, as does a push on a node with a slow clock."""
+    """A push has an earlier time if it is large and was checked before the hook was added, or if its node's clock is slow."""
     async with HookCluster() as world:
         await world.make("bob/web")
         before_ms = world[A].clock.wall_ms()
@@ -72,7 +72,7 @@ async def test_a_first_push_is_not_hidden_by_a_later_change_with_an_earlier_time
 
 
 @simulated
-async def test_pushes_are_merged_while_the_receiver_is_away() -> None:
+async def test_pushes_are_merged_while_the_receiver_is_down() -> None:
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
@@ -122,7 +122,7 @@ async def test_frequent_pushes_produce_at_most_one_event_a_second() -> None:
 
 
 @simulated
-async def test_too_many_refs_and_changes_are_left_out_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_excess_refs_and_changes_are_omitted_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "CHANGES_MAX", 70)
     async with HookCluster() as world:
         await world.make("bob/web")
@@ -141,7 +141,7 @@ async def test_too_many_refs_and_changes_are_left_out_and_counted(monkeypatch: p
 
 
 @simulated
-async def test_a_deletion_is_an_event_and_earlier_pushes_are_not_reported() -> None:
+async def test_a_deletion_produces_an_event_and_earlier_pushes_are_not_reported() -> None:
     async with HookCluster() as world:
         await world.make("bob/web", "bob/gone")
         await world.hook("bob/*")

@@ -75,7 +75,7 @@ async def test_githubkit_accepts_ping_and_every_kind_of_push(tmp_path, capsys, m
 
 
 @simulated
-async def test_github_events_miss_and_repeat_no_ref_after_an_outage(monkeypatch):
+async def test_no_github_ref_event_is_missed_or_repeated_after_an_outage(monkeypatch):
     monkeypatch.setattr(events, "CHANGES_MAX", 3)
     async with HookCluster() as world:
         await world.make("bob/web")
@@ -94,7 +94,7 @@ async def test_github_events_miss_and_repeat_no_ref_after_an_outage(monkeypatch)
 
 
 @simulated
-async def test_slack_gets_a_line_in_which_names_stay_text():
+async def test_slack_gets_a_line_in_which_names_are_escaped():
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.service.hooks.add(BOB, "chat", URL, ["bob/*"], "slack")

@@ -1,4 +1,4 @@
-"""While the webhook key is rotated, the receivers' own libraries check the signatures."""
+"""Signatures during a rotation of the webhook key, checked with the libraries that receivers use."""
 
 from datetime import UTC, datetime
 

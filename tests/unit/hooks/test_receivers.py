@@ -69,7 +69,7 @@ async def test_a_failed_connection_is_reported_without_the_url(receivers: HttpRe
         assert (await receivers.post(f"{receiver.url}/s3cr3t", {}, b"")).summary == "the connection to the receiver failed"
 
 
-async def test_a_receiver_whose_certificate_is_not_known_gets_nothing(receivers: HttpReceivers, tmp_path: Path) -> None:
+async def test_nothing_is_sent_to_a_receiver_with_an_untrusted_certificate(receivers: HttpReceivers, tmp_path: Path) -> None:
     context, served = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
     context.load_cert_chain(*certify(tmp_path))
     async with await asyncio.start_server(lambda *streams: served.append(streams), "127.0.0.1", 0, ssl=context) as server:
@@ -92,7 +92,7 @@ async def test_a_receiver_whose_certificate_is_not_known_gets_nothing(receivers:
     ],
     ids=lambda value: str(value)[:30],
 )
-async def test_retry_after_is_seconds_or_a_date_by_the_clock_of_the_receiver(receivers, monkeypatch, value, seconds):
+async def test_retry_after_is_seconds_or_a_date_on_the_receivers_clock(receivers, monkeypatch, value, seconds):
     monkeypatch.setattr("http.server.BaseHTTPRequestHandler.date_time_string", lambda _: "Sun, 06 Nov 1994 08:49:37 GMT")
     with HttpReceiver(lambda posted: (503, {"Retry-After": value})) as receiver:
         reception = await receivers.post(receiver.url, {}, b"{}")

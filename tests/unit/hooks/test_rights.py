@@ -77,7 +77,7 @@ async def test_only_a_cluster_admin_may_write_a_hook_record_directly() -> None:
 
 
 @simulated
-async def test_hooks_and_tests_of_one_account_are_bounded() -> None:
+async def test_hooks_and_concurrent_test_deliveries_are_limited_per_account() -> None:
     async with HookCluster() as world:
         for number in range(MAKER_HOOKS_MAX):
             await world.hook("bob/*", name=f"h{number}")
@@ -145,7 +145,7 @@ async def test_a_sender_that_missed_a_revocation_sends_nothing_about_a_new_repos
         await world.make("eve/web")
         await world.move("eve/web", ["secret"])
         await world.settle(0.001)
-        access.snapshot, access.refs, access._loaded = old, refs, taken  # as if it had missed the change
+        access.snapshot, access.refs, access._loaded = old, refs, taken  # as if the sender had missed the change
         await world.settle()
         assert not [posted for posted in world.receiver.tried if posted.data["exists"]]
 
@@ -171,7 +171,7 @@ async def test_rights_on_a_new_repository_reveal_nothing_of_an_earlier_one() -> 
 
 
 @simulated
-async def test_an_unlisted_target_is_refused_and_a_delisted_one_pauses_its_hook() -> None:
+async def test_a_target_off_the_allowlist_is_refused_and_delisting_a_target_pauses_its_hook() -> None:
     async with HookCluster() as world:
         for url in ("http://ci.example.org/", "https://ci.example.org:8443/", "https://ci.example.org.evil.org/"):
             with pytest.raises(RecordRefused, match="is not in hook_targets"):
@@ -194,10 +194,10 @@ async def test_an_unlisted_target_is_refused_and_a_delisted_one_pauses_its_hook(
 
 
 @simulated
-async def test_no_hook_is_written_until_every_node_is_known_to_read_it() -> None:
+async def test_no_hook_is_written_until_every_node_is_known_to_support_hooks() -> None:
     async with HookCluster() as world:
         await world[C].crash()
-        await world.hook("bob/*")  # its version is known from earlier
+        await world.hook("bob/*")  # the crashed node reported its version earlier
         world[A].runtime.hooks.exchange.versions[C] = ""
         with pytest.raises(RecordRefused, match="start or upgrade node-3"):
             await world.hook("bob/*", name="next")
@@ -207,14 +207,14 @@ async def test_no_hook_is_written_until_every_node_is_known_to_read_it() -> None
 
 
 @simulated
-async def test_an_open_cluster_says_why_it_has_no_hooks() -> None:
+async def test_an_open_cluster_explains_why_it_has_no_hooks() -> None:
     async with InProcessCluster(hook_targets=(TARGET,)) as cluster:
         with pytest.raises(RecordRefused, match='set access = "tokens"'):
             await cluster[A].service.hooks.add(Credential(), "ci", URL, ["*"])
 
 
 @simulated
-async def test_the_log_names_a_failure_once_and_never_the_path() -> None:
+async def test_a_failure_is_logged_once_and_without_the_url_path() -> None:
     async with HookCluster() as world:
         with capture_logs() as lines:
             await world.make("bob/web")

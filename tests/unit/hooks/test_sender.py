@@ -15,7 +15,7 @@ MANY = [f"bob/r{number}" for number in range(30)]
 
 
 @simulated
-async def test_another_node_goes_on_where_a_dead_sender_stopped() -> None:
+async def test_another_node_continues_where_a_dead_sender_stopped() -> None:
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
@@ -52,7 +52,7 @@ async def test_a_sender_that_lost_its_disk_repeats_nothing_and_sends_again() -> 
 
 
 @simulated
-async def test_a_sender_that_is_cut_off_sends_nothing_and_another_does() -> None:
+async def test_a_partitioned_sender_sends_nothing_and_another_node_takes_over() -> None:
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
@@ -119,7 +119,7 @@ async def test_an_unavailable_receiver_is_retried_rarely_and_catches_up_quickly(
 
 @pytest.mark.parametrize("bad", [1, 2])
 @simulated
-async def test_repositories_whose_events_fail_hold_back_no_other(bad: int) -> None:
+async def test_failing_events_of_some_repositories_do_not_delay_other_repositories(bad: int) -> None:
     async with HookCluster() as world:
         good, *others = [name for name in MANY if world.sender(name) == A]
         await world.hook("bob/*")
@@ -204,7 +204,7 @@ async def test_nothing_is_read_or_queried_without_hooks_or_new_changes(monkeypat
 
 
 async def pause_by(world, status):
-    """Answers one event with ``status``, then pushes to repositories of every sender. Later events would be accepted."""
+    """Answers one event with ``status``, then pushes to repositories of every sender. The receiver accepts later events."""
     await world.make(*MANY[:9])
     assert len({world.sender(name) for name in MANY[:9]}) == 3
     await world.hook("bob/*")

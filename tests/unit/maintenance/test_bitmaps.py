@@ -47,7 +47,7 @@ async def grown(cluster: InProcessCluster, parent: Thing | None, commits: int) -
 
 
 async def covered(cluster: InProcessCluster, packs: int) -> Path:
-    """Waits until the repository has ``packs`` packs and one bitmap that covers exactly those, then has git verify it."""
+    """Waits until the repository has ``packs`` packs and one bitmap that covers exactly those packs. Verifies it with git."""
     replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))
 
     def done() -> bool:
@@ -105,7 +105,7 @@ async def test_a_sweep_does_not_wait_for_the_next_bitmap(tmp_path: Path) -> None
         assert set(seen) == {False}, "one that is late gives way to the deletion, and is begun again"
 
 
-async def test_after_a_restart_swept_packs_wait_for_no_bitmap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_swept_packs_do_not_wait_for_a_bitmap_after_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
     async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 2.5}) as cluster:
         await cluster.create()
@@ -142,7 +142,7 @@ async def test_a_restart_does_not_extend_the_retention_of_swept_packs_for_a_bitm
         await until(lambda: not any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
 
 
-async def test_swept_packs_are_hidden_and_deleted_although_no_bitmap_ever_ends(tmp_path: Path) -> None:
+async def test_swept_packs_are_hidden_and_deleted_even_if_bitmap_builds_hang(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 1.5}) as cluster:
         begun = []
 
@@ -163,7 +163,7 @@ async def test_swept_packs_are_hidden_and_deleted_although_no_bitmap_ever_ends(t
 
 
 async def test_a_clone_gets_no_delta_without_its_base(tmp_path: Path) -> None:
-    """After a forced push from a shallow clone, the largest pack is thin and has deltas against an unreachable blob."""
+    """After a force push from a shallow clone, the largest pack is thin and has deltas against an unreachable blob."""
     work, text = tmp_path / "work", "".join(f"{number**7}\n" for number in range(500))
     git("init", "--quiet", work)
 

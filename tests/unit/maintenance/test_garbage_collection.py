@@ -1,6 +1,6 @@
 """Garbage collection on full nodes with real git: what a sweep removes, what it keeps, and concurrent pushes (K3).
 
-``GITQUORUM_TEST_SWEEP_STEPS`` (300) is the length of the random run. Runs with different ``--seed`` add up.
+``GITQUORUM_TEST_SWEEP_STEPS`` (default 300) sets the length of the random run. Each ``--seed`` tests different steps.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "RETRY_S", 0.05)
     monkeypatch.setattr(obsolete_packs, "SYNC_POLL_S", 0.02)
-    monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds next to other tests
+    monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds while other tests run
 
 
 async def with_garbage(cluster: InProcessCluster, content: bytes = b"password\n") -> tuple[list[Thing], list[Thing]]:
@@ -74,7 +74,7 @@ async def create(cluster: InProcessCluster, node: NodeId, ref: RefName, new: Thi
 
 
 async def swept(cluster: InProcessCluster) -> set[str]:
-    """Waits until the sweep has ended and the old files are gone. Returns the objects that every node then has."""
+    """Waits until the sweep has ended and the old files are gone. Returns the objects that remain on every node."""
     found = []
     for box in (cluster[node] for node in cluster.nodes if cluster[node].up):
         await cluster.read(box.node)
@@ -190,7 +190,7 @@ async def test_a_small_push_cannot_depend_on_packs_from_before_the_mark(tmp_path
 
 
 @pytest.mark.parametrize("size", [10, 100_000])
-async def test_a_push_that_a_mark_overtakes_is_examined_again(tmp_path: Path, size: int) -> None:
+async def test_a_push_overtaken_by_a_mark_is_examined_again(tmp_path: Path, size: int) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await cluster.read(B)
@@ -228,7 +228,7 @@ async def test_a_node_with_a_faulty_git_replaces_no_pack_and_another_node_sweeps
 
 
 async def test_a_node_cancels_its_slow_sweep_when_a_peer_has_the_pack(tmp_path: Path) -> None:
-    """A node runs one maintenance git at a time, so its check of the peer's pack would wait for its own sweep."""
+    """A node runs one maintenance git process at a time, so its check of the peer's pack would wait for its own sweep."""
     async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=2.0, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         slow, begun = cluster[A].store.repacker, asyncio.Event()
@@ -318,7 +318,7 @@ async def test_packs_are_joined_during_a_sweep_but_not_with_marked_ones(tmp_path
         assert await swept(cluster) == names(*main)
 
 
-async def test_a_node_that_was_away_for_the_sweep_loses_the_objects_too(tmp_path: Path) -> None:
+async def test_a_node_that_was_down_during_the_sweep_removes_the_objects_too(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await cluster.read(C)
@@ -329,7 +329,7 @@ async def test_a_node_that_was_away_for_the_sweep_loses_the_objects_too(tmp_path
         await mark(cluster)
         await swept(cluster)
         for node in (A, B):
-            cluster[node].store._stage.small._held.clear()  # a minute later
+            cluster[node].store._stage.small._held.clear()  # simulates the passing of a minute
         cluster[C]._runtime = away
         cluster.network.down.discard(C)
         replica = await cluster[C].replica()
@@ -350,7 +350,7 @@ async def test_a_repository_without_refs_is_left_empty_and_accepts_pushes(tmp_pa
 
 
 @pytest.mark.parametrize(("days", "share", "goes"), [(15, 0.25, True), (13, 0.25, False), (15, 0.0, False)])
-async def test_the_scrub_begins_a_sweep_that_frees_enough(
+async def test_the_scrub_starts_a_sweep_if_it_would_free_enough_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, days: int, share: float, goes: bool
 ) -> None:
     monkeypatch.setattr(garbage_collection, "FREED_BYTES_MIN", 10_000)
@@ -370,9 +370,9 @@ async def test_the_scrub_begins_a_sweep_that_frees_enough(
 async def test_a_requested_sweep_runs_before_those_suggested_by_the_scrub(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A thorough pass suggests every repository, faster than they are considered."""
+    """A thorough scrub pass suggests every repository for a sweep, faster than the suggestions are processed."""
     monkeypatch.setattr(garbage_collection, "FREED_BYTES_MIN", 100)
-    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.25)  # all of them take four minutes
+    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.25)  # processing all suggestions would take four minutes
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         register = await cluster.read(A)
@@ -409,14 +409,14 @@ async def test_a_repair_does_not_restore_a_swept_pack_that_a_push_could_depend_o
         await asyncio.wait_for(downloaded.wait(), 30)
         await mark(cluster)
         await swept(cluster)
-        assert await replica.is_swept()  # every page view or push calls this
+        assert await replica.is_swept()  # every page view and every push calls is_swept
         go_on.set()
         assert not (await repair).problem
         assert (await create(cluster, B, AGAIN, gone[-1])).kind is OutcomeKind.REJECTED
 
 
 def staged(cluster: InProcessCluster, node: NodeId) -> dict[str, int]:
-    """Returns the number of seconds that each file has left on the stage."""
+    """Returns the number of seconds until each staged file expires."""
     stage = cluster[node].store._stage
     return {
         key[:8]: round(at - time.monotonic()) for key, at in stage._condemned.items() if (stage.folder / f"{key}.pack").exists()
@@ -445,7 +445,7 @@ async def test_a_pack_that_a_late_peer_downloads_leaves_the_stage_within_15_minu
         assert all(s < 900 for each in left.values() for s in each.values()), left
 
 
-async def test_a_pack_that_a_promise_has_named_leaves_the_stage(tmp_path: Path) -> None:
+async def test_a_pack_looked_up_for_a_promise_still_leaves_the_stage(tmp_path: Path) -> None:
     """B's claim makes A look for the packs of its last accepted change, which is already written to the repository."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
@@ -483,7 +483,7 @@ async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> 
         await until(lambda: pack_files(folder) == files_of(register), every_s=0.02)
 
 
-async def test_a_swept_pack_that_a_second_mark_overtakes_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
+async def test_a_swept_pack_overtaken_by_a_second_mark_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
     """The first sweep has already built its pack."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await with_garbage(cluster, os.urandom(100_000))
@@ -501,7 +501,7 @@ async def test_a_swept_pack_that_a_second_mark_overtakes_leaves_the_stage_within
 
 
 class Client:
-    """Pushes branches of its own, deletes them, and builds on old commits without sending them."""
+    """Pushes and deletes its own branches, and builds on old commits without resending those commits."""
 
     def __init__(self, cluster: InProcessCluster, seed: int, counts: Counter[str]) -> None:
         self._cluster, self._rng, self._seed, self._counts = cluster, random.Random(seed), seed, counts

@@ -16,7 +16,7 @@ from tests.support.waiting import until
 BLOCK = 12
 
 
-async def test_a_node_compresses_and_repairs_a_block_by_one_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_compresses_a_block_and_repairs_it_in_one_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def saved_bytes() -> Any:
         return next(each.value for each in cluster[A].runtime.readings() if each.name == "history_saved_bytes_total")
 

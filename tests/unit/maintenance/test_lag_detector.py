@@ -135,7 +135,7 @@ async def test_a_heartbeat_that_reveals_a_rollback_gets_no_summaries() -> None:
 
 
 @simulated
-async def test_a_removed_node_leaves_nobody_behind() -> None:
+async def test_no_node_stays_marked_as_behind_a_removed_node() -> None:
     async with Placed() as cluster:
         await cluster.settle(2)
         lost = cluster.lose(lambda sender, to, message: isinstance(message, Summaries) and to == cluster.leaver)
@@ -168,10 +168,10 @@ async def test_a_failed_first_query_does_not_leave_a_current_node_marked_as_behi
 
 
 @pytest.mark.parametrize("fault", [JournalDamaged(NAME.key, DamagedPart.REFS, "a test says so"), ValueError("a fault of ours")])
-def test_a_repository_that_cannot_be_read_keeps_no_other_from_being_followed(
+def test_an_unreadable_repository_does_not_block_following_the_others(
     fault: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise every heartbeat would request the same page, and nothing on or after it would catch up."""
+    """Otherwise every heartbeat would request the same page, and no repository on that page or a later one would catch up."""
     monkeypatch.setattr("node.service.cluster.peer_requests.SUMMARY_PAGE", 4)
 
     @simulated

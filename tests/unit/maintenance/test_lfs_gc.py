@@ -61,7 +61,7 @@ def test_pointers_are_recognized_as_git_lfs_recognizes_them(change: object, is_o
 
 
 @pytest.mark.parametrize("padding", [0, 70, 200], ids=["tiny", "small", "large"])
-async def test_pointers_need_their_files_from_the_first_upload_on(tmp_path: Path, padding: int) -> None:
+async def test_pointers_require_their_files_after_the_first_upload(tmp_path: Path, padding: int) -> None:
     """Once a repository has a large file, a push is refused if a new pointer lacks its file (L4)."""
     async with InProcessCluster(disks=tmp_path) as cluster:
         await cluster.create()
@@ -88,7 +88,7 @@ async def test_pushes_are_not_searched_for_pointers_before_the_first_upload(
 
 
 async def test_a_sweep_drops_only_old_files_that_nothing_points_to(tmp_path: Path) -> None:
-    """A recent upload is kept by default, because its push may still be on the way (L5)."""
+    """A recent upload is kept by default, because the push that refers to it may still arrive (L5)."""
     async with InProcessCluster(disks=tmp_path, replaced_packs_keep_s=0.2) as cluster:
         await cluster.create()
         for content in (b"secret", b"logo"):
@@ -104,8 +104,8 @@ async def test_a_sweep_drops_only_old_files_that_nothing_points_to(tmp_path: Pat
 
 
 @pytest.mark.timeout(420 + STEPS)
-async def test_no_pointer_loses_its_file_among_random_sweeps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Four clients behave like git-lfs, while sweeps drop every file that they may (L5)."""
+async def test_random_sweeps_never_drop_a_referenced_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Four clients behave like git-lfs, while sweeps drop every file that they are allowed to drop (L5)."""
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.01)
     rng, steps, counts = random.Random(STEPS), iter(range(STEPS)), Counter[str]()
     contents = {pointing(b"%d" % number)[-1].oid: b"%d" % number for number in range(12)}

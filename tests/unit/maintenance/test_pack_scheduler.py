@@ -1,4 +1,4 @@
-"""Full nodes with real git: which node repacks and when (K8), who verifies packs (K2), and when obsolete ones go (K4)."""
+"""Full nodes with real git: who repacks and when (K8), who verifies packs (K2), and when obsolete packs are deleted (K4)."""
 
 import asyncio
 from collections.abc import Sequence
@@ -41,7 +41,7 @@ def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     monkeypatch.setattr(obsolete_packs, "SYNC_POLL_S", 0.02)
-    monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds next to other tests
+    monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds while other tests run
 
 
 async def pushes(cluster: InProcessCluster, nodes: Sequence[NodeId], parent: Thing | None = None) -> Thing:
@@ -97,7 +97,7 @@ async def test_the_deciding_node_repacks_and_every_node_deletes_the_old_packs(tm
 
 async def test_another_node_repacks_an_idle_repository_if_the_first_does_not(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, join_quiet_packs=2, join_quiet_s=0.5, replaced_packs_keep_s=0.05) as cluster:
-        cluster[A].store.repacker.join = lambda *_: asyncio.Event().wait()  # A never finishes, however late it is stopped
+        cluster[A].store.repacker.join = lambda *_: asyncio.Event().wait()  # A's repack never finishes
         await cluster.create()
         await pushes(cluster, (A, A, A))
         await cluster.read(B)
@@ -161,8 +161,8 @@ async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path
         assert name in (await tidy(cluster, 2)).packs
 
 
-async def test_the_pack_of_an_accepted_change_is_needed(tmp_path: Path) -> None:
-    """After a restart, no holder on the stage protects the pack (K4)."""
+async def test_the_pack_of_an_accepted_change_is_kept(tmp_path: Path) -> None:
+    """After a restart, the stage no longer holds a reference that protects the pack (K4)."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote | Commit) else 0.0
@@ -196,7 +196,7 @@ async def test_no_pack_is_removed_before_its_replacement_is_synced(tmp_path: Pat
         await tidy(cluster, 1)
 
 
-async def test_hidden_packs_wait_for_their_time_and_the_scrub_finds_old_strays(tmp_path: Path) -> None:
+async def test_hidden_packs_are_kept_until_they_expire_and_the_scrub_finds_old_stray_packs(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, join_packs=4, replaced_packs_keep_s=1.0) as cluster:
         await cluster.create()
         await pushes(cluster, (A,) * 4)
@@ -212,7 +212,7 @@ async def test_hidden_packs_wait_for_their_time_and_the_scrub_finds_old_strays(t
         await tidy(cluster, 1)
 
 
-async def test_a_repack_yields_to_queued_pushes_but_not_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_repack_yields_to_queued_pushes_for_a_limited_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Queued pushes delay a repack by at most ``GIVE_WAY_S_MAX`` (K8)."""
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         insides.packing(cluster[A].runtime)._pushes = SimpleNamespace(load=Load(1, 1, 1, 0))
@@ -224,7 +224,7 @@ async def test_a_repack_yields_to_queued_pushes_but_not_for_ever(tmp_path: Path,
         await tidy(cluster, 1)
 
 
-async def test_a_node_that_was_away_while_packs_were_deleted_catches_up(tmp_path: Path) -> None:
+async def test_a_node_that_was_down_while_packs_were_deleted_catches_up(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         tip = await pushes(cluster, (A, A))
@@ -234,7 +234,7 @@ async def test_a_node_that_was_away_while_packs_were_deleted_catches_up(tmp_path
         tip = await pushes(cluster, (A, A), tip)
         await tidy(cluster, 1)
         for node in (A, B):
-            cluster[node].store._stage.small._held.clear()  # a minute later
+            cluster[node].store._stage.small._held.clear()  # simulates the passing of a minute
         cluster[C]._runtime = away
         with capture_logs() as logs:
             cluster.network.down.discard(C)
@@ -256,7 +256,7 @@ async def test_access_records_are_repacked_too_and_stay_readable(tmp_path: Path)
         assert len(rights.packs) < len(names) <= len(wanted)
 
 
-def test_a_repack_is_no_event_or_data_loss_and_is_one_audit_row() -> None:
+def test_a_repack_yields_one_audit_row_but_no_event_or_data_loss() -> None:
     first, second, joined = (pack_of(bytes([number]))[0] for number in range(3))
     change = replacing(nothing(), joined, first, second)
     span = events.Movement(0, 1)
@@ -267,7 +267,7 @@ def test_a_repack_is_no_event_or_data_loss_and_is_one_audit_row() -> None:
 
 
 @pytest.mark.slow
-async def test_after_a_move_only_the_new_voters_have_files_and_check_a_repack(tmp_path, monkeypatch):
+async def test_after_a_move_only_the_new_voters_store_the_files_and_check_a_repack(tmp_path, monkeypatch):
     monkeypatch.setattr(handovers, "KEEP_S", 0.1)
     monkeypatch.setattr(rebalancer, "PASS_S", 0.05)
     async with InProcessCluster(node_ids(4), disks=tmp_path, replicas=3, **SOON) as cluster:

@@ -1,4 +1,4 @@
-"""A file that a node may not access affects only one repository, is reported, and needs no restart once it is fixed."""
+"""A file that a node cannot access affects only one repository and is reported. Fixing it requires no restart."""
 
 import asyncio
 import errno
@@ -42,7 +42,7 @@ async def node(tmp_path, denied):
     await node.stop()
 
 
-async def test_a_folder_that_cannot_be_synced_does_not_fail_the_disk(node, denied, tmp_path):
+async def test_a_folder_that_cannot_be_synced_is_not_a_disk_failure(node, denied, tmp_path):
     alarms = node.runtime.activity.alarms
     denied.add(f"{node.store.path(str(NAME))}/objects/pack")
     assert await node.push(MAIN, packed(tmp_path / "packs", "one", size=2000)[0])
@@ -56,7 +56,7 @@ async def test_a_folder_that_cannot_be_synced_does_not_fail_the_disk(node, denie
             await asyncio.sleep(0.02)
 
 
-async def test_a_pack_that_cannot_be_read_is_not_damaged(node, denied, tmp_path):
+async def test_a_pack_that_cannot_be_read_is_not_treated_as_damaged(node, denied, tmp_path):
     assert await node.push(MAIN, packed(tmp_path / "packs", "one", size=2000)[0])
     await node.settle()
     replica = await registry(node.runtime).get(NAME.key)
@@ -78,7 +78,7 @@ async def test_a_journal_of_another_user_is_reported_and_left_in_place(tmp_path,
     assert os.listdir(tmp_path / ".journal") == ["journal.sqlite"]
 
 
-def test_a_file_that_cannot_be_created_blames_its_folder(tmp_path):
+def test_the_error_for_a_file_that_cannot_be_created_names_its_folder(tmp_path):
     (folder := tmp_path / "alice/project.git/refs").mkdir(parents=True)
     said = str(refusal(OSError(errno.EACCES, "Permission denied", f"{folder}/main.lock")))
     assert said.startswith("permission denied: alice/project.git/refs;")

@@ -77,12 +77,12 @@ async def test_a_push_waits_for_the_repair_and_an_intact_file_is_trusted_again()
 
 @simulated
 async def test_a_node_that_sends_a_corrupt_pack_to_a_peer_repairs_its_own_copy() -> None:
-    """The peer simply tries the next node, so the sender needs its own sign of the damage."""
+    """The peer simply tries the next node, so the sender must detect the damage itself."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
-        await cluster[B].journal.flush()  # drops its copies of small packs
+        await cluster[B].journal.flush()  # drops B's copies of small packs
         damaged_pack(cluster, noticed=False)
-        damaged_pack(cluster, noticed=True, node=A)  # it asks B first
+        damaged_pack(cluster, noticed=True, node=A)  # A asks B first
         await cluster[A].runtime.read_repair.ensure_intact((await cluster[A].replica()).applied_register)
         await cluster.settle(1)
         assert [scrub(cluster, node).repaired for node in (A, B)] == [1, 1]
@@ -128,12 +128,12 @@ async def test_a_folder_deleted_during_a_repair_is_found_by_the_next_check() -> 
         store.suspicions[str(NAME)] = Suspicion(False, {"refs/heads/main": 1})
         await read_repair(cluster).ensure_intact(await applied(cluster))
         (report,) = scrub(cluster, B).reports
-        assert "returned to service" not in report.actions  # it was never set aside
+        assert "returned to service" not in report.actions  # the replica was never set aside
         assert store.repositories[str(NAME)].refs[MAIN] == oid(2)
 
 
 @simulated
-async def test_a_pack_whose_repair_was_disturbed_is_read_again() -> None:
+async def test_a_pack_whose_repair_was_interrupted_is_read_again() -> None:
     """The pack's length is right, so a quick check would leave the wrong bytes in place."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -258,7 +258,7 @@ async def test_a_read_waits_for_a_replica_that_is_set_aside_while_it_is_repaired
 
 
 @simulated
-async def test_client_input_echoed_by_git_is_not_a_sign_of_damage() -> None:
+async def test_client_input_echoed_by_git_is_not_mistaken_for_damage() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         value, name = await applied(cluster), f"pack-{'0' * 40}"
@@ -310,7 +310,7 @@ async def test_quickly_detected_damage_is_repaired_before_all_packs_are_read() -
 
 
 @simulated
-async def test_a_pack_that_git_names_does_not_wait_for_a_full_check_of_another_repository() -> None:
+async def test_a_pack_reported_by_git_does_not_wait_for_a_full_check_of_another_repository() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         name = damaged_pack(cluster, noticed=False)
@@ -327,7 +327,7 @@ async def test_requests_that_hit_unrepairable_damage_do_not_postpone_the_next_at
         await pushed(cluster)
         damaged_pack(cluster, noticed=True)
         cluster.network.down |= {A, C}
-        for _ in range(10):  # pushes: reads are refused as soon as the replica is set aside
+        for _ in range(10):  # uses pushes, because reads are refused as soon as the replica is set aside
             with pytest.raises(ReadUnavailable):
                 await read_repair(cluster).ensure_intact(await applied(cluster))
         cluster.network.down.clear()
@@ -393,7 +393,7 @@ async def test_a_refusal_for_unknown_objects_does_not_wait_for_a_full_check() ->
 
 
 @simulated
-async def test_a_bug_in_a_check_refuses_no_request() -> None:
+async def test_a_bug_in_a_check_does_not_cause_requests_to_be_refused() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
 
@@ -438,7 +438,7 @@ async def test_a_damaged_ref_is_repaired_without_checking_every_pack() -> None:
 
 
 @simulated
-async def test_fetches_share_a_comparison_but_none_that_began_before_them() -> None:
+async def test_fetches_share_a_file_comparison_only_if_it_began_after_they_arrived() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
 
@@ -490,7 +490,7 @@ async def test_a_pack_that_is_lost_again_while_it_is_repaired_is_downloaded_agai
 
 
 @simulated
-async def test_a_fetch_that_waited_reads_no_later_repository_of_that_name() -> None:
+async def test_a_fetch_that_waited_never_reads_a_recreated_repository_of_the_same_name() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         allowed = await applied(cluster)
@@ -501,7 +501,7 @@ async def test_a_fetch_that_waited_reads_no_later_repository_of_that_name() -> N
 
 
 @simulated
-async def test_what_git_read_while_a_pack_was_damaged_reaches_no_client() -> None:
+async def test_data_that_git_read_from_a_damaged_pack_never_reaches_a_client() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         runs = count()

@@ -1,4 +1,4 @@
-"""Non-voting replicas in other regions: where they are placed, how they follow, and what they serve."""
+"""Non-voting replicas in other regions: where they are placed, how they stay current, and what they serve."""
 
 import asyncio
 
@@ -39,7 +39,7 @@ async def test_one_node_of_the_other_region_follows_each_repository_and_never_vo
 
 
 @simulated
-async def test_heartbeats_announce_what_a_lost_commit_did_not():
+async def test_heartbeats_announce_a_change_whose_commit_message_was_lost():
     async with Regions() as cluster:
         lost = cluster.lose(lambda _, to, message: to in cluster.far and isinstance(message, Commit))
         await cluster.advance(2)
@@ -60,7 +60,7 @@ async def test_a_linearizable_read_sees_the_push_that_was_just_acknowledged_at_h
 
 
 @simulated
-async def test_a_bounded_read_asks_nobody_within_its_bound_and_is_refused_after_it():
+async def test_a_bounded_read_is_local_within_its_bound_and_is_refused_beyond_it():
     async with Regions() as cluster:
         assert await cluster.main(cluster.replica, first := Bounded(10)) == 1
         assert first.age_s == 0
@@ -111,7 +111,7 @@ async def test_reads_are_routed_to_the_nearest_copy_and_writes_to_the_voters():
 
 
 @simulated
-async def test_read_replicas_track_changes_of_their_count_nodes_and_repository():
+async def test_read_replicas_adapt_when_their_count_the_nodes_or_the_repository_change():
     async with Regions() as cluster:
         for count, holders in ((2, cluster.far), (0, []), (1, [cluster.replica])):
             await cluster.place(read_replicas=count)
@@ -128,7 +128,7 @@ async def test_read_replicas_track_changes_of_their_count_nodes_and_repository()
 
 
 @simulated
-async def test_a_full_disk_takes_no_first_copy_even_after_a_push_and_sends_reads_home():
+async def test_a_node_with_a_full_disk_starts_no_copy_even_after_a_push_and_routes_reads_to_the_home_region():
     async with Regions() as cluster:
         full = cluster[cluster.neighbor]
         full.store.free_bytes = lambda: 0
@@ -145,7 +145,7 @@ async def test_a_full_disk_takes_no_first_copy_even_after_a_push_and_sends_reads
 
 
 @simulated
-async def test_a_read_replica_that_has_lost_its_disk_is_made_again():
+async def test_a_read_replica_that_has_lost_its_disk_is_recreated():
     async with Regions() as cluster:
         await cluster[cluster.replica].crash()
         cluster[cluster.replica].wipe()
@@ -156,7 +156,7 @@ async def test_a_read_replica_that_has_lost_its_disk_is_made_again():
 
 
 @simulated
-async def test_a_dead_read_replica_is_replaced_but_a_region_that_is_cut_off_loses_no_node():
+async def test_a_dead_read_replica_is_replaced_but_the_nodes_of_a_partitioned_region_are_not():
     async with Regions(replace_after_s=8) as cluster:
         cluster.linked = False
         await cluster.settle(30)
@@ -205,7 +205,7 @@ async def test_a_wrong_region_is_refused_and_changes_nothing():
     ("down_s", "ahead_ms", "serves"), [(10, 0, True), (130, 0, False), (10, -1_000_000, False), (130, -80_000, False)]
 )
 @simulated
-async def test_a_node_that_restarts_while_cut_off_uses_its_rights_until_they_are_too_old(down_s, ahead_ms, serves):
+async def test_a_node_restarted_in_a_partition_uses_stored_rights_until_they_expire(down_s, ahead_ms, serves):
     async with Regions(access_max_age_s=120) as cluster:
         box = cluster[cluster.replica]
         await cluster.settle(60)

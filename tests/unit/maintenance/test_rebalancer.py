@@ -1,4 +1,4 @@
-"""Which moves the nodes make automatically, and within which limits."""
+"""Which replica moves the nodes start automatically, and the limits on those moves."""
 
 import asyncio
 
@@ -33,7 +33,7 @@ from tests.support.metrics import Figures
         ("abcde", "abc", "a", None, None),
     ],
 )
-def test_the_next_handover_changes_one_voter_and_never_gives_up_a_needed_copy(voters, wanted, down, after, urgency):
+def test_the_next_handover_changes_one_voter_and_never_drops_a_needed_copy(voters, wanted, down, after, urgency):
     states = dict.fromkeys("abcde", "active") | {"g": "gone", "r": "draining"}
     step = next_step(voters, wanted, states.keys() - set(down), states, 3)
     assert (("".join(sorted(step.nodes)), step.urgency.name) if step else (None, None)) == (after, urgency)
@@ -53,7 +53,7 @@ def total(cluster, metric):
 
 
 @simulated
-async def test_the_copies_of_a_dead_node_are_made_again_without_a_command():
+async def test_the_copies_of_a_dead_node_are_recreated_automatically():
     async with Placed(6, replace_after_s=8) as cluster:
         names, dead = [NAME, *await filled(cluster, 6)], cluster.first
         await cluster.rebalanced()
@@ -73,7 +73,7 @@ async def test_the_copies_of_a_dead_node_are_made_again_without_a_command():
 
 
 @simulated
-async def test_a_change_of_replicas_adds_and_removes_copies_but_every_node_keeps_the_access_records():
+async def test_changing_the_replica_count_adds_and_removes_copies_but_every_node_keeps_the_access_records():
     async with Placed() as cluster:
         for replicas in (1, 4):
             await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(replicas or "all"))
@@ -106,7 +106,7 @@ async def test_a_node_receives_two_copies_at_a_time_at_a_limited_rate():
 
 
 @simulated
-async def test_a_nearly_full_node_takes_copies_from_a_draining_node_but_none_for_balance():
+async def test_a_nearly_full_node_accepts_copies_for_a_drain_but_not_for_rebalancing():
     async with Placed() as cluster:
         for box in cluster.boxes.values():
             box.store.used_share = lambda: 0.9
@@ -132,7 +132,7 @@ async def test_a_listed_repository_whose_creation_failed_leaves_a_draining_node(
 
 
 @simulated
-async def test_moves_for_balance_yield_to_clients_and_a_drain_does_not_wait_for_them(monkeypatch):
+async def test_rebalancing_moves_yield_to_clients_and_a_drain_does_not_wait_for_them(monkeypatch):
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000)
     async with Placed(3) as cluster:
@@ -157,7 +157,7 @@ async def test_moves_for_balance_yield_to_clients_and_a_drain_does_not_wait_for_
 
 @pytest.mark.parametrize("down", [False, True])
 @simulated
-async def test_the_pause_for_clients_is_bounded_and_spares_repositories_that_lack_a_copy(monkeypatch, down):
+async def test_the_pause_for_clients_is_bounded_and_skips_underreplicated_repositories(monkeypatch, down):
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000 if down else 8)
     async with Placed(3) as cluster:

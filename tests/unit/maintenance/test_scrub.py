@@ -49,7 +49,7 @@ async def test_a_ref_that_was_changed_on_disk_is_written_again_from_the_journal(
 
 
 @simulated
-async def test_a_changed_pack_is_fetched_by_checksum_never_from_a_damaged_holder() -> None:
+async def test_a_changed_pack_is_fetched_by_checksum_and_never_from_a_damaged_copy() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         for node in (A, B):  # only C keeps intact packs
@@ -66,7 +66,7 @@ async def test_a_changed_pack_is_fetched_by_checksum_never_from_a_damaged_holder
 
 
 @simulated
-async def test_what_cannot_be_repaired_stays_set_aside_and_is_repaired_when_a_peer_is_back() -> None:
+async def test_an_unrepairable_replica_stays_set_aside_and_is_repaired_when_a_peer_returns() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         packs = cluster[B].store.repositories[str(NAME)].packs
@@ -87,7 +87,7 @@ async def test_what_cannot_be_repaired_stays_set_aside_and_is_repaired_when_a_pe
 
 
 @simulated
-async def test_a_damaged_replica_comes_back_if_its_repository_was_deleted_meanwhile() -> None:
+async def test_a_damaged_replica_is_readmitted_if_its_repository_was_deleted_meanwhile() -> None:
     """A set-aside replica must learn of the deletion, or it would wait for packs that no node has any more."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -176,10 +176,10 @@ async def test_an_alarm_about_history_is_not_cleared_by_a_repair() -> None:
 
 
 @simulated
-async def test_a_repair_does_not_clear_an_alarm_that_comes_in_its_last_moment(
+async def test_a_repair_does_not_clear_an_alarm_raised_just_before_it_ends(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The repair may clear only the reason that it was started for."""
+    """A repair may clear only the alarm that triggered it."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         journal = cluster[B].journal
@@ -236,7 +236,7 @@ async def test_a_lost_acceptor_record_needs_a_rejoin_instead_of_a_repair() -> No
 
 
 @simulated
-async def test_a_node_that_rejoined_over_a_lost_record_no_longer_says_it_is_damaged() -> None:
+async def test_a_node_that_rejoined_after_losing_a_record_no_longer_reports_damage() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damage = JournalDamaged(KEY, DamagedPart.RECORD, "a test says so")
@@ -273,7 +273,7 @@ async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins_once() -> No
 
 @simulated
 async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable() -> None:
-    """Otherwise every pass would fail at its first query, and the damage would stay until a vote hit it."""
+    """Otherwise every pass would fail at its first query, and the damage would go unnoticed until a vote ran into it."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         integrity = cluster[B].journal.integrity
@@ -293,7 +293,7 @@ async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable(
 
 @simulated
 async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -> None:
-    """The retry must check the journal file, not a nameless repository that would appear intact."""
+    """The retry must check the journal file. Checking a repository with an empty name instead would find no damage."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -391,8 +391,8 @@ async def test_a_bug_in_one_repository_does_not_stop_the_scrub_of_others() -> No
 
 
 @simulated
-async def test_a_replica_stopped_by_an_internal_error_is_named_at_restart_and_repaired() -> None:
-    """Otherwise the replica would stay set aside for good, and be missing from the health report after a restart."""
+async def test_a_replica_stopped_by_an_internal_error_is_reported_at_restart_and_repaired() -> None:
+    """Otherwise the replica would stay set aside permanently, and be missing from the health report after a restart."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         handle = (await cluster[B].replica()).voter.handle
@@ -416,13 +416,13 @@ async def test_a_replica_stopped_by_an_internal_error_is_named_at_restart_and_re
         assert runtime.service.status.state().problem == ""
         await cluster.settle(5)
         await cluster[C].crash()
-        assert (await cluster.push(A, 4, 3)).kind is OutcomeKind.COMMITTED  # it votes
+        assert (await cluster.push(A, 4, 3)).kind is OutcomeKind.COMMITTED  # the replica votes again
         assert await cluster.main(B) == 4
 
 
 @pytest.mark.parametrize("fault", [StorageError("git took too long"), ValueError("a fault of ours")])
 def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Exception) -> None:
-    """Otherwise one failed check would keep it set aside until the next full pass, six hours later."""
+    """Otherwise one failed check would keep the replica set aside until the next full pass, six hours later."""
 
     @simulated
     async def run() -> None:
@@ -449,7 +449,7 @@ def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Excep
 
 @simulated
 async def test_a_repository_that_git_cannot_check_is_retried_with_growing_delays() -> None:
-    """Otherwise it would be read in full every ten minutes, for ever."""
+    """Otherwise the repository would be read in full every ten minutes, indefinitely."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -555,7 +555,7 @@ async def test_a_repository_is_never_checked_twice_concurrently() -> None:
 @pytest.mark.slow
 @simulated
 async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
-    """Damage that names no repository starts a full pass. If that fails, it must not restart every second."""
+    """Damage that is not tied to a repository starts a full pass. A failed pass must not restart every second."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         integrity, asked = cluster[B].journal.integrity, list[str]()
@@ -576,7 +576,7 @@ async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
 
 @simulated
 async def test_a_rejoin_interrupts_a_repair_which_then_resumes_afterwards() -> None:
-    """A concurrent repair would write the refs of a repository being restored, and readmit what the rejoin set aside."""
+    """A concurrent repair would write the refs of a repository being restored, and readmit a replica the rejoin set aside."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -604,7 +604,7 @@ async def test_a_rejoin_interrupts_a_repair_which_then_resumes_afterwards() -> N
 
 
 @simulated
-async def test_the_whole_file_is_checked_in_the_first_pass_then_weekly_and_when_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_journal_is_checked_in_the_first_pass_then_weekly_and_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.maintenance.repair.scrub.THOROUGH_INTERVAL_S", 100.0)
     cluster = InProcessCluster(scrub_interval_s=10.0)
     integrity = cluster[A].journal.integrity

@@ -34,7 +34,7 @@ async def test_a_branch_that_is_restored_during_a_sweep_keeps_its_objects(tmp_pa
         assert await swept(cluster) == names(*main, *gone)
 
 
-async def test_a_swept_branch_is_refused(tmp_path):
+async def test_restoring_a_swept_branch_is_refused(tmp_path):
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         await mark(cluster)

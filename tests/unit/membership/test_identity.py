@@ -76,7 +76,7 @@ async def rejoined(box):
 
 
 @simulated
-async def test_nodes_that_start_before_their_volumes_wait_and_then_resume():
+async def test_nodes_that_start_before_their_volumes_are_mounted_wait_and_then_resume():
     async with InProcessCluster() as cluster:
         await pushed(cluster)
         before, volumes = state(cluster[A]).cluster_id, await stopped(cluster)
@@ -138,7 +138,7 @@ async def test_another_cluster_does_not_raise_the_level_and_is_no_source_for_a_r
 
 
 @simulated
-async def test_a_founder_with_data_from_before_growth_is_fenced_by_the_list_beside_its_key():
+async def test_a_founder_with_data_from_before_the_cluster_grew_is_fenced_by_the_list_in_its_key_folder():
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, _ = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -151,7 +151,7 @@ async def test_a_founder_with_data_from_before_growth_is_fenced_by_the_list_besi
 
 
 @simulated
-async def test_a_founder_is_fenced_if_only_its_journal_is_old_but_not_if_only_its_list_is_missing():
+async def test_a_founder_is_fenced_for_an_old_journal_but_not_for_a_missing_node_list():
     async with InProcessCluster((A,), replicas=3) as cluster:
         (journal, store, _), _ = await grown(cluster)
         await cluster[A].crash()
@@ -163,7 +163,7 @@ async def test_a_founder_is_fenced_if_only_its_journal_is_old_but_not_if_only_it
 
 
 @simulated
-async def test_an_operator_can_continue_with_data_from_before_growth_if_the_other_nodes_are_lost():
+async def test_an_operator_can_continue_with_data_from_before_the_cluster_grew_if_the_other_nodes_are_lost():
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, _ = await grown(cluster)
         await stopped(cluster)
@@ -177,7 +177,7 @@ async def test_an_operator_can_continue_with_data_from_before_growth_if_the_othe
 
 
 @simulated
-async def test_a_node_that_was_reset_joins_only_the_cluster_that_it_was_told_to():
+async def test_a_reset_node_joins_only_the_specified_cluster():
     async with InProcessCluster() as cluster:
         await cluster[C].crash()
         cluster[C].wipe()
@@ -239,7 +239,7 @@ async def test_a_founder_that_is_rebuilt_from_its_key_alone_rejoins_instead_of_f
 
 
 @simulated
-async def test_a_founder_that_has_founded_again_and_the_grown_cluster_both_report_it():
+async def test_a_second_founding_is_reported_by_both_the_founder_and_the_grown_cluster():
     async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -265,7 +265,7 @@ async def test_a_voucher_is_valid_only_on_the_node_that_signed_it():
 
 
 @simulated
-async def test_a_cancelled_admission_fences_nobody():
+async def test_a_cancelled_admission_fences_no_node():
     async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
         cluster.network.cut = {frozenset((B, "node-4"))}

@@ -72,7 +72,7 @@ async def test_another_machine_needs_tls():
 
 
 @simulated
-async def test_a_single_node_does_not_grow_if_it_could_forget_having_grown():
+async def test_a_single_node_refuses_to_grow_if_it_could_forget_that_it_has_grown():
     async with InProcessCluster((A,), access="tokens") as cluster:
         cluster[A].runtime.nodes.outlasts_data = False
         for grow in (cluster.add_node, lambda: invited(cluster[A])):

@@ -1,4 +1,4 @@
-"""A node whose ``members`` contradict the cluster's data does not become ready."""
+"""A node whose ``members`` setting contradicts the cluster's data does not become ready."""
 
 import sqlite3
 from contextlib import closing
@@ -36,7 +36,7 @@ async def test_an_edited_list_is_refused_until_it_is_restored(tmp_path, edited):
 
 
 @pytest.mark.parametrize("members", [MEMBERS, FIVE])
-async def test_data_that_an_earlier_release_wrote_under_two_lists_opens_with_either(tmp_path, members):
+async def test_data_written_by_an_earlier_release_under_two_lists_opens_with_either_list(tmp_path, members):
     await start(tmp_path, None, CREATED, replace(create("t-2", repository="bob/late"), voters=FIVE))
     assert (await start(tmp_path, members)).sequence == 2
 
@@ -50,7 +50,7 @@ async def test_a_damaged_row_is_not_mistaken_for_an_edited_list(tmp_path):
 
 @simulated
 async def test_added_nodes_do_not_join_peers_that_run_with_an_edited_list():
-    """Earlier releases start with an edited list, and so does the in-memory journal."""
+    """Earlier releases do not refuse an edited list, and neither does the in-memory journal."""
     cluster = InProcessCluster(FIVE.nodes)
     five, cluster.members = cluster.members, cluster.members[:3]
     for node in (A, B, C):
@@ -70,7 +70,7 @@ async def test_added_nodes_do_not_join_peers_that_run_with_an_edited_list():
 
 
 @simulated
-async def test_new_nodes_found_no_cluster_until_their_lists_agree():
+async def test_new_nodes_do_not_create_a_cluster_until_their_lists_agree():
     cluster = InProcessCluster()
     await cluster[B].start()
     await cluster[C].start()

@@ -32,7 +32,7 @@ async def fill(cluster):
 
 
 @simulated
-async def test_one_node_grows_and_then_leaves():
+async def test_a_single_node_grows_into_a_cluster_and_then_leaves_it():
     async with InProcessCluster((A,), **QUIET) as cluster:
         await fill(cluster)
         for _ in range(3):
@@ -159,7 +159,7 @@ async def test_a_node_is_not_marked_gone_if_its_replicas_have_nowhere_to_go():
 
 
 @simulated
-async def test_a_new_address_and_key_override_members_also_on_a_node_that_was_down():
+async def test_a_new_address_and_key_override_the_members_setting_even_on_a_node_that_was_down():
     async with InProcessCluster(**QUIET) as cluster:
         await fill(cluster)
         await cluster[C].crash()
@@ -171,7 +171,7 @@ async def test_a_new_address_and_key_override_members_also_on_a_node_that_was_do
 
 
 @simulated
-async def test_a_node_publishes_the_keys_in_its_own_settings():
+async def test_a_node_publishes_the_keys_from_its_own_settings():
     async with InProcessCluster(**QUIET) as cluster:
         await fill(cluster)
         await cluster[C].crash()

@@ -1,4 +1,4 @@
-"""Operations that begin before a rejoin, or in an abandoned attempt to rejoin, and end afterwards."""
+"""Operations that finish after a rejoin, but began before it or during an abandoned attempt to rejoin."""
 
 import asyncio
 from dataclasses import replace

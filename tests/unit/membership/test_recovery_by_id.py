@@ -1,4 +1,4 @@
-"""Every kind of stored repository gets out of a lost majority, so that its dead voters can be removed."""
+"""Every kind of stored repository can be recovered after losing its majority, so that its dead voters can be removed."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -22,7 +22,7 @@ from tests.unit.membership.test_rejoin_by_repository import FIVE, D, E, created_
 
 @asynccontextmanager
 async def stored_on_abc(nodes=FIVE):
-    """A cluster, a client at C, and the ID of a repository with one push."""
+    """Yields a cluster, a client at C, and the ID of a repository with one push."""
     async with InProcessCluster(nodes, replicas=3, trash_days=7) as cluster:
         key = (await created_on(cluster, A, B, C)).key
         await cluster.settle(30 if len(nodes) > len(FIVE) else 1)
@@ -38,7 +38,7 @@ async def lose(cluster, *nodes, through=C):
 
 
 async def recover(cluster, key, node=C, accept_loss=True):
-    """Does what ``repo recover --id`` does."""
+    """Performs the same steps as ``repo recover --id``."""
     service = cluster[node].service.recovery
     async with asyncio.timeout(120):
         while (report := await service.recover("op", parse(key), accept_loss=accept_loss, by_id=True)).state == "copying":  # noqa: ASYNC110
@@ -96,7 +96,7 @@ async def test_a_trashed_repository_whose_name_is_reused_stays_in_the_trash_and_
 
 @pytest.mark.parametrize("state", ["erased", "erasing", "half-created"])
 @simulated
-async def test_a_repository_without_content_is_given_up_and_its_name_is_free(state):
+async def test_a_repository_without_content_is_abandoned_and_its_name_is_freed(state):
     async with stored_on_abc() as (cluster, client, key):
         if state == "erasing":
             committed(await client.delete(key))
@@ -122,7 +122,7 @@ async def test_a_repository_without_content_is_given_up_and_its_name_is_free(sta
 
 
 @simulated
-async def test_a_repository_is_not_given_up_while_its_last_voter_is_only_restarting():
+async def test_a_repository_is_not_abandoned_while_its_last_voter_is_only_restarting():
     nodes = node_ids(7)
     async with stored_on_abc(nodes) as (cluster, _, key):
         await lose(cluster, A, B, through=D)
@@ -146,7 +146,7 @@ async def test_the_former_names_of_a_recovered_repository_keep_working():
 
 
 @simulated
-async def test_the_commands_drain_the_dead_nodes_first_and_a_voter_without_its_data_does_not_count():
+async def test_the_suggested_commands_drain_dead_nodes_first_and_a_voter_without_its_data_does_not_count():
     async with stored_on_abc() as (cluster, client, key):
         await cluster[A].crash()
         await lose_disk(cluster[B])
@@ -171,7 +171,7 @@ async def test_the_access_records_are_listed_without_a_majority():
 
 
 @simulated
-async def test_a_node_that_has_deleted_its_copy_is_not_taken_for_a_source():
+async def test_a_node_that_has_deleted_its_copy_is_not_used_as_a_source():
     async with stored_on_abc() as (cluster, _, key):
         await cluster.drain(C)
         await cluster.rebalanced()
@@ -185,7 +185,7 @@ async def test_a_node_that_has_deleted_its_copy_is_not_taken_for_a_source():
 
 
 @simulated
-async def test_a_copy_that_is_set_aside_is_named_and_does_not_block_the_recovery():
+async def test_a_copy_that_is_set_aside_is_reported_and_does_not_block_the_recovery():
     async with stored_on_abc() as (cluster, _, key):
         await lose(cluster, A, B)
         await cluster[C].journal.set_aside(key, SetAside(Cause.HISTORY, "two values"))
@@ -207,7 +207,7 @@ async def test_an_interrupted_recovery_is_finished_from_its_copy_after_its_sourc
 
 
 @simulated
-async def test_more_packs_than_one_request_holds_are_recovered():
+async def test_recovery_copies_more_packs_than_fit_in_one_request():
     async with stored_on_abc() as (cluster, client, key):
         for new in (2, 3):
             committed(await cluster.push(C, new, new - 1, content=b"%d" % new, name=parse(key)))
@@ -220,7 +220,7 @@ async def test_more_packs_than_one_request_holds_are_recovered():
 
 
 @simulated
-async def test_a_repository_with_lost_history_starts_a_new_one_once_it_is_archived():
+async def test_a_repository_with_lost_history_starts_a_new_history_once_it_is_archived():
     async with InProcessCluster(FIVE, replicas=3, access="tokens") as cluster:
         client, key = Client(cluster), "alice/project"
         committed(await client.create(key))
@@ -240,7 +240,7 @@ async def test_a_repository_with_lost_history_starts_a_new_one_once_it_is_archiv
 
 
 @pytest.mark.parametrize("length", [3, 40, 50, 51, 64])
-def test_an_id_shows_that_recoveries_have_led_to_it(length):
+def test_an_id_can_be_traced_to_the_original_after_repeated_recoveries(length):
     later = first = f"acme/{'x' * length}"
     for seed in "abc":
         later = successor_id(later, seed)

@@ -48,7 +48,7 @@ async def pushed(cluster: InProcessCluster, count: int, node: NodeId = A, first:
 
 
 @simulated
-async def test_a_cluster_is_founded_when_all_its_nodes_are_there() -> None:
+async def test_a_cluster_is_founded_when_all_its_nodes_are_present() -> None:
     cluster = InProcessCluster()
     await cluster[A].start()
     await cluster[B].start()
@@ -68,7 +68,7 @@ async def test_a_cluster_is_founded_when_all_its_nodes_are_there() -> None:
 
 
 @simulated
-async def test_a_wiped_node_learns_everything_again_and_votes() -> None:
+async def test_a_wiped_node_restores_everything_and_votes() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 5)
@@ -112,7 +112,7 @@ async def test_files_deleted_during_a_rejoin_are_fetched_again_immediately(monke
 
 
 @simulated
-async def test_while_it_rejoins_a_node_answers_nothing() -> None:
+async def test_a_rejoining_node_answers_no_requests() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
@@ -168,7 +168,7 @@ def _protocol(message: object) -> bool:
 
 
 @simulated
-async def test_an_old_copy_of_a_disk_is_noticed_by_what_peers_have_seen() -> None:
+async def test_an_old_copy_of_a_disk_is_detected_from_the_epochs_that_peers_have_seen() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 2)
@@ -258,7 +258,7 @@ async def test_a_wiped_node_does_not_restore_from_an_undetected_rolled_back_disk
 
 
 @simulated
-async def test_a_rejoined_node_and_its_disk_know_what_the_sources_had_seen_of_others() -> None:
+async def test_a_rejoined_node_learns_and_stores_the_peer_epochs_that_its_sources_had_seen() -> None:
     async with InProcessCluster((A, B, C, D, E)) as cluster:
         await _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster)
         await cluster[B].crash()  # stays down while node-3 rejoins
@@ -391,7 +391,7 @@ async def test_with_a_majority_wiped_nothing_is_written_until_an_operator_decide
         assert (await cluster.push(A, 4, 3)).kind is ABORTED
         await cluster[B].runtime.membership.rejoin_from(frozenset({A}))
         await until(lambda: standing(cluster, B) == "member", 30.0)
-        await until(lambda: standing(cluster, C) == "member", 30.0)  # A and B are a majority of others
+        await until(lambda: standing(cluster, C) == "member", 30.0)  # A and B are a majority of the other nodes
         await cluster.settle(3)
         assert (await cluster.push(A, 4, 3)).kind is COMMITTED
         await cluster.settle(3)
@@ -445,7 +445,7 @@ def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.
 
 @pytest.mark.parametrize("ahead", [True, False])
 def test_a_source_with_a_set_aside_replica_does_not_block_a_rejoin(ahead: bool) -> None:
-    """node-1 is set aside for a divergent history and serves none of it. node-2 must not wait for that history."""
+    """node-1's replica is set aside because its history diverged, so it serves no history. node-2 must not wait for it."""
 
     @simulated
     async def rejoins() -> None:
@@ -468,14 +468,14 @@ def test_a_source_with_a_set_aside_replica_does_not_block_a_rejoin(ahead: bool) 
             await until(lambda: standing(cluster, B) == "member", 30.0)
             assert not (await cluster[B].replica()).aside
             await cluster.settle(2)
-            assert (await cluster.push(B, 3, 1 if ahead else 2)).kind is COMMITTED  # with node-3
+            assert (await cluster.push(B, 3, 1 if ahead else 2)).kind is COMMITTED  # node-3 supplies the second vote
 
     rejoins()
 
 
 @simulated
 async def test_a_change_accepted_by_a_set_aside_source_is_still_restored() -> None:
-    """A push that node-1 and node-2 accepted may be decided, whatever is wrong with node-1's history."""
+    """A push that node-1 and node-2 accepted may have been decided, even if node-1's history is faulty."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
@@ -511,19 +511,19 @@ async def test_a_node_rejoins_after_a_duplicate_took_an_incarnation_and_stopped(
         await cluster.create(A)
         await pushed(cluster, 2)
         await cluster.settle(2)
-        for node in (A, C):  # what the duplicate requested before it stopped
+        for node in (A, C):  # replays the duplicate's requests from before it stopped
             await cluster[node].runtime.serving.on_question(B, Enrol(2, "a double with an empty disk"))
         await until(lambda: cluster[B].journal.identity.incarnation > 2, 20.0)
         await until(lambda: standing(cluster, B) == "member", 20.0)
         await cluster[C].crash()
         await cluster.settle(3)
-        assert (await cluster.push(B, 3, 2)).kind is COMMITTED  # its own promise and its vote count
+        assert (await cluster.push(B, 3, 2)).kind is COMMITTED  # B's own promise and vote count again
         assert (await cluster.push(A, 4, 3)).kind is COMMITTED
 
 
 @simulated
 async def test_a_push_that_is_queued_when_a_rejoin_begins_is_answered() -> None:
-    """Its replica is closed by then, so no state machine would answer it or release its slot."""
+    """The push's replica is closed by then, so no state machine would answer the push or release its slot."""
     async with InProcessCluster(writes_max=1, repository_writes_max=1) as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
@@ -545,7 +545,7 @@ async def test_a_push_that_is_queued_when_a_rejoin_begins_is_answered() -> None:
 
 @simulated
 async def test_two_concurrent_operator_overrides_start_one_attempt() -> None:
-    """With two attempts, the slower one would continue after the node is a member, and supersede its incarnation."""
+    """With two attempts, the slower one would keep running after the node has rejoined, and supersede the new incarnation."""
     async with InProcessCluster() as cluster:
         for node in (B, C):
             await cluster[node].crash()
@@ -602,7 +602,7 @@ async def test_a_rejoin_with_accepted_loss_completes_even_if_objects_are_missing
 
 
 @simulated
-async def test_a_node_that_lost_only_its_journal_fetches_nothing_that_its_disk_holds() -> None:
+async def test_a_node_that_lost_only_its_journal_does_not_fetch_data_already_on_its_disk() -> None:
     """Reapplying the last deletion would remove the recreated repository and force a full download."""
     async with InProcessCluster() as cluster:
         await cluster.create()
@@ -625,7 +625,7 @@ async def test_a_node_that_lost_only_its_journal_fetches_nothing_that_its_disk_h
 
 
 @simulated
-async def test_a_node_whose_journal_is_gone_answers_nothing_more_and_says_so() -> None:
+async def test_a_node_whose_journal_is_gone_stops_answering_and_reports_why() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
@@ -647,8 +647,8 @@ async def test_a_node_whose_journal_is_gone_answers_nothing_more_and_says_so() -
 
 
 @simulated
-async def test_a_node_that_has_stopped_for_good_does_not_begin_anew_without_its_journal() -> None:
-    """The operator may have kept its duplicate and removed this node's data directory on purpose."""
+async def test_a_permanently_stopped_node_does_not_start_over_without_its_journal() -> None:
+    """The operator may have kept the duplicate node, and removed this node's data directory on purpose."""
     async with InProcessCluster() as cluster:
         runtime, journal = cluster[B].runtime, cluster[B].journal
         runtime.membership._rejoined = True

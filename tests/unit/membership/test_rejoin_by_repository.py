@@ -73,7 +73,7 @@ async def test_a_dead_peer_delays_only_the_repositories_that_it_shares():
         cluster.network.cut = {frozenset((A, B))}  # B can learn the push only from C
         await cluster[A].start()
         await restored(cluster[C])
-        await cluster[A].crash()  # its commit may not have been durable, so C may have the push only as accepted
+        await cluster[A].crash()  # A's commit may not be durable yet, so C may know the push only as accepted
         await cluster.settle(3)
         assert number((await cluster.read(C, shared)).refs[MAIN].oid) == 2
         cluster.network.cut = set()
@@ -152,7 +152,7 @@ def is_question_of_new_node(message):
 
 
 @simulated
-async def test_a_founder_that_hears_the_others_late_becomes_a_member_without_rejoining():
+async def test_a_founder_that_hears_from_the_others_late_becomes_a_member_without_rejoining():
     cluster = InProcessCluster(replicas=3)
     cluster.network.rule = lambda _, to, message: None if to == C and not is_question_of_new_node(message) else 0.001
     async with cluster:

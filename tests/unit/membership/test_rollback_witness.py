@@ -12,7 +12,7 @@ D, E = NodeId("node-4"), NodeId("node-5")
 
 
 async def forget_a_vote(cluster, unaware):
-    """B votes for a push through C while the ``unaware`` nodes are down. Then it is stopped, and its disk rolled back."""
+    """B votes for a push through C while the ``unaware`` nodes are down. Then B is stopped and its disk is rolled back."""
     await cluster.create(A)
     await cluster.settle(2)
     for node in (B, *unaware):
@@ -29,7 +29,7 @@ async def forget_a_vote(cluster, unaware):
 
 
 @simulated
-async def test_a_starting_node_asks_through_others_what_an_unreachable_peer_has_seen(monkeypatch):
+async def test_a_starting_node_learns_indirectly_which_epoch_an_unreachable_peer_has_seen(monkeypatch):
     tell = Membership.seen_of_others
     monkeypatch.setattr(Membership, "seen_of_others", lambda self, ping: tell(self, ping) if ping.about else UNSET)
     async with InProcessCluster() as cluster:
@@ -40,7 +40,7 @@ async def test_a_starting_node_asks_through_others_what_an_unreachable_peer_has_
 
 
 @simulated
-async def test_heartbeats_pass_on_what_a_peer_has_seen_of_a_node_that_it_cannot_reach():
+async def test_heartbeats_relay_an_epoch_to_a_node_that_cannot_reach_the_peer_that_saw_it():
     async with InProcessCluster() as cluster:
         await forget_a_vote(cluster, [A])
         await cluster[B].start()
@@ -50,8 +50,8 @@ async def test_heartbeats_pass_on_what_a_peer_has_seen_of_a_node_that_it_cannot_
 
 
 @simulated
-async def test_a_promise_voids_an_earlier_one_from_a_rolled_back_disk(monkeypatch):
-    """B, C and E have acknowledged a push. D has missed it, but has seen B's later epoch. A, B and D must not replace it."""
+async def test_a_promise_invalidates_an_earlier_promise_from_a_rolled_back_disk(monkeypatch):
+    """B, C and E acknowledged a push. D missed the push, but saw B's later epoch. A, B and D must not replace the push."""
     monkeypatch.setattr(Membership, "seen_of_others", lambda *_: UNSET)
     async with InProcessCluster((A, B, C, D, E)) as cluster:
         network = cluster.network

@@ -64,7 +64,7 @@ async def test_a_disk_that_returns_with_a_longer_list_does_not_set_the_majority_
 
 
 @simulated
-async def test_a_label_whose_version_of_the_list_was_lost_does_not_block_pushes():
+async def test_a_label_that_refers_to_a_lost_list_version_does_not_block_pushes():
     async with InProcessCluster(**NEW) as cluster:
         committed(await Client(cluster).create("acme/web"))
         await cluster.settle(2)

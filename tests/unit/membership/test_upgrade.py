@@ -92,7 +92,7 @@ async def test_finalize_survives_a_kill_before_and_after_every_step(victim, stag
 
 
 @simulated
-async def test_a_full_disk_holds_the_level_back_until_there_is_space():
+async def test_a_full_disk_delays_the_upgrade_until_there_is_space():
     async with at_level_1() as cluster:
         cluster[C].journal.failure = DiskFull("no space")
         assert (await cluster[A].service.upgrade.finalize(3)).in_progress
@@ -140,7 +140,7 @@ async def test_the_api_and_the_metric_follow_an_upgrade():
         assert await shown() == ("finalized", 3, 3, "")
 
 
-def test_an_old_program_is_a_problem_only_after_finalizing():
+def test_an_old_program_is_reported_as_a_problem_only_after_finalizing():
     old, new = {"node_id": "node-1", "version": "0.1.0"}, {"node_id": "node-2", "version": "0.3.0", "supported_level": 2}
     assert summarize([old, new, None]).severity == "note"
     assert summarize([old, new | {"level": 2, "prepared_level": 2}])[1::2] == ("problem", "upgrade node-1")

@@ -43,7 +43,7 @@ def test_a_retired_key_that_is_still_in_use_is_refused(tmp_path: Path) -> None:
         Config.from_file(path)
 
 
-def test_the_url_of_an_issuer_stays_as_it_was_written(tmp_path: Path) -> None:
+def test_the_url_of_an_issuer_is_kept_verbatim(tmp_path: Path) -> None:
     """A JWT names its issuer exactly, sometimes with a trailing slash."""
     assert Config.from_file(write(tmp_path, f"issuers = [{CORP}]")).issuers[0].url == "https://login.example.org/"
 
@@ -108,7 +108,7 @@ def test_remote_connections_need_tls_or_the_plaintext_setting(tmp_path: Path, li
         ('members = [{id = "node-1", url = "https://git1.example.org", public_keys = ["k"]}]', "https://git1.example.org"),
     ],
 )
-def test_an_open_node_is_for_one_machine_only(tmp_path: Path, line: str, what: str) -> None:
+def test_an_open_node_must_be_local_to_one_machine(tmp_path: Path, line: str, what: str) -> None:
     path = write(tmp_path, 'access = "open"', "plaintext = true", line)
     if "members" in line:
         path.write_text(path.read_text().partition("[[members]]")[0])
@@ -129,7 +129,7 @@ def test_remote_connections_are_allowed_over_tls(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("line", "said"), [("quorum = 1", "a quorum of 1 of 3 is not a majority"), ("port = [", "is not TOML")]
 )
-def test_serve_says_one_plain_line_and_exits_1(tmp_path: Path, line: str, said: str) -> None:
+def test_serve_prints_one_plain_line_and_exits_with_1(tmp_path: Path, line: str, said: str) -> None:
     command = [sys.executable, "-P", "-m", "node", "serve", "--config", str(write(tmp_path, line))]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 1
@@ -147,7 +147,7 @@ def test_clients_are_told_the_public_url_and_peers_are_not(tmp_path: Path) -> No
     assert config.urls[config.me] == "http://127.0.0.1:3001"
 
 
-def test_a_key_that_others_can_read_is_refused_with_the_command_that_repairs_it(tmp_path: Path) -> None:
+def test_a_key_readable_by_others_is_refused_and_the_error_shows_the_fix(tmp_path: Path) -> None:
     path = tmp_path / "key.pem"
     write_private(path)
     path.chmod(0o644)
@@ -180,7 +180,7 @@ def test_a_configuration_that_is_printed_shows_no_password(tmp_path: Path) -> No
         assert "geheim" not in shown
 
 
-def test_several_brokers_may_be_named_and_the_environment_may_set_the_queue_type(
+def test_several_brokers_may_be_listed_and_the_environment_may_set_the_queue_type(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     urls = "amqps://a:p%2Cw@one/v, amqps://a:p%2Cw@two:5673/v"
@@ -192,7 +192,7 @@ def test_several_brokers_may_be_named_and_the_environment_may_set_the_queue_type
     assert Config.from_file(path).queue_type == "classic"
 
 
-def test_otlp_url_is_a_whole_url_or_empty(tmp_path: Path) -> None:
+def test_otlp_url_must_be_a_complete_url_or_empty(tmp_path: Path) -> None:
     assert Config.from_file(write(tmp_path, 'otlp_url = ""')).otlp_url is None
     (tmp_path / "key.pem").unlink()
     with pytest.raises(ValidationError, match=r"with its path: http://localhost:4318/v1/traces"):

@@ -1,4 +1,4 @@
-"""Starting with damaged rows removes no repository, and one that cannot be replayed does not block the others."""
+"""Starting with damaged rows removes no repository, and a repository that cannot be replayed does not block the others."""
 
 import asyncio
 import sqlite3
@@ -133,8 +133,8 @@ async def test_f4_a_pack_written_before_its_commit_is_intact_after_a_power_cut(t
         await node.stop()
 
 
-async def test_a_deletion_is_synced_before_the_journal_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise a power cut could bring the old folder back as that of a recreated repository."""
+async def test_a_deletion_is_synced_before_the_journal_records_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a power cut could bring back the old folder, which would be mistaken for the recreated repository."""
     folder, synced = await lived(tmp_path), list[str]()
     node = subject(tmp_path, "second")
     await node.start()

@@ -1,4 +1,4 @@
-"""What a node does when its disk fails or is full: docs/design.md."""
+"""What a node does when its disk fails or is full. See docs/design.md."""
 
 import asyncio
 import errno
@@ -38,7 +38,7 @@ COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
 
 
 @simulated
-async def test_a_failed_fsync_of_what_was_applied_ends_this_nodes_votes_and_says_why() -> None:
+async def test_a_failed_fsync_of_applied_changes_stops_the_node_from_voting_and_is_reported() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -61,7 +61,7 @@ async def test_a_failed_fsync_of_what_was_applied_ends_this_nodes_votes_and_says
 
 
 @simulated
-async def test_a_failed_node_votes_again_when_it_is_started_again_and_has_replayed() -> None:
+async def test_a_failed_node_votes_again_after_a_restart_and_replay() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -139,7 +139,7 @@ async def test_a_full_disk_sets_no_replica_aside_however_long_it_lasts() -> None
 
 
 @simulated
-async def test_below_the_watermark_deletions_go_on_and_creations_do_not() -> None:
+async def test_below_the_watermark_deletions_are_allowed_and_creations_are_refused() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         for box in cluster.boxes.values():
@@ -205,7 +205,7 @@ class FailingSync:
 
 
 @pytest.mark.parametrize("at", [1, 2, 3])
-async def test_a_large_push_whose_fsync_fails_is_refused_and_nothing_of_it_stays(
+async def test_a_large_push_whose_fsync_fails_is_refused_and_leaves_no_files(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, at: int
 ) -> None:
     register = await created(objects)
@@ -244,7 +244,7 @@ async def test_a_fetched_pack_whose_fsync_fails_is_fetched_again(
 
 
 async def test_replay_rewrites_files_even_if_they_can_be_read_back(objects: DiskObjects) -> None:
-    """After a failed fsync the page cache still shows what the disk never got."""
+    """After a failed fsync, the page cache still returns data that never reached the disk."""
     before = await created(objects)
     things = history(1)
     after = await pushed(objects, before, pack_of(*things), {MAIN: things[-1].oid}, "one")
@@ -282,7 +282,7 @@ def test_a_partial_write_continues_and_a_failed_write_leaves_no_file(tmp_path: P
         write_all(file.fileno(), b"x")
 
 
-async def test_a_link_onto_itself_leaves_no_temporary_file(objects: DiskObjects) -> None:
+async def test_linking_a_file_onto_itself_leaves_no_temporary_file(objects: DiskObjects) -> None:
     """rename(2) between two links of one file does nothing."""
     register = await created(objects)
     things = history(1, os.urandom(100_000))

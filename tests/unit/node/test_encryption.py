@@ -44,6 +44,6 @@ def test_a_plain_disk_is_unencrypted_and_an_unlisted_device_is_unknown(tmp_path:
     assert encrypted(tmp_path, devices) is False
 
 
-def test_a_folder_that_is_gone_is_an_error(tmp_path: Path) -> None:
+def test_a_missing_folder_raises_an_error(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         encrypted(tmp_path / "gone")

@@ -1,4 +1,4 @@
-"""Files parse the same in any encoding and line ending, and unusable ones are refused with the cause."""
+"""Files parse the same in any encoding and with any line ending. An unusable file is refused, and the error says why."""
 
 import json
 
@@ -94,17 +94,17 @@ def test_access_import_refuses_unusable_json_before_asking_a_node(tmp_path, cont
     assert (refused.value.code, node.asked) == (Exit.USAGE, [])
 
 
-def test_a_legacy_code_page_is_refused_with_its_line(tmp_path, capsys):
+def test_a_legacy_code_page_is_refused_with_the_line_number(tmp_path, capsys):
     (tmp_path / "node.toml").write_bytes('port = 1\ndata_dir = "Büro"\n'.encode("latin-1"))
     assert main(["-C", str(tmp_path), "status"]) == Exit.FAILED
     assert "node.toml, line 2: not valid UTF-8; save the file as UTF-8" in capsys.readouterr().err
 
 
-def test_deep_toml_is_refused(tmp_path):
+def test_deeply_nested_toml_is_refused(tmp_path):
     (tmp_path / "node.toml").write_text("a = " + "[" * 5000)
     with pytest.raises(InvalidFile, match="nested too deeply"):
         read_toml(tmp_path / "node.toml")
 
 
-def test_concatenated_files_lose_every_byte_order_mark():
+def test_every_byte_order_mark_is_stripped_from_concatenated_files():
     assert decode("leaf\r\n".encode("utf-8-sig") + "issuer\r\n".encode("utf-8-sig"), "chain") == "leaf\nissuer\n"

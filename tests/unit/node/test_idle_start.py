@@ -38,7 +38,7 @@ async def running(data_dir: Path) -> AsyncIterator[Subject]:
 
 
 async def work_of_a_start(data_dir: Path, patch: pytest.MonkeyPatch) -> Counter[str]:
-    """Counts the SQLite VM steps of a start, and its file system calls on the path of a repository or owner."""
+    """Counts the SQLite VM steps during startup, and the file system calls on paths of repositories or owners."""
     steps, paths, connect = list[None](), list[object](), sqlite3.connect
 
     def connected(*arguments: Any, **options: Any) -> sqlite3.Connection:
@@ -62,14 +62,14 @@ async def work_of_a_start(data_dir: Path, patch: pytest.MonkeyPatch) -> Counter[
     return Counter(steps=len(steps), paths=len(paths))
 
 
-async def test_a_start_reads_as_much_with_many_idle_repositories_as_with_few(
+async def test_startup_reads_no_more_with_many_idle_repositories_than_with_few(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     work = {}
     for count in (5, 300):
         await idle(tmp_path / str(count), count)
         async with running(tmp_path / str(count)):
-            pass  # the hash tree is made once
+            pass  # the first start builds the hash tree
         work[count] = await work_of_a_start(tmp_path / str(count), monkeypatch)
     assert work[300]["paths"] == work[5]["paths"] == 0
     assert abs(work[300]["steps"] - work[5]["steps"]) < 300 - 5, "less than one for each; a timer may add a few"
@@ -78,7 +78,7 @@ async def test_a_start_reads_as_much_with_many_idle_repositories_as_with_few(
     assert touched["steps"] > 10 * work[300]["steps"], "a journal that something else has written is checked"
 
 
-async def test_the_scrub_removes_old_locks_and_keeps_unknown_folders_aside(tmp_path: Path) -> None:
+async def test_the_scrub_removes_old_locks_and_moves_unknown_folders_aside(tmp_path: Path) -> None:
     data_dir = tmp_path / "data"
     await idle(data_dir, 2)
     first, second = (data_dir / f"{name_of(number)}.git" for number in range(2))

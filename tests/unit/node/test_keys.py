@@ -14,7 +14,7 @@ from tests.support.values.broker import codec
 
 
 def test_a_retired_key_is_valid_only_for_history() -> None:
-    """A thief of the retired key can act neither as that node nor as an operator."""
+    """Someone who steals the retired key can act neither as that node nor as an operator."""
     own, old, new = (Ed25519PrivateKey.generate() for _ in range(3))
     ring = Keyring(A, own, {A: [public_text(own)], B: [public_text(new)]}, {B: [public_text(old)]})
     thief = Keyring(B, old, {B: [public_text(old)]})
@@ -25,7 +25,7 @@ def test_a_retired_key_is_valid_only_for_history() -> None:
 
 
 @simulated
-async def test_a_node_that_lost_its_disk_learns_what_a_retired_key_has_signed() -> None:
+async def test_a_node_that_lost_its_disk_accepts_history_signed_with_a_retired_key() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(B)
         for number in range(5):

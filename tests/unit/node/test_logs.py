@@ -20,13 +20,13 @@ def events(text: str) -> list[str]:
     return [json.loads(line)["event"] for line in text.splitlines()]
 
 
-def test_the_level_chooses_the_lines_and_errors_are_always_written() -> None:
+def test_the_log_level_filters_lines_but_errors_are_always_written() -> None:
     lines = "log.debug('d'); log.info('i'); log.warning('w'); log.error('e'); logging.getLogger('lib').info('noise')"
     written = {level: events(run(f"logs.configure({level!r}); {lines}").stderr) for level in ("debug", "info", "warning")}
     assert written == {"debug": [*"diwe"], "info": [*"iwe"], "warning": [*"we"]}
 
 
-def test_only_an_error_with_a_traceback_is_a_fault() -> None:
+def test_only_an_error_with_a_traceback_counts_as_a_fault() -> None:
     script = """logs.configure()
 log.error("disk failed", exc_info=False); log.warning("not followed", exc_info=ValueError()); print(logs.TALLY.fault_at)
 log.error("task failed", exc_info=ValueError()); print(logs.TALLY.fault_at > 0); logs.TALLY.fault_at = 0
@@ -52,7 +52,7 @@ print('{{"event": "printed"}}', file=sys.stderr)"""
     assert older + newer == [*map(str, range(int(older[0]), 100)), "printed"]
 
 
-def test_a_log_that_was_removed_is_made_again(tmp_path: Path) -> None:
+def test_a_log_that_was_removed_is_recreated(tmp_path: Path) -> None:
     file = tmp_path / "log"
     run(f"file = Path({str(file)!r}); logs.configure(file=file); log.info('before'); file.unlink(); log.info('after')")
     assert events(file.read_text()) == ["after"]

@@ -1,4 +1,4 @@
-"""The command line itself: exit codes, one line per error, JSON on stdout and nothing else there."""
+"""The command line itself: exit codes, one line per error, and nothing but JSON on stdout."""
 
 import json
 import os
@@ -35,7 +35,7 @@ def run(home: Home, *arguments: str) -> int:
 
 
 @pytest.mark.parametrize("arguments", [["status"], ["kill", "1"], ["start", "1"], ["repo", "list"], ["broker", "kill"]])
-def test_without_a_cluster_commands_say_how_to_make_one_and_make_nothing(
+def test_without_a_cluster_commands_explain_how_to_create_one_and_write_nothing(
     home: Home, capsys: pytest.CaptureFixture[str], arguments: list[str]
 ) -> None:
     assert run(home, *arguments) == Exit.NOT_FOUND
@@ -47,11 +47,11 @@ def test_without_a_cluster_commands_say_how_to_make_one_and_make_nothing(
 
 
 @pytest.mark.parametrize("arguments", [["nonsense"], ["kill"], ["up", "--nodes", "x"], ["up", "--broker", "rabbit"]])
-def test_a_wrong_command_line_is_exit_2(home: Home, arguments: list[str]) -> None:
+def test_a_wrong_command_line_exits_with_2(home: Home, arguments: list[str]) -> None:
     assert run(home, *arguments) == Exit.USAGE
 
 
-def test_json_is_all_there_is_on_stdout(home: Home, capsys: pytest.CaptureFixture[str]) -> None:
+def test_stdout_contains_only_json(home: Home, capsys: pytest.CaptureFixture[str]) -> None:
     port = str(base_port())
     assert run(home, "up", "--broker", "direct", "--base-port", port, "--json") == Exit.OK
     up = capsys.readouterr()
@@ -64,7 +64,7 @@ def test_json_is_all_there_is_on_stdout(home: Home, capsys: pytest.CaptureFixtur
     assert json.loads(capsys.readouterr().out)["nodes"]["node-2"] == "was not running"
 
 
-def test_the_folder_comes_from_the_environment_too(
+def test_the_folder_can_also_be_set_in_the_environment(
     home: Home, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("GITQUORUM_HOME", str(home.folder))
@@ -99,7 +99,7 @@ def test_every_command_has_help(capsys: pytest.CaptureFixture[str]) -> None:
         assert "Usage:" in capsys.readouterr().out
 
 
-def test_help_lists_every_command_under_a_task_and_begins_with_up(capsys):
+def test_help_groups_every_command_by_task_and_lists_the_up_command_first(capsys):
     assert command.main(["--help"]) == Exit.OK
     lines = capsys.readouterr().out.splitlines()
     headings = {line.strip("╭─╮ "): number for number, line in enumerate(lines) if line.startswith("╭")}
@@ -123,7 +123,7 @@ def command_names(group, before=""):
         ("?", "problem"),
     ],
 )
-def test_doctor_knows_which_git_is_too_old(said, state, tmp_path, monkeypatch):
+def test_doctor_detects_a_git_that_is_too_old(said, state, tmp_path, monkeypatch):
     (tmp_path / "git").write_text(f"#!/bin/sh\necho '{said}'\n")
     (tmp_path / "git").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
@@ -166,7 +166,7 @@ def test_doctor_warns_before_a_certificate_expires(
             assert shown in json.loads(capsys.readouterr().out), "the folder of one node is enough"
 
 
-def test_doctor_compares_what_nodes_say_of_their_machines() -> None:
+def test_doctor_compares_what_nodes_report_about_their_machines() -> None:
     def state(**health: object) -> dict[str, object]:
         return {"running": True, "serving": True, "ready": True, "reason": None, "health": health}
 
@@ -195,7 +195,7 @@ def test_doctor_names_the_members_that_lack_history() -> None:
     healths = (
         {"standing": "member", "history_whole": True},
         {"standing": "member", "history_whole": False},
-        {"standing": "rejoining", "history_whole": False},  # it is not ready, which is said elsewhere
+        {"standing": "rejoining", "history_whole": False},  # another check reports that this node is not ready
         None,
     )
     said = {place: {"health": health} for place, health in zip(places, healths, strict=True)}
@@ -205,7 +205,7 @@ def test_doctor_names_the_members_that_lack_history() -> None:
     assert not nodes.history(said)
 
 
-def test_doctor_passes_on_what_a_node_warns_of() -> None:
+def test_doctor_relays_the_warnings_of_a_node() -> None:
     place, serving = (
         ClusterNode("node-2", 0, Path(), "https://git.example.org"),
         {"running": False, "serving": True, "ready": True},
@@ -216,7 +216,7 @@ def test_doctor_passes_on_what_a_node_warns_of() -> None:
     assert (found.state, found.fix) == ("problem", "put a new TLS certificate there")
 
 
-def test_doctor_finds_who_holds_a_port(home: Home) -> None:
+def test_doctor_finds_the_process_that_holds_a_port(home: Home) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         place = home.local_node("node-1", listener.getsockname()[1])
         (finding,) = running.ports_free([place])

@@ -52,7 +52,7 @@ def test_csv_has_no_formula_with_either_separator(capsys, text, cell):
     assert (f'"{cell}"' in lines[1]) == (";" in text)
 
 
-async def test_a_push_answer_keeps_colors_but_no_other_control_sequence():
+async def test_a_push_answer_keeps_colors_but_drops_other_control_sequences():
     exchange = AsyncMock(started=False)
     refusal = report([], NodeError(RAW), atomic=False, url="")
     await SideBand(exchange, enabled=True, quiet=False).finish(refusal, f"\x1b[31m{RAW}")

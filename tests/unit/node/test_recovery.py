@@ -35,7 +35,7 @@ async def restart(cluster: InProcessCluster, node: NodeId) -> None:
 
 
 @simulated
-async def test_a_node_that_was_away_catches_up_without_any_command_while_pushes_go_on() -> None:
+async def test_a_node_that_was_down_catches_up_automatically_while_pushes_continue() -> None:
     async with InProcessCluster() as cluster:
         for number in range(5):
             await cluster.create(A, named(number))
@@ -62,7 +62,7 @@ async def test_a_node_that_was_away_catches_up_without_any_command_while_pushes_
 
 
 @simulated
-async def test_a_node_away_over_a_deletion_and_a_new_creation_needs_no_packs_from_before() -> None:
+async def test_a_node_that_missed_a_deletion_and_recreation_needs_no_packs_of_the_old_repository() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1, content=b"small, seen by all")
@@ -118,7 +118,7 @@ async def test_a_node_starts_after_crashing_while_catching_up_on_a_deleted_repos
 
 
 @simulated
-async def test_catch_up_outlasts_holders_that_fail() -> None:
+async def test_catch_up_continues_when_pack_holders_fail() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -151,14 +151,14 @@ async def test_catch_up_does_not_spin_when_the_journal_refuses_writes() -> None:
 
 
 @simulated
-async def test_a_returning_node_learns_a_change_whose_certificate_died_with_its_owner() -> None:
-    """B only infers that it committed (V2). C learns it because B reports the position as committed."""
+async def test_a_returning_node_learns_a_change_whose_certificate_was_lost_with_its_coordinator() -> None:
+    """B only infers that the change was committed (V2). C learns the change because B reports its position as committed."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to == C else 0.001
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
-        # B infers it from the base of the next prepare, whose coordinator dies before that change is decided.
+        # B infers the commit from the base of the next prepare, whose coordinator dies before its change is decided.
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to in (C, A) else 0.001
         pushing = asyncio.create_task(cluster.push(A, 2, 1, content=b"y"))
         await asyncio.sleep(0.05)
@@ -187,7 +187,7 @@ async def test_every_acknowledged_push_survives_the_crash_of_all_nodes() -> None
 
 
 @simulated
-async def test_replay_applies_an_unsynced_deletion_and_what_was_created_after_it() -> None:
+async def test_replay_applies_an_unsynced_deletion_and_the_creation_that_followed() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1, content=b"old")
@@ -393,7 +393,7 @@ async def test_a_peer_is_suspected_after_silence_and_trusted_after_its_first_rep
 
 
 @simulated
-async def test_stopping_closes_the_journal_whatever_fails_before() -> None:
+async def test_stopping_closes_the_journal_even_if_an_earlier_step_fails() -> None:
     async with InProcessCluster() as cluster:
         runtime = cluster[A].release()
         closed: list[str] = []
@@ -437,7 +437,7 @@ async def test_random_crashes_lose_no_acknowledged_push_and_apply_no_aborted_one
                     continue
                 {COMMITTED: committed, OutcomeKind.ABORTED: aborted}.get(outcome.kind, set()).add(number)
                 if outcome.kind is not COMMITTED:
-                    await asyncio.sleep(0.3)  # refusals are immediate, so do not use up all numbers during an outage
+                    await asyncio.sleep(0.3)  # refusals are immediate; pause so an outage does not use up the numbers
 
         async def crash() -> None:
             for _ in range(6):

@@ -48,7 +48,7 @@ async def test_a_background_task_continues_and_its_traceback_is_logged_at_a_boun
 
 
 @simulated
-async def test_a_replica_that_is_broken_does_not_end_the_failure_detector() -> None:
+async def test_a_replica_that_is_broken_does_not_stop_the_failure_detector() -> None:
     """A state machine that raises when it is notified of a suspected peer must not stop the node's heartbeats."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -124,7 +124,7 @@ async def _outlasts(what: str) -> None:
             await box.start()
             await cluster.settle(20)
             assert rounds > (10 if what == "disk" else 2)
-            if what != "disk":  # /health reads the broken disk property itself
+            if what != "disk":  # /health would itself read the patched disk property
                 assert "internal error in the" in box.service.status.state().problem
         await cluster.settle(70)
         assert box.service.status.state().problem == ""
@@ -149,7 +149,7 @@ async def test_a_rejoin_interrupted_by_a_bug_begins_again(monkeypatch: pytest.Mo
         await until(lambda: cluster[B].service.status.state().standing == "member", 20.0)
 
 
-async def test_a_connection_to_the_broker_outlasts_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_connection_to_the_broker_survives_a_bug(monkeypatch: pytest.MonkeyPatch) -> None:
     rounds = 0
 
     class Broken:

@@ -39,14 +39,14 @@ def other_key(folder: Path) -> None:
         (lambda folder: (folder / "tls.pem").unlink(), "tls.pem cannot be read: No such file"),
     ],
 )
-def test_files_that_cannot_be_used_are_named(tmp_path: Path, damage: Callable[[Path], object], said: str) -> None:
+def test_unusable_files_are_reported_by_name(tmp_path: Path, damage: Callable[[Path], object], said: str) -> None:
     files = certify(tmp_path)
     damage(tmp_path)
     with pytest.raises(CertificateRefused, match=said):
         ServerCertificate(*files)
 
 
-def test_while_only_the_key_is_new_the_old_certificate_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_old_certificate_stays_in_use_while_only_the_key_is_new(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tls, "POLL_S", 0.0)
     served = ServerCertificate(*certify(tmp_path))
     before: ssl.SSLContext = served.context

@@ -1,4 +1,4 @@
-"""Packages call each other by name. A stored function of another package hides a dependency from the import contract."""
+"""Packages call each other by name. Storing another package's function would hide a dependency from the import contract."""
 
 import asyncio
 import inspect
@@ -32,7 +32,7 @@ def kept(thing: object, seen: set[int]) -> Iterator[str]:
 
 
 @simulated
-async def test_packages_keep_only_the_known_functions_of_each_other() -> None:
+async def test_packages_store_only_the_expected_functions_of_other_packages() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await asyncio.sleep(1)
@@ -40,7 +40,7 @@ async def test_packages_keep_only_the_known_functions_of_each_other() -> None:
             "Heartbeats.since",
             "HookEdges.keys",  # an adapter
             "IncomingCopies._copy_marks",  # webhooks and maintenance are one layer
-            "Locator.answer",  # a node answers its own question as it answers a peer's
+            "Locator.answer",  # a node answers its own queries the same way as a peer's
             "NodeService._probe",  # an adapter
             "Nodes._save",  # an adapter
             "Peers.on_change",

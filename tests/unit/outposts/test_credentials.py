@@ -1,4 +1,4 @@
-"""H6: a push reaches its branch if its credential has expired since, and becomes a conflict if it was revoked."""
+"""A push reaches its branch if its credential has since expired, but becomes a conflict if it was revoked (H6)."""
 
 from unittest.mock import patch
 
@@ -57,7 +57,7 @@ async def arrived(w):
 @pytest.mark.parametrize(
     "stamped", [pytest.param(True, id="level 3"), pytest.param(False, id="level 2", marks=[pytest.mark.slow, pytest.mark.long])]
 )
-async def test_the_cleanup_of_an_expired_token_is_no_revocation(tmp_path, stamped):
+async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(tmp_path, stamped):
     async with world(tmp_path) as w:
         await w.add_outpost()
         await w.site.edit({"eve": {"kind": "user"}, "acme": {"members": {"eve": "write"}}})
@@ -98,7 +98,7 @@ async def test_the_cleanup_of_an_expired_token_is_no_revocation(tmp_path, stampe
 
 
 async def test_a_revoked_credential_cannot_write_under_the_name_of_its_successor(tmp_path):
-    """The outpost is cut off, so it accepts the old credentials even after their names have passed to new ones."""
+    """The outpost is partitioned, so it accepts the old credentials even after new credentials have reused their names."""
     async with world(tmp_path) as w:
         await w.add_outpost()
 

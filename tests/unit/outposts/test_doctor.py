@@ -1,4 +1,4 @@
-"""What ``doctor`` says about an outpost that cannot go on without a person."""
+"""What ``doctor`` reports about an outpost that needs an operator's help to continue."""
 
 import asyncio
 import os
@@ -21,7 +21,7 @@ from tests.unit.outposts.test_reconciler import resolved
 
 
 async def findings(w, nodes=None, who="ada"):
-    """As on the machine of a local cluster."""
+    """Runs doctor's outpost check as it would run on the machine of a local cluster."""
 
     def check():
         places = [ClusterNode(node, int(w.site.url(node).rpartition(":")[2]), w.site.folder) for node in nodes or w.regions]
@@ -41,7 +41,7 @@ def limit_packs(w, node, size_bytes):
     w.cluster[node].store._shared.limits = git.limits
 
 
-async def test_a_backlog_above_the_pack_limit_and_a_lasting_failure_are_problems(tmp_path):
+async def test_a_backlog_above_the_pack_limit_and_a_persistent_failure_are_reported(tmp_path):
     program = tmp_path / "pre-receive"
     program.write_text("#!/bin/sh\n")
     program.chmod(0o755)
@@ -83,7 +83,7 @@ async def test_a_backlog_above_the_pack_limit_and_a_lasting_failure_are_problems
         assert (found.state, found.fix.endswith(f"gitquorum repo conflicts {WEB}")) == ("problem", True)
 
 
-async def test_a_removal_that_waits_for_a_lost_region_ends_with_the_printed_command(tmp_path, capsys):
+async def test_the_printed_command_completes_a_removal_that_waits_for_a_lost_region(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost()
         near, key, home = w.leader(), w.outpost().id, w.site.service

@@ -15,7 +15,7 @@ from tests.unit.api.test_forwarding import ssh_port
 
 
 async def conflict(w, ada, bob, branch="main"):
-    """Moves the branch at both ends. Returns the conflict ref and its value."""
+    """Moves the branch both at home and at the outpost. Returns the conflict ref and its value."""
     with w.paused():
         await ada.commit(f"us-{branch}")
         theirs = await bob.commit(f"eu-{branch}")
@@ -35,7 +35,7 @@ def refs_of(w, name):
     return {ref: each.oid for ref, each in registry(w.cluster[A].runtime).peek(name).register.refs.items()}
 
 
-async def test_mirror_pushes_and_imports_keep_conflicts_and_a_named_deletion_works(tmp_path, capsys):
+async def test_mirror_pushes_and_imports_keep_conflicts_and_an_explicit_deletion_works(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())

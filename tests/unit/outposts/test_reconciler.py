@@ -60,7 +60,7 @@ async def test_home_applies_its_current_permissions_rules_and_pre_receive_hook(t
         assert any("bob is disabled" in each["reason"] for each in w.logs if each["event"] == "conflict kept")
 
 
-async def test_large_files_travel_both_ways_and_a_dropped_one_returns_only_with_a_pointer(tmp_path):
+async def test_large_files_are_copied_both_ways_and_a_dropped_file_returns_only_with_a_pointer(tmp_path):
     """Large files are copied first, so that no pointer lacks its file (H9)."""
 
     async def upload(node, content):
@@ -110,7 +110,7 @@ async def test_the_later_push_wins_whichever_outpost_reconciles_first(tmp_path):
         assert await w.equal("eu", "asia") == winners | {kept("a", hers, "asia"): hers, kept("b", his, "asia"): his}
 
 
-async def test_manual_holds_the_branch_until_it_is_merged_at_home(tmp_path, capsys):
+async def test_the_manual_policy_holds_the_branch_until_it_is_merged_at_home(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost(policy="manual")
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
@@ -162,7 +162,7 @@ async def test_reconciliation_handles_ref_name_clashes_tags_paging_and_a_lost_re
         assert (lost[0].kind, w.register("eu").head) == (OutcomeKind.COMMITTED, "refs/heads/trunk")
 
 
-async def test_a_ref_that_home_refuses_delays_no_other_in_either_direction(tmp_path):
+async def test_a_ref_that_home_refuses_delays_no_other_ref_in_either_direction(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
@@ -184,7 +184,7 @@ async def test_a_ref_that_home_refuses_delays_no_other_in_either_direction(tmp_p
         assert "refs/heads/large" in await w.equal()
 
 
-async def test_an_outpost_promises_no_freshness_hides_its_refs_and_counts_for_quotas(tmp_path):
+async def test_an_outpost_promises_no_freshness_hides_its_refs_and_counts_toward_quotas(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob, refs = await w.clone("ada", A), await w.clone("bob", w.leader()), f"/repos/{WEB}/refs"
@@ -199,7 +199,7 @@ async def test_an_outpost_promises_no_freshness_hides_its_refs_and_counts_for_qu
             assert await w.site.service.quotas.count("acme") > 20_000
 
 
-async def test_what_reaches_a_repository_in_the_trash_moves_no_branch(tmp_path):
+async def test_a_push_that_reaches_a_trashed_repository_moves_no_branch(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
         bob = await w.clone("bob", w.leader())
@@ -211,7 +211,7 @@ async def test_what_reaches_a_repository_in_the_trash_moves_no_branch(tmp_path):
         assert w.refs() == {MAIN: w.first, kept("main", tip): tip}
 
 
-async def test_an_outpost_is_removed_only_after_it_stops_accepting_pushes_and_all_reach_home(tmp_path):
+async def test_an_outpost_is_removed_only_after_it_stops_accepting_pushes_and_has_sent_them_all_home(tmp_path):
     """Removing an outpost loses no push unless an operator accepts the loss (H11)."""
     async with world(tmp_path, ("us", "eu", "asia")) as w:
         await w.add_outpost(), await w.add_outpost("asia")

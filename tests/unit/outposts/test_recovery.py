@@ -1,4 +1,4 @@
-"""An outpost, or its home, loses its majority for good. Whatever a surviving node has of it keeps a ref (H12)."""
+"""An outpost or its home permanently loses its majority. Any of its data on a surviving node stays reachable (H12)."""
 
 import asyncio
 import json
@@ -26,7 +26,7 @@ async def refs_of(shell, name):
 
 
 async def remove(w, node, through):
-    """A removal is refused while a recovered repository is being handed over, so this tries again."""
+    """Removes the node with retries, because a removal is refused while a recovered repository is being handed over."""
     async with asyncio.timeout(30):
         while True:
             with suppress(NodeChangeRefused):

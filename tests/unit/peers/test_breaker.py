@@ -26,7 +26,7 @@ class Changes:
         self.told.append(self.breakers.open)
 
 
-def test_failures_in_a_row_open_the_circuit_and_an_answer_between_them_does_not() -> None:
+def test_consecutive_failures_open_the_circuit_and_an_answer_resets_the_count() -> None:
     changes = Changes()
     for at in range(FAILURES_MAX - 1):
         changes.breakers.failed(B, "no answer", at, at + 0.5)
@@ -43,8 +43,8 @@ def test_failures_in_a_row_open_the_circuit_and_an_answer_between_them_does_not(
     assert changes.told == [{B}]
 
 
-def test_a_request_that_fails_while_others_are_answered_says_nothing_about_the_peer() -> None:
-    """An example is a vote that waits for missing history until its deadline."""
+def test_a_request_that_fails_while_others_are_answered_does_not_count_against_the_peer() -> None:
+    """For example, a vote may wait for missing history until its deadline."""
     changes = Changes()
     for at in range(3 * FAILURES_MAX):
         changes.breakers.answered(B, 0.0, at + 1.0)
@@ -78,8 +78,8 @@ def test_a_slow_peer_is_skipped_only_if_another_answers_and_a_quorum_is_left() -
     assert changes.breakers.open == {B}, "two of three cannot both be skipped"
 
 
-def test_a_slow_peer_is_waited_for_again_once_the_other_is_gone() -> None:
-    """Otherwise it would be skipped for up to eight more seconds, and pushes refused although two of three nodes are up."""
+def test_a_slow_peer_is_waited_for_again_once_the_other_peer_is_down() -> None:
+    """Otherwise the peer would be skipped for up to eight more seconds, and pushes would fail with two of three nodes up."""
     suspected: set[NodeId] = set()
     both = Breakers((B, C), needed=2, suspected=lambda: frozenset(suspected), on_change=lambda: None)
     both.answered(C, 0.01, 2.0)
@@ -92,7 +92,7 @@ def test_a_slow_peer_is_waited_for_again_once_the_other_is_gone() -> None:
     assert both.open == {B}
 
 
-def test_a_quick_ping_after_the_pause_begins_a_trial_that_good_answers_end() -> None:
+def test_a_fast_ping_after_the_pause_starts_a_trial_and_good_answers_close_the_circuit() -> None:
     changes = Changes()
     for _ in range(FAILURES_MAX):
         changes.breakers.failed(B, "refused", 0.0, 0.0)
@@ -132,8 +132,8 @@ def test_a_trial_that_fails_doubles_the_pause_up_to_a_bound() -> None:
     assert changes.breakers.opened(B) == 9
 
 
-def test_peers_that_are_far_away_come_back_after_an_outage() -> None:
-    """Every ping exceeds the threshold for slowness. Skipping both peers for ever would block all writes."""
+def test_distant_peers_are_used_again_after_an_outage() -> None:
+    """Every ping is slow enough to exceed the threshold. Skipping both peers permanently would block all writes."""
     changes = Changes()
     for peer in (B, C):
         for _ in range(FAILURES_MAX):
@@ -186,7 +186,7 @@ async def push_for(cluster: InProcessCluster, seconds: float, numbers: "list[int
 
 @pytest.mark.parametrize("delay_s", [3.0, 0.6, None], ids=["3 s late", "0.6 s late", "frozen"])
 @simulated
-async def test_a_slow_or_frozen_peer_slows_only_the_first_pushes_and_comes_back_by_itself(delay_s: float | None) -> None:
+async def test_a_slow_or_frozen_peer_delays_only_the_first_pushes_and_recovers_by_itself(delay_s: float | None) -> None:
     """A delay of 0.6 s is within the heartbeat timeout, so only the breaker can notice it."""
     numbers: list[int] = []
     async with InProcessCluster() as cluster:
@@ -242,7 +242,7 @@ async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
 
 
 @simulated
-async def test_a_peer_that_answers_only_pings_is_given_up_and_seldom_tried_again() -> None:
+async def test_a_peer_that_answers_only_pings_is_skipped_and_rarely_retried() -> None:
     """The quorum does not shrink: once the second peer is down too, nothing is committed."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)

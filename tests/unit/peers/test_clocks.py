@@ -1,4 +1,4 @@
-"""A single wrong clock causes no data to be removed, and is reported."""
+"""A single wrong clock is reported, and never causes data to be removed."""
 
 import asyncio
 from pathlib import Path
@@ -21,7 +21,7 @@ DAY_MS = 86_400_000
 
 
 def set_clocks(cluster, *days):
-    """Sets each node's clock ahead by ``days``. The clocks also differ by a second, so equal timestamps must be copies."""
+    """Sets each node's clock ahead by ``days``. The clocks also differ by a second, so only copied timestamps are equal."""
     for number, (node, ahead) in enumerate(zip(cluster.nodes, days, strict=True)):
         cluster[node].clock.ahead_ms = ahead * DAY_MS + 1000 * number
 
@@ -52,7 +52,7 @@ async def sweep(cluster, node=C):
         pytest.param((0, 0, 0), (15, 15, 15), B, False, id="old, with a node down"),
     ],
 )
-async def test_a_sweep_removes_only_what_a_majority_finds_old(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
+async def test_a_sweep_removes_only_data_that_is_old_by_most_clocks(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     async with InProcessCluster(disks=tmp_path) as cluster:
         set_clocks(cluster, *at_push)
@@ -82,7 +82,7 @@ async def test_a_timestamp_copied_from_a_wrong_clock_does_not_count_as_independe
         assert cluster.network.sent[A, History.__name__] >= 2
 
 
-async def test_a_sweep_is_refused_if_no_peer_tells_the_time(tmp_path, monkeypatch):
+async def test_a_sweep_is_refused_if_no_peer_reports_its_time(tmp_path, monkeypatch):
     monkeypatch.setattr("node.peers.clocks.TIMEOUT_S", 0.05)
     async with InProcessCluster(disks=tmp_path, suspect_after_s=30) as cluster:
         await deleted_branch(cluster)
@@ -93,7 +93,7 @@ async def test_a_sweep_is_refused_if_no_peer_tells_the_time(tmp_path, monkeypatc
 
 
 @simulated
-async def test_history_is_compressed_by_the_time_of_a_majority_and_not_while_cut_off(monkeypatch):
+async def test_history_compression_uses_the_time_of_a_majority_and_pauses_during_a_partition(monkeypatch):
     cutoffs = []
 
     async def compressible(after, limit):

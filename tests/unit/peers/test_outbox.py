@@ -201,7 +201,7 @@ async def test_a_reply_is_accepted_once_and_only_for_its_own_request() -> None:
 
 
 @simulated
-async def test_a_reply_after_its_deadline_is_dropped() -> None:
+async def test_a_reply_that_arrives_after_its_deadline_is_dropped() -> None:
     here = await desk()
     soon, later = [*await here.asked(claim(), wait_s=1.0), *await here.asked(claim(), wait_s=5.0)]
     await asyncio.sleep(1.0 + POLL_S)
@@ -215,7 +215,7 @@ async def test_a_reply_after_its_deadline_is_dropped() -> None:
 
 
 @simulated
-async def test_a_peer_is_doubted_after_150_ms_of_silence_and_at_the_deadline() -> None:
+async def test_a_peer_is_doubted_after_150_ms_of_silence_and_again_at_the_deadline() -> None:
     here = await desk()
     await here.asked(claim(), wait_s=1.0)
     (answered,) = await here.asked(claim(), to=THREE)
@@ -229,7 +229,7 @@ async def test_a_peer_is_doubted_after_150_ms_of_silence_and_at_the_deadline() -
 
 
 @simulated
-async def test_a_peer_that_leaves_requests_unanswered_gets_none_any_more() -> None:
+async def test_a_peer_that_leaves_requests_unanswered_is_sent_no_more_requests() -> None:
     here = await desk()
     for _ in range(FAILURES_MAX):
         assert len(await here.asked(claim(), wait_s=1.0)) == 1
@@ -269,7 +269,7 @@ async def test_an_undeliverable_envelope_counts_as_one_failure_and_cancels_no_re
 
 @simulated
 async def test_a_recovered_peer_gets_messages_immediately_despite_earlier_losses() -> None:
-    """Requests lost with a connection neither occupy the breaker's trial slots nor count again at their deadline."""
+    """Requests that were lost with a connection do not occupy the breaker's trial slots, or fail again at their deadline."""
     here = await desk()
     lost = await here.asked(*(claim(round_=number) for number in range(1, 9)), wait_s=2.0)
     for _ in range(FAILURES_MAX):
@@ -323,7 +323,7 @@ async def test_an_error_while_checking_deadlines_does_not_stop_later_checks(monk
 
 
 @simulated
-async def test_beyond_the_bound_on_waiting_requests_nothing_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_nothing_is_sent_while_too_many_requests_are_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outbox, "WAITING_MAX", 3)
     here = await desk()
     sent = await here.asked(*(claim(round_=number) for number in range(1, 6)))
@@ -334,7 +334,7 @@ async def test_beyond_the_bound_on_waiting_requests_nothing_is_sent(monkeypatch:
 
 
 @simulated
-async def test_beyond_the_bound_on_unanswered_requests_further_ones_are_ignored_for_a_while() -> None:
+async def test_new_requests_are_ignored_for_a_while_if_too_many_are_unanswered() -> None:
     here = await desk()
     batch = [TaggedMessage(str(number), claim("node-2", 100 + number)) for number in range(OWED_MAX + 1)]
     here.outbox.deliver(TWO, batch)

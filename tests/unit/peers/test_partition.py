@@ -1,4 +1,4 @@
-"""A drill's partition blocks traffic in both directions, ends by itself, and is available only if it is enabled."""
+"""A partition started for a drill blocks traffic in both directions and ends automatically. Drills must be enabled."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -20,7 +20,7 @@ from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, simul
 
 
 @simulated
-async def test_the_gate_opens_by_itself_at_its_time_and_at_the_latest_after_a_minute() -> None:
+async def test_the_gate_opens_automatically_when_its_duration_ends_or_after_a_minute_at_most() -> None:
     gate = Isolation()
     assert gate.left_s == 0
     for seconds, ends in ((5.0, 5.0), (1e6, ISOLATION_S_MAX)):
@@ -35,7 +35,7 @@ async def test_the_gate_opens_by_itself_at_its_time_and_at_the_latest_after_a_mi
 
 
 @simulated
-async def test_a_gate_closed_again_counts_from_then_and_an_opened_one_stays_open() -> None:
+async def test_closing_the_gate_again_restarts_its_timer_and_opening_it_cancels_the_timer() -> None:
     gate = Isolation()
     gate.begin(5)
     await asyncio.sleep(4)
@@ -83,7 +83,7 @@ async def test_requests_wait_at_the_gate_and_time_out() -> None:
 
 
 @simulated
-async def test_a_transfer_that_is_cut_on_its_way_stalls() -> None:
+async def test_a_transfer_in_progress_stalls_when_the_gate_closes() -> None:
     gate = Isolation()
     peers, _ = gated(gate)
     got = []
@@ -118,7 +118,7 @@ async def test_incoming_requests_are_neither_handled_nor_answered_during_a_parti
 
 
 @simulated
-async def test_votes_are_lost_at_the_gate_in_both_directions() -> None:
+async def test_votes_are_dropped_at_the_gate_in_both_directions() -> None:
     """Uses the gated transport in a real runtime. The other nodes continue without the isolated one."""
     async with InProcessCluster() as cluster:
         gate = Isolation()
@@ -165,7 +165,7 @@ async def test_a_partition_without_a_valid_duration_is_refused(tmp_path: Path, b
     assert gate.left_s == 0
 
 
-async def test_without_the_setting_there_is_no_such_path(tmp_path: Path) -> None:
+async def test_the_endpoint_does_not_exist_unless_it_is_enabled(tmp_path: Path) -> None:
     served = create_app(FakeService(), make_config(tmp_path))  # type: ignore[arg-type]
     answer = await ask(served, "PUT", "/drill/isolation", json_body={"seconds": 5})
     assert answer.status == 404

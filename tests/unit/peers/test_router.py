@@ -74,7 +74,7 @@ async def test_pushes_continue_over_http_and_return_to_the_broker(fault, after_s
 
 
 @simulated
-async def test_a_frozen_broker_does_not_collect_a_backlog():
+async def test_a_frozen_broker_does_not_accumulate_a_backlog():
     async with with_fallback() as cluster:
         await cluster.create(A)
         lose(cluster)
@@ -87,7 +87,7 @@ async def test_a_frozen_broker_does_not_collect_a_backlog():
 
 
 @simulated
-async def test_copies_that_the_broker_delivers_late_change_nothing():
+async def test_duplicates_that_the_broker_delivers_late_change_nothing():
     async with with_fallback() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 5 if isinstance(message, TransportRequest) else LATENCY_S
@@ -99,7 +99,7 @@ async def test_copies_that_the_broker_delivers_late_change_nothing():
 
 
 @simulated
-async def test_nodes_start_without_the_broker_and_report_it():
+async def test_nodes_start_without_the_broker_and_report_its_absence():
     cluster = with_fallback()
     cluster.network.without_broker(*NODES)
     async with cluster:
@@ -110,7 +110,7 @@ async def test_nodes_start_without_the_broker_and_report_it():
 
 
 @simulated
-async def test_an_older_peer_gets_nothing_over_http_and_the_refusal_says_so():
+async def test_an_older_peer_gets_nothing_over_http_and_the_refusal_explains_why():
     async with with_fallback() as cluster:
         await cluster.create(A)
         await cluster.settle(2)

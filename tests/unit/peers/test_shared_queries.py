@@ -69,7 +69,7 @@ async def test_no_read_gets_an_answer_from_before_it_arrived() -> None:
 
 
 @simulated
-async def test_a_broken_or_slow_repository_does_not_silence_the_others() -> None:
+async def test_a_broken_or_slow_repository_does_not_block_answers_about_the_others() -> None:
     """Each query in a shared request is handled independently (M3)."""
     pair = Pair()
     _, broken, slow, good = reads = pair.reads(["first", "broken", "slow", "good"])
@@ -81,7 +81,7 @@ async def test_a_broken_or_slow_repository_does_not_silence_the_others() -> None
 
 
 @simulated
-async def test_a_query_that_was_left_out_is_asked_again_once_for_all_its_reads() -> None:
+async def test_an_omitted_query_is_retried_once_on_behalf_of_all_its_reads() -> None:
     """Otherwise sixteen reads of one broken repository would count as sixteen failures and open the peer's circuit."""
     pair = Pair()
     _, _, *errors = await asyncio.gather(*pair.reads(["first", "good", *["broken"] * 16]), return_exceptions=True)

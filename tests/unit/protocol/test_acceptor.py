@@ -42,7 +42,7 @@ def run(*ops: Op) -> tuple[AcceptorRecord, WriteVerdict]:
         ([accept(1), promise(1)], REFUSED),
     ],
 )
-def test_v1_promises_rise(ops: list[Op], verdict: WriteVerdict) -> None:
+def test_v1_promised_ballots_only_increase(ops: list[Op], verdict: WriteVerdict) -> None:
     assert run(*ops)[1] is verdict
 
 
@@ -65,7 +65,7 @@ def test_v2_acceptance_is_checked_again_inside_the_write(ops: list[Op], verdict:
     assert run(*ops)[1] is verdict
 
 
-def test_a_late_write_does_not_take_a_promise_back() -> None:
+def test_a_late_write_does_not_revoke_a_promise() -> None:
     """A prepare passes its check and waits for objects, while a newer claim is promised."""
     record, verdict = run(promise(1), promise(5, B), accept(1))
     assert verdict is REFUSED
@@ -73,12 +73,12 @@ def test_a_late_write_does_not_take_a_promise_back() -> None:
     assert record.accepted is None
 
 
-def test_accepting_promises_the_same_ballot() -> None:
+def test_accepting_a_ballot_also_promises_it() -> None:
     record, _ = run(accept(3))
     assert record.promised == record.accepted_ballot == ballot(3)
 
 
-def test_v4_accepting_no_change_keeps_the_ballot() -> None:
+def test_v4_accepting_an_abort_keeps_the_ballot() -> None:
     record, verdict = run(accept(1), accept(1, None, attempt=2))
     assert verdict is DONE
     assert record.accepted == Accepted(ballot(1, A, 2), BASE, None)
@@ -86,7 +86,7 @@ def test_v4_accepting_no_change_keeps_the_ballot() -> None:
     assert run(accept(1), accept(1, None, attempt=2), accept(1))[1] is REFUSED
 
 
-def test_v5_a_commit_touches_neither_promised_nor_accepted() -> None:
+def test_v5_a_commit_changes_neither_the_promised_nor_the_accepted_field() -> None:
     before, _ = run(accept(4))
     after, verdict = CommitOp(REPOSITORY, ONE).on(before)
     assert verdict is DONE
@@ -104,7 +104,7 @@ def test_v5_a_commit_touches_neither_promised_nor_accepted() -> None:
         ([CommitOp(REPOSITORY, ONE), CommitOp(REPOSITORY, CREATION)], REPEATED),
     ],
 )
-def test_commits_go_one_version_at_a_time(ops: list[Op], verdict: WriteVerdict) -> None:
+def test_commits_advance_one_version_at_a_time(ops: list[Op], verdict: WriteVerdict) -> None:
     assert run(*ops)[1] is verdict
 
 
@@ -128,7 +128,7 @@ HELD = Accepted(ballot(3), BASE, ONE)
         ([], rejoin(4, Accepted(ballot(4), ONE.position, None)), WriteVerdict.MOVED, RECORD.promised, None),
     ],
 )
-def test_r4_rejoining_takes_over_what_is_higher_and_lowers_nothing(
+def test_r4_rejoining_adopts_higher_values_and_never_lowers_a_field(
     before: list[Op], op: RejoinOp, verdict: WriteVerdict, promised: object, accepted: Accepted | None
 ) -> None:
     record, said = run(*before, op)
@@ -141,7 +141,7 @@ def test_a_change_is_in_doubt_if_it_is_accepted_on_the_committed_version() -> No
     assert run(accept(1), CommitOp(REPOSITORY, ONE))[0].in_doubt is None
 
 
-def test_impossible_records_cannot_be_made() -> None:
+def test_invalid_records_cannot_be_constructed() -> None:
     with pytest.raises(ValueError):
         AcceptorRecord(ballot(2), Accepted(ballot(2), BASE, None), ORIGIN)
     with pytest.raises(ValueError):
@@ -161,7 +161,7 @@ ops = st.one_of(
 
 
 @given(st.lists(ops, max_size=12))
-def test_no_order_of_writes_makes_a_record_go_back(many: list[Op]) -> None:
+def test_no_order_of_writes_makes_a_record_regress(many: list[Op]) -> None:
     record = RECORD
     for op in many:
         after, verdict = op.on(record)

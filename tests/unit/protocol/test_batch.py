@@ -46,7 +46,7 @@ def test_a_rejected_request_does_not_affect_the_others() -> None:
     assert [one.txn for one, _ in batch.rejected] == ["t2", "t3", "t4"]
 
 
-def test_a_push_that_is_not_atomic_loses_the_refs_that_do_not_fit() -> None:
+def test_a_non_atomic_push_applies_its_valid_refs_and_rejects_the_others() -> None:
     batch = form(REGISTER, [push("t1", update("a", "-", "x"), update("b", "z", "y"))])
     assert batch.change is not None
     assert [u.ref for u in batch.change.requests[0].updates] == ["refs/heads/a"]
@@ -59,14 +59,14 @@ def test_an_atomic_push_is_all_or_nothing() -> None:
     assert batch.rejected[0][1] == "reference does not exist"
 
 
-def test_deletes_go_first_so_that_a_directory_may_become_a_file() -> None:
+def test_deletions_are_applied_first_so_that_a_directory_may_become_a_file() -> None:
     here = REGISTER.applied(form(REGISTER, [push("t0", update("main", "-", "m"), update("a/b", "-", "x"))]).change or _never())
     batch = form(here, [push("t1", update("a", "-", "y"), update("a/b", "x", "-"))])
     assert batch.change is not None
     assert here.refuses(batch.change) is None
 
 
-def test_one_ref_twice_in_one_push_is_refused() -> None:
+def test_a_push_that_names_one_ref_twice_is_refused() -> None:
     batch = form(REGISTER, [push("t1", update("a", "-", "x"), update("a", "x", "y"))])
     assert batch.included[0].rejections == ((RefName("refs/heads/a"), "multiple updates for one ref"),)
 
@@ -91,7 +91,7 @@ def test_an_absent_repository_refuses_writes_and_an_existing_one_refuses_creatio
     assert form(REGISTER, [whole(ChangeKind.CREATE, "t1")]).rejected[0][1] == "alice/project exists"
 
 
-def test_after_a_no_vote_requests_are_proposed_one_at_a_time() -> None:
+def test_after_a_rejecting_vote_requests_are_proposed_one_at_a_time() -> None:
     again = [one.again(alone=True) for one in (pending("t1", "a"), pending("t2", "b"))]
     batch = form(REGISTER, again)
     assert batch.change is not None
@@ -99,7 +99,7 @@ def test_after_a_no_vote_requests_are_proposed_one_at_a_time() -> None:
     assert [one.txn for one in batch.left] == ["t2.2"]
 
 
-def test_a_change_is_bounded() -> None:
+def test_the_size_of_a_change_is_limited() -> None:
     batch = form(REGISTER, [pending(f"t{n}", f"b{n}") for n in range(REQUESTS_PER_CHANGE_MAX + 3)])
     assert (len(batch.included), len(batch.left)) == (REQUESTS_PER_CHANGE_MAX, 3)
     heavy = [pending(f"t{n}", f"b{n}") for n in range(3)]
@@ -115,7 +115,7 @@ def test_a_first_push_of_another_branch_moves_head() -> None:
     assert REGISTER.applied(batch.change).head == "refs/heads/master"
 
 
-def test_the_default_branch_moves_without_a_push_and_the_old_one_may_go() -> None:
+def test_the_default_branch_moves_without_a_push_and_the_old_one_may_be_deleted() -> None:
     batch = form(
         REGISTER, [pending("t1", "main"), pending("t2", "b"), push("t3", head="b"), push("t4", update("main", "t1", "-"))]
     )
@@ -125,7 +125,7 @@ def test_the_default_branch_moves_without_a_push_and_the_old_one_may_go() -> Non
     assert (after.head, list(after.refs)) == ("refs/heads/b", ["refs/heads/b"])
 
 
-def test_the_default_branch_moves_to_a_branch_that_exists() -> None:
+def test_the_default_branch_moves_only_to_an_existing_branch() -> None:
     here = REGISTER.applied(form(REGISTER, [pending("t1", "main")]).change or _never())
     batch = form(here, [push("t2", head="b"), push("t3", update("c", "-", "x"), head="b")])
     assert [reason for _, reason in batch.rejected] == ["refs/heads/b is not a branch here: push it first"]
@@ -135,7 +135,7 @@ def test_the_default_branch_moves_to_a_branch_that_exists() -> None:
     assert here.applied(batch.change or _never()).head == "refs/heads/main"
 
 
-def test_each_try_has_its_own_id() -> None:
+def test_each_attempt_has_its_own_id() -> None:
     first = pending("t1", "a")
     assert [first.again().txn, first.again().again().txn] == ["t1.2", "t1.3"]
 
@@ -146,7 +146,7 @@ pushes = st.lists(st.tuples(st.lists(updates, max_size=3), st.booleans(), heads)
 
 
 @given(pushes)
-def test_forming_one_batch_equals_applying_one_by_one(many: list[tuple[list[RefUpdate], bool, str]]) -> None:
+def test_a_batch_has_the_same_effect_as_its_requests_in_sequence(many: list[tuple[list[RefUpdate], bool, str]]) -> None:
     waiting = [push(f"t{n}", *each, atomic=atomic, head=head) for n, (each, atomic, head) in enumerate(many)]
     together = form(REGISTER, waiting)
     assert len(together.included) + len(together.rejected) == len(waiting)

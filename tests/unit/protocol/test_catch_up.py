@@ -1,4 +1,4 @@
-"""A node learns only a proven chain that continues its own. A different history is never treated as newer (R2)."""
+"""A node learns only a proven chain that extends its own history. A different history is never treated as newer (R2)."""
 
 from dataclasses import replace
 
@@ -42,17 +42,17 @@ def test_a_position_known_to_be_committed_proves_the_chain_below_it() -> None:
     assert steps(BASE, uncertified, flaw, [change("other").position]) == []
 
 
-def test_what_is_known_already_is_skipped() -> None:
+def test_already_known_changes_are_skipped() -> None:
     assert [step.change for step in steps(ONE.position, page(ONE, TWO), flaw)] == [TWO]
 
 
-def test_another_digest_at_our_version_is_divergence() -> None:
+def test_a_different_digest_at_the_local_version_is_a_divergence() -> None:
     with pytest.raises(HistoryRefused) as refused:
         steps(change("other").position, page(ONE, TWO), flaw)
     assert refused.value.divergent
 
 
-def test_another_digest_at_our_version_is_an_alarm_even_with_nothing_newer() -> None:
+def test_a_different_digest_at_the_local_version_raises_an_alarm_even_without_newer_changes() -> None:
     with pytest.raises(HistoryRefused) as refused:
         steps(change("other").position, page(ONE), flaw)
     assert refused.value.divergent
@@ -64,7 +64,7 @@ def test_a_gap_is_refused() -> None:
     assert not refused.value.divergent
 
 
-def test_a_chain_on_another_base_is_divergence() -> None:
+def test_a_chain_on_a_different_base_is_a_divergence() -> None:
     with pytest.raises(HistoryRefused) as refused:
         steps(BASE, page(ONE, change("t3", change("other").position)), flaw)
     assert refused.value.divergent

@@ -1,4 +1,4 @@
-"""A certificate is a quorum of yes-change signatures at one ballot plus its owner's decision on the same tuple."""
+"""A certificate is a quorum of signed yes votes for a change at one ballot, plus the ballot owner's signed decision."""
 
 from dataclasses import replace
 
@@ -13,7 +13,7 @@ from tests.support.values.machines import VOTERS, A, B, ballot, change
 GOOD = founding_certificate(change("t1"), VOTERS)
 
 
-def test_a_full_certificate_has_no_flaw() -> None:
+def test_a_complete_certificate_is_valid() -> None:
     assert GOOD.flaw(VOTERS, genuine) is None
     assert replace(GOOD, votes=GOOD.votes[:2]).flaw(VOTERS, genuine) is None
 

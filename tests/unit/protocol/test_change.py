@@ -45,7 +45,7 @@ def test_any_difference_changes_the_digest(other: Change) -> None:
     st.integers(0, 7),
     st.text("xyz", min_size=1, max_size=3),
 )
-def test_digest_chain_tells_two_histories_apart_for_ever(txns: list[str], where: int, other: str) -> None:
+def test_chained_digests_of_diverged_histories_never_match(txns: list[str], where: int, other: str) -> None:
     def chain(names: list[str]) -> list[Position]:
         positions, here = [], BASE
         for n, name in enumerate(names):
@@ -59,12 +59,12 @@ def test_digest_chain_tells_two_histories_apart_for_ever(txns: list[str], where:
     assert all(ours != theirs for ours, theirs in zip(one[where:], two[where:], strict=True))
 
 
-def test_packs_are_named_once() -> None:
+def test_a_change_lists_each_pack_once() -> None:
     requests = tuple(replace(change(txn).requests[0], packs=(pack("p"), pack(txn))) for txn in ("t1", "t2"))
     assert replace(change("t1"), requests=requests).packs == (pack("p"), pack("t1"), pack("t2"))
 
 
-def test_a_creation_and_nothing_else_carries_name_and_voters() -> None:
+def test_only_a_creation_carries_a_name_and_voters() -> None:
     request = Request(TxnId("t"), "alice", A, 0)
     for kind, name, voters in (
         (ChangeKind.CREATE, "", VOTERS),
@@ -86,7 +86,7 @@ def test_bad_updates_are_refused(ref: str, old: str, new: str) -> None:
         RefUpdate(RefName(ref), Oid(old), Oid(new))
 
 
-def test_bounds_hold() -> None:
+def test_size_limits_are_enforced() -> None:
     with pytest.raises(ValueError):
         replace(change("t1"), requests=())
     with pytest.raises(ValueError):

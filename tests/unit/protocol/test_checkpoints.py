@@ -32,7 +32,7 @@ def joining(joined: str, *replaced: str) -> Pending:
     return Pending.of(Submitted(ChangeKind.PACK, request, 2.0))
 
 
-def test_k1_a_change_of_packs_replaces_some_and_moves_no_ref() -> None:
+def test_k1_a_repack_replaces_some_packs_and_moves_no_ref() -> None:
     before = pushed("a", "b", "c")
     joined = form(before, [joining("j", "a", "b")]).change
     assert joined is not None
@@ -53,7 +53,7 @@ def test_k1_a_push_replaces_no_pack() -> None:
         Change(REGISTER.repository, REGISTER.position, ChangeKind.UPDATE, (joining("j", "a").submitted.request,))
 
 
-def test_k6_a_voter_that_computes_another_value_says_no() -> None:
+def test_k6_a_voter_that_computes_a_different_value_votes_no() -> None:
     effects = voter_harness().request(prepare(replace(change("t1"), value=WRONG.value_after(change("t1")))))
     (vote,) = replies(effects)
     assert isinstance(vote, Vote)
@@ -62,6 +62,6 @@ def test_k6_a_voter_that_computes_another_value_says_no() -> None:
 
 
 @pytest.mark.parametrize(("register", "alarms"), [(REGISTER, 0), (WRONG, 1)])
-def test_k6_a_replica_with_another_value_than_a_quorum_is_set_aside(register: Register, alarms: int) -> None:
+def test_k6_a_replica_whose_value_differs_from_the_quorum_is_set_aside(register: Register, alarms: int) -> None:
     replica = Replica(*machines(B, RECORD, register, TIMING, now=0.0), register)
     assert len(only(KeepAside, replica.handle(Decided(change("t1"), None), 0.0))) == alarms

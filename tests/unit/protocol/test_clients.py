@@ -68,14 +68,14 @@ class TestQueue:
         batch, answers = clients.next_batch(REGISTER, 0.0)
         assert ([pending.txn for pending in batch.included], told(answers)) == (["t1"], [("late", OutcomeKind.ABORTED)])
 
-    def test_what_was_never_sent_is_refused_at_its_deadline(self, clients: Clients) -> None:
+    def test_an_unsent_request_is_refused_at_its_deadline(self, clients: Clients) -> None:
         add(clients, "t1")
         assert clients.deadlines == [DEADLINE]
         (answer,) = clients.on_time(DEADLINE, lambda: "no majority")
         assert (answer.outcome.kind, answer.outcome.reason, answer.outcome.sent) == (OutcomeKind.ABORTED, "no majority", False)
         assert not clients.waiting
 
-    def test_a_request_keeps_waiting_while_other_changes_commit_up_to_a_limit(self, clients: Clients) -> None:
+    def test_a_request_waits_longer_while_other_changes_commit_but_only_up_to_a_limit(self, clients: Clients) -> None:
         clients.add(Pending.of(replace(submitted("t1"), patient_until=5.0)))
         for now in (1.0, 2.5, 4.0):
             clients.on_committed(committed(change("other")), None, now)
@@ -95,7 +95,7 @@ class TestQueue:
         (answer,) = clients.fail_fast()
         assert answer.outcome.reason == "quorum not reachable (1/2): node-2 unreachable, node-3 unreachable; nothing was sent"
 
-    def test_a_request_that_was_not_accepted_locally_leads_the_next_change(self, clients: Clients) -> None:
+    def test_a_request_that_was_not_accepted_locally_is_first_in_the_next_change(self, clients: Clients) -> None:
         add(clients, "t1")
         propose(clients)
         add(clients, "t2")
@@ -104,7 +104,7 @@ class TestQueue:
 
 
 class TestDoubt:
-    def test_unknown_is_reported_once_and_the_change_stays_in_doubt(self, clients: Clients) -> None:
+    def test_an_unknown_outcome_is_reported_once_and_the_change_stays_in_doubt(self, clients: Clients) -> None:
         add(clients, "t1")
         propose(clients)
         assert clients.on_time(DEADLINE, lambda: "") == []

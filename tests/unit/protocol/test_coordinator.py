@@ -27,7 +27,7 @@ def told(effects: list[Effect]) -> list[tuple[str, OutcomeKind]]:
 
 
 def owning() -> Harness:
-    """Returns a coordinator that owns round 1 and has nothing in flight, since its first push was rejected as stale."""
+    """Returns a coordinator that owns round 1. It has nothing in flight, because its first push was rejected as stale."""
     harness = coordinator_harness()
     harness.feed(submitted("t0", old="x"))
     harness.receive(promise())
@@ -44,7 +44,7 @@ def preparing(txn: str = "t1", deadline_at: float = DEADLINE) -> Harness:
 
 
 def found(record: AcceptorRecord | None = None) -> Harness:
-    """Returns a coordinator that is preparing another node's change, which its claim discovered."""
+    """Returns a coordinator that found another node's change while claiming a round, and is now preparing that change."""
     harness = coordinator_harness()
     harness.feed(SettleNow(BASE.version))
     harness.feed(submitted("mine", 9.0))
@@ -64,10 +64,10 @@ def my_change(harness: Harness) -> object:
 
 
 class TestTable:
-    def test_every_state_has_a_row(self) -> None:
+    def test_every_state_has_a_row_in_the_transition_table(self) -> None:
         assert set(TRANSITIONS) == set(State)
 
-    def test_a_replica_set_aside_proposes_no_more(self) -> None:
+    def test_a_set_aside_replica_stops_proposing(self) -> None:
         assert set(TRANSITIONS[State.SET_ASIDE].values()) == {State.SET_ASIDE}
 
     def test_every_trigger_is_used_and_every_state_is_reachable(self) -> None:
@@ -84,7 +84,7 @@ class TestTable:
 
 
 class TestGroupCommit:
-    def test_c1_one_change_is_in_flight_and_waiting_requests_form_the_next(self) -> None:
+    def test_c1_one_change_is_in_flight_and_waiting_requests_form_the_next_change(self) -> None:
         harness = preparing()
         assert sent(harness.feed(submitted("t2")) + harness.feed(submitted("t3"))) == []
         harness.receive(vote(change("t1")))
@@ -96,7 +96,7 @@ class TestGroupCommit:
         out = harness.feed(submitted("t1", old="x"))
         assert (told(out), sent(out), state(harness)) == ([("t1", OutcomeKind.REJECTED)], [], State.OWNING)
 
-    def test_c1_after_a_no_vote_the_batch_is_retried_one_request_at_a_time(self) -> None:
+    def test_c1_after_a_rejecting_vote_the_batch_is_retried_one_request_at_a_time(self) -> None:
         harness = preparing("t0x")
         harness.feed(submitted("t1"))
         harness.feed(submitted("t2"))
@@ -164,7 +164,7 @@ class TestOwning:
         assert TIMING.resend_s in wake_times(out)
         assert sent(harness.tick(TIMING.resend_s)) == [("claim", B), ("claim", C)]
 
-    def test_a_claim_that_nobody_answers_is_given_up_and_tried_at_a_higher_round(self) -> None:
+    def test_an_unanswered_claim_is_abandoned_and_retried_at_a_higher_round(self) -> None:
         harness = coordinator_harness()
         harness.feed(submitted("t1", 30.0))
         harness.tick(DEADLINE)
@@ -176,7 +176,7 @@ class TestOwning:
 
 
 class TestAfterAClaim:
-    def test_c3_it_catches_up_to_the_highest_committed_version_first(self) -> None:
+    def test_c3_the_coordinator_catches_up_to_the_highest_committed_version_first(self) -> None:
         harness = coordinator_harness()
         harness.feed(submitted("t2"))
         ahead = replace(promise(), committed=change("t1").position)
@@ -186,7 +186,7 @@ class TestAfterAClaim:
         assert harness.record.in_doubt is not None
         assert harness.record.in_doubt.base == ahead.committed
 
-    def test_c3_another_digest_at_the_local_version_is_an_alarm(self) -> None:
+    def test_c3_a_different_digest_at_the_local_version_raises_an_alarm(self) -> None:
         harness = coordinator_harness()
         harness.learn(change("t1"))
         harness.feed(submitted("t2"))
@@ -212,7 +212,7 @@ class TestAfterAClaim:
         out = harness.feed(ObjectsStaged(change("lost").position.digest, "nobody has them"))
         assert (state(harness), sent(out), harness.record.accepted) == (State.WAITING, [], None)
 
-    def test_c3_the_highest_ballot_counts(self) -> None:
+    def test_c3_the_change_with_the_highest_ballot_is_chosen(self) -> None:
         harness = coordinator_harness(accepted(1, A, "low"))
         harness.feed(submitted("mine", 9.0))
         harness.receive(replace(promise(accepted(1, B, "high"), 2)))
@@ -220,13 +220,13 @@ class TestAfterAClaim:
         assert my_change(harness) == change("high")
 
     @pytest.mark.parametrize("now", [DEADLINE + 1, 60.0])
-    def test_c3_a_found_change_is_never_aborted_and_never_replaced_by_none(self, now: float) -> None:
+    def test_c3_a_found_change_is_never_aborted_even_after_the_deadline(self, now: float) -> None:
         harness = found()
         out = harness.tick(now)
         assert (state(harness), sent(out)) == (State.PREPARING, [("prepare", B), ("prepare", C)])
         assert my_change(harness) == change("lost")
 
-    def test_c3_a_found_change_is_kept_even_if_no_votes_rule_out_a_quorum(self) -> None:
+    def test_c3_a_found_change_is_kept_even_if_rejecting_votes_rule_out_a_quorum(self) -> None:
         harness = found()
         for peer in (B, C):
             harness.receive(vote(change("lost"), kind=VoteKind.NO, reason="objects"), peer)
@@ -243,7 +243,7 @@ class TestAfterAClaim:
         harness.tick(60.0)
         assert (state(harness), my_change(harness)) == (State.PREPARING, change("mine"))
 
-    def test_c3_none_is_proposed_where_a_lower_record_carries_a_change(self) -> None:
+    def test_c3_an_abort_is_proposed_if_only_a_lower_ballot_carries_a_change(self) -> None:
         harness = coordinator_harness(accepted(1, A, "low"))
         harness.feed(submitted("mine", 9.0))
         out = harness.receive(promise(accepted(1, C, None), 2))
@@ -251,7 +251,7 @@ class TestAfterAClaim:
         out = harness.receive(vote(None, 2))
         assert [effect.change for effect in only(Aborted, out)] == [change("low")]
 
-    def test_c3_settling_proposes_none_even_if_nothing_was_found(self) -> None:
+    def test_c3_settling_proposes_an_abort_even_if_nothing_was_found(self) -> None:
         harness = coordinator_harness()
         harness.feed(SettleNow(BASE.version))
         assert sent(harness.receive(promise())) == [("abort", B), ("abort", C)]
@@ -279,7 +279,7 @@ class TestDecision:
         assert ("commit", B) in sent(out)
         assert ("commit", C) in sent(out)
 
-    def test_c4_the_client_waits_only_a_moment_for_the_others_votes(self) -> None:
+    def test_c4_the_client_waits_only_a_moment_for_the_remaining_votes(self) -> None:
         harness = preparing()
         assert told(harness.receive(vote(change("t1")))) == []
         assert told(harness.tick(TIMING.grace_s)) == [("t1", OutcomeKind.COMMITTED)]
@@ -316,12 +316,12 @@ class TestDecision:
         assert only(Decide, out) == []
         assert state(harness) is State.STAGING
 
-    def test_j1_the_commit_is_sent_at_the_decision_and_waits_for_no_write(self) -> None:
+    def test_j1_the_commit_is_sent_on_the_decision_without_waiting_for_a_write(self) -> None:
         harness = preparing()
         harness.slow = True
         assert sent(harness.receive(vote(change("t1")))) == [("commit", B), ("commit", C)]
 
-    def test_a_raised_quorum_is_waited_for(self) -> None:
+    def test_the_coordinator_waits_for_a_raised_quorum(self) -> None:
         harness = coordinator_harness(quorum="all")
         harness.feed(submitted("t1"))
         harness.receive(promise())
@@ -337,7 +337,7 @@ class TestAbort:
         assert (state(harness), sent(out)) == (State.ABORTING, [("abort", B), ("abort", C)])
         assert (harness.record.accepted_ballot, my_change(harness)) == (ballot(1, A, 2), None)
 
-    def test_c5_no_votes_that_rule_out_a_quorum_abort_the_change_at_once(self) -> None:
+    def test_c5_rejecting_votes_that_rule_out_a_quorum_abort_the_change_at_once(self) -> None:
         harness = preparing()
         for peer in (B, C):
             harness.receive(vote(change("t1"), kind=VoteKind.NO, reason="disk full"), peer)
@@ -365,7 +365,7 @@ class TestAbort:
         assert told(harness.receive(vote(None, attempt=2))) == [("t1", OutcomeKind.ABORTED)]
 
     @pytest.mark.parametrize("kind", [VoteKind.LAGGING, VoteKind.BEHIND_COORDINATOR, VoteKind.ALREADY_COMMITTED])
-    def test_c5_replies_other_than_no_do_not_abort(self, kind: VoteKind) -> None:
+    def test_c5_replies_other_than_a_rejecting_vote_do_not_abort_the_change(self, kind: VoteKind) -> None:
         harness = preparing()
         for peer in (B, C):
             harness.receive(vote(change("t1"), kind=kind), peer)
@@ -373,7 +373,7 @@ class TestAbort:
         out = harness.receive(replace(vote(change("t1"), kind=kind), committed=change("t9").position))
         assert len(only(CatchUp, out)) == 1
 
-    def test_c5_a_set_aside_voter_counts_as_a_no(self) -> None:
+    def test_c5_a_set_aside_voter_counts_as_voting_no(self) -> None:
         harness = preparing()
         for peer in (B, C):
             harness.receive(refused(1, 1, 1, A, 0, "set aside: alarm"), peer)
@@ -423,7 +423,7 @@ class TestOwnershipLost:
         harness.receive(promise(round_=7))
         assert state(harness) is State.STAGING
 
-    def test_c6_our_own_change_in_doubt_is_aborted_if_none_superseded_it(self) -> None:
+    def test_c6_our_own_change_in_doubt_is_aborted_if_an_abort_superseded_it(self) -> None:
         harness = preparing()
         harness.receive(refused(1, 1, 5, C), C)
         harness.tick(1.0)
@@ -472,12 +472,12 @@ class TestTurns:
         assert state(harness) is State.CLAIMING
 
     @pytest.mark.parametrize(("whose", "then"), [(C, State.CLAIMING), (B, State.WAITING)], ids=["its own", "a found one"])
-    def test_c7_the_turn_of_a_rival_ends_when_it_proposes_its_own_change(self, whose: NodeId, then: State) -> None:
+    def test_c7_a_rivals_turn_ends_when_it_proposes_its_own_change(self, whose: NodeId, then: State) -> None:
         harness = self.overtaken()
         self.proposes(harness, whose)
         assert state(harness) is then
 
-    def test_c7_with_a_quorum_of_all_the_turn_ends_with_the_decision(self) -> None:
+    def test_c7_with_a_unanimous_quorum_the_turn_ends_at_the_decision(self) -> None:
         harness = coordinator_harness(quorum="all")
         harness.feed(submitted("t1", 9.0))
         harness.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
@@ -494,7 +494,7 @@ class TestTurns:
 
 
 class TestFailFast:
-    def test_c8_fewer_than_a_quorum_alive_is_refused_at_once_and_nothing_is_sent(self) -> None:
+    def test_c8_without_a_live_quorum_a_request_is_refused_at_once_and_nothing_is_sent(self) -> None:
         harness = coordinator_harness()
         harness.feed(Suspected(frozenset({B, C})))
         out = harness.feed(submitted("t1"))
@@ -506,7 +506,7 @@ class TestFailFast:
         harness.feed(Suspected(frozenset({C})))
         assert told(harness.receive(vote(change("t1")))) == [("t1", OutcomeKind.COMMITTED)]
 
-    def test_c8_a_quorum_out_of_reach_ends_the_wait(self) -> None:
+    def test_c8_waiting_ends_when_a_quorum_becomes_unreachable(self) -> None:
         harness = preparing()
         harness.feed(Suspected(frozenset({B, C})))
         assert state(harness) is State.ABORTING
@@ -516,14 +516,14 @@ class TestFailFast:
         harness.feed(Suspected(frozenset({C})))
         assert told(harness.feed(submitted("t1"))) == [("t1", OutcomeKind.ABORTED)]
 
-    def test_nobody_waits_longer_than_the_deadline(self) -> None:
+    def test_no_client_waits_longer_than_the_deadline(self) -> None:
         harness = coordinator_harness()
         harness.feed(submitted("t1"))
         assert told(harness.tick(DEADLINE)) == [("t1", OutcomeKind.ABORTED)]
 
 
 class TestSettling:
-    def test_r1_nothing_in_doubt_is_nothing_to_settle(self) -> None:
+    def test_r1_nothing_is_settled_if_nothing_is_in_doubt(self) -> None:
         harness = coordinator_harness()
         harness.feed(SettleNow())
         assert state(harness) is State.IDLE
@@ -532,7 +532,7 @@ class TestSettling:
         harness = coordinator_harness(accepted(1, C, "t9"))
         assert sent(harness.feed(SettleNow())) == [("claim", B), ("claim", C)]
 
-    def test_r5_a_reader_settles_what_it_saw_elsewhere_even_while_the_round_is_owned(self) -> None:
+    def test_r5_a_change_that_a_reader_saw_elsewhere_is_settled_even_while_the_round_is_owned(self) -> None:
         harness = owning()
         assert sent(harness.feed(SettleNow(BASE.version))) == [("abort", B), ("abort", C)]
         harness = coordinator_harness()
@@ -549,7 +549,7 @@ class TestSetAside:
         assert told(harness.tick(DEADLINE + TIMING.abort_s)) == [("t1", OutcomeKind.UNKNOWN)]
         assert wake_times(harness.tick(60.0)) == []
 
-    def test_divergence_on_the_local_disk_is_an_alarm(self) -> None:
+    def test_divergence_on_the_local_disk_raises_an_alarm(self) -> None:
         harness = preparing()
         op = AcceptOp(REPOSITORY, ballot(1), BASE, change("other"))
         assert only(Alarm, harness.foreign(op))[0].set_aside

@@ -46,7 +46,7 @@ EARLIER = replace(EPOCH, boot=4, boot_id="before", writes=98, writes_at_boot=90)
 def test_a_start_that_lacks_writes_reported_by_an_earlier_start_is_never_trusted(
     first: JournalEpoch, second: JournalEpoch
 ) -> None:
-    """In either order of arrival, a late message from the earlier start proves the loss and is itself ignored."""
+    """Whichever message arrives first, the one from the earlier start proves that writes were lost, and is then ignored."""
     counts, known = merge_epochs(None, first)
     assert counts
     counts, known = merge_epochs(known, second)
@@ -79,7 +79,7 @@ def test_epochs_seen_by_several_peers_merge_the_same_in_any_order() -> None:
     for epochs, known in (
         ((honest, EPOCH), EPOCH),
         ((EARLIER, EPOCH), replace(EPOCH, writes=100, lost=True)),
-        ((EARLIER, EPOCH, between), replace(EPOCH, writes=100, lost=True)),  # the last start alone contradicts neither
+        ((EARLIER, EPOCH, between), replace(EPOCH, writes=100, lost=True)),  # the last epoch contradicts neither one alone
         ((EPOCH, replace(EPOCH, boot_id="theirs", writes=90)), replace(EPOCH, boot_id="theirs", writes=100, lost=True)),
         ((EARLIER, EPOCH, rejoined), rejoined),
         ((EPOCH, replace(EPOCH, incarnation=1, lost=True)), EPOCH),

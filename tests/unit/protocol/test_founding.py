@@ -1,4 +1,4 @@
-"""When a new journal founds a cluster, and how two foundings are told apart."""
+"""When a node with a new journal founds a cluster, and how two separately founded clusters are distinguished."""
 
 from collections.abc import Mapping
 
@@ -29,7 +29,7 @@ def member(*founders: str) -> MemberRecord:
         ({B: ("b", NEW), C: ("c", REJOINING)}, Undecided((C,))),
     ],
 )
-def test_a_cluster_is_founded_by_all_or_not_at_all(
+def test_founding_a_cluster_requires_all_members(
     heard: Mapping[NodeId, tuple[str, MemberRecord]], verdict: Found | Lost | Undecided
 ) -> None:
     decided = founding("a", (), (B, C), heard)
@@ -41,7 +41,7 @@ def test_a_cluster_of_one_is_founded_at_once() -> None:
     assert founding("a", (), (), {}) == Found(("a",))
 
 
-def test_a_journal_that_has_heard_of_a_cluster_founds_no_other() -> None:
+def test_a_journal_that_has_heard_of_a_cluster_does_not_found_another_one() -> None:
     assert founding("a", ("x",), (), {}) == Undecided(())
     assert founding("a", ("x",), (B,), {B: ("b", member("a", "b"))}) == Undecided((B,))
 

@@ -74,14 +74,14 @@ def test_a_handover_changes_one_voter_or_grows_from_one_to_three(old, allowed, r
         assert (Handover(voters, voters.successor(new, 0)).objection(voters) is None) == (new in allowed.split()), new
 
 
-def test_a_handover_from_outdated_knowledge_is_rejected():
+def test_a_handover_based_on_outdated_state_is_rejected():
     moved = after(CREATED, ChangeKind.HANDOVER, handover=REPLACE)
     assert formed(moved, ChangeKind.HANDOVER, handover=REPLACE) == "the voters have changed meanwhile"
     back = Handover(moved.voters, moved.voters.successor("abc", 6))
     assert "version 6 of the node list" in formed(moved, ChangeKind.HANDOVER, handover=back)
 
 
-def test_voters_and_label_outlast_a_deletion_and_travel_in_a_snapshot():
+def test_voters_and_label_survive_a_deletion_and_are_included_in_a_snapshot():
     deleted = after(after(CREATED, ChangeKind.LABEL, label=Label(5)), ChangeKind.DELETE)
     moved = after(deleted, ChangeKind.HANDOVER, handover=REPLACE)
     again = moved.applied(change := formed(moved, ChangeKind.CREATE))
@@ -102,7 +102,7 @@ def test_a_handover_cannot_hide_in_another_kind_of_change():
         formed(CREATED, ChangeKind.UPDATE, handover=REPLACE)
 
 
-def test_a_numeric_quorum_stays_possible_for_any_voters():
+def test_a_numeric_quorum_stays_reachable_for_any_number_of_voters():
     assert [VoterSet.of(nodes).quorum("2") for nodes in ("a", "abd", "abcd")] == [1, 2, 3]
 
 
@@ -112,12 +112,12 @@ def test_a_push_queued_behind_a_handover_continues_on_a_remaining_voter():
     assert [report.node for report in push.votes] == ["node-1", "node-2", "node-4"]
 
 
-def test_a_push_queued_behind_a_handover_is_returned_by_a_replaced_voter():
+def test_a_replaced_voter_aborts_a_push_queued_behind_the_handover_and_reports_the_move():
     push = outcomes_of("placed 4 3", "handover node-3 h1 1 2 4", "push node-3 t1 main - a")["t1"]
     assert (push.kind, push.moved) == (OutcomeKind.ABORTED, True)
 
 
-def test_pushes_go_on_if_the_new_voters_are_not_ready():
+def test_pushes_continue_if_the_new_voters_are_not_ready():
     outcomes = outcomes_of("placed 3 1", "cut node-1", "handover node-1 h1 1 2 3", "push node-1 t1 main - a")
     assert outcomes["h1"].reason == "too few of the new voters have caught up (1/2); nothing was sent"
     assert outcomes["t1"].position.version == 2

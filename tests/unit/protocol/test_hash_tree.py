@@ -1,4 +1,4 @@
-"""The hash tree: incremental updates equal a rebuild, equal trees need no queries, and a difference needs only a few."""
+"""The hash tree: updating it matches rebuilding it. Equal trees need no queries, and a difference needs only a few."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -83,7 +83,7 @@ def test_one_difference_needs_as_many_queries_as_the_tree_is_deep() -> None:
     assert costs[100] <= costs[1_000] <= costs[20_000]
 
 
-def test_many_differences_are_asked_for_together() -> None:
+def test_many_differences_are_queried_together() -> None:
     mine, theirs = tree(5_000), tree(5_000)
     for number in range(50):
         theirs.put(RepoId(f"o/r{number * 7}"), position(3))
@@ -92,7 +92,7 @@ def test_many_differences_are_asked_for_together() -> None:
     assert asked <= DEPTH + 1
 
 
-def test_two_digests_at_one_version_are_a_difference_without_a_winner() -> None:
+def test_two_digests_at_one_version_differ_and_neither_counts_as_newer() -> None:
     mine, theirs = tree(3), tree(3)
     theirs.put(RepoId("o/r1"), position(1, mark=7))
     _, (found,) = differences(mine, theirs)

@@ -28,7 +28,7 @@ def preparing() -> Harness:
     return harness
 
 
-def test_the_table_keeps_the_newest_incarnation_of_each_node_and_omits_first_ones() -> None:
+def test_the_table_keeps_the_newest_incarnation_of_each_node_and_omits_first_incarnations() -> None:
     assert merged(((A, 1), (B, 3)), ((B, 2), (C, 2))) == ((B, 3), (C, 2))
     assert newest(((B, 3),), B) == 3
     assert newest(((B, 3),), C) == 1
@@ -50,12 +50,12 @@ def test_a_vote_of_an_old_incarnation_is_ignored_once_its_successor_is_stored() 
     assert len(only(Decide, harness.receive(replace(vote(made("t1")), incarnation=2), B))) == 1
 
 
-def test_a_vote_that_was_counted_is_dropped_when_another_vote_knows_its_successor() -> None:
+def test_a_counted_vote_is_dropped_when_another_vote_reveals_a_newer_incarnation_of_its_sender() -> None:
     harness = preparing()
     harness.receive(YES, B)
     assert "2 yes" in repr(harness.machine)
     assert only(Decide, harness.receive(YES, C, known=((B, 2),))) == []
-    assert "2 yes" in repr(harness.machine)  # this node's and C's
+    assert "2 yes" in repr(harness.machine)  # this node's vote and C's
     assert len(only(Decide, harness.receive(replace(YES, incarnation=2), B))) == 1
 
 

@@ -1,7 +1,7 @@
 """An exhaustive model of an upgrade of three nodes, built on the real rules.
 
-At any moment an operator may finalize (the check of the members may be outdated by then), and restart a node with either
-program, if it opens the journal. A disk may be lost or rolled back. A heartbeat may show anything its sender ever reported.
+At any time, an operator may finalize (possibly after an outdated check of the members), or restart a node with either program,
+if that program can open the journal. A disk may be lost or rolled back. A heartbeat may repeat any earlier state of its sender.
 """
 
 from dataclasses import replace

@@ -39,7 +39,7 @@ def marked() -> Register:
     return register
 
 
-def test_a_voter_refuses_what_was_examined_before_the_mark(marked: Register) -> None:
+def test_a_voter_refuses_a_change_examined_before_the_mark(marked: Register) -> None:
     assert marked.refuses(push(marked, "e", 4)) is None
     assert marked.refuses(push(marked, "e", 0)) == MARKED_MEANWHILE
     assert marked.refuses(replacing(marked, ChangeKind.PACK, pack("c"), pack("d"), marked=0)) == MARKED_MEANWHILE
@@ -66,6 +66,6 @@ def test_the_mark_is_part_of_the_value_and_a_deletion_clears_it(marked: Register
 
 
 @pytest.mark.parametrize("asked", [ASKED, replace(ASKED, keeps_from=1, packs=(pack("a"),))])
-def test_a_mark_says_what_is_kept_and_nothing_else(marked: Register, asked: Request) -> None:
+def test_a_mark_must_specify_what_is_kept_and_carry_no_packs(marked: Register, asked: Request) -> None:
     with pytest.raises(ValueError, match="a mark"):
         change(marked, ChangeKind.MARK, asked)

@@ -21,7 +21,7 @@ from node.protocol.model.names import (
 
 
 @pytest.mark.parametrize("text", ["alice/project", "A/b", "0/9", "a/.github", "a/_infra", "a.b-c_d/e.f", "a/" + "x" * 64])
-def test_good_repository_names(text: str) -> None:
+def test_valid_repository_names_are_accepted(text: str) -> None:
     assert str(RepositoryName.parse(text)) == text
 
 
@@ -60,7 +60,7 @@ def test_good_repository_names(text: str) -> None:
         "a/%2e%2e",
     ],
 )
-def test_bad_repository_names(text: str) -> None:
+def test_invalid_repository_names_are_refused(text: str) -> None:
     with pytest.raises(BadRepositoryName):
         RepositoryName.parse(text)
 
@@ -72,7 +72,7 @@ def test_a_trailing_dot_is_refused_in_new_names_but_accepted_in_old_ones(text: s
         RepositoryName.new(text)
 
 
-def test_names_that_differ_only_by_case_are_one_register() -> None:
+def test_names_that_differ_only_by_case_share_one_register() -> None:
     assert RepositoryName.parse("Alice/Project").key == RepositoryName.parse("alice/project").key
     with pytest.raises(BadRepositoryName):
         check_repo_id("Alice/Project")
@@ -88,7 +88,7 @@ def test_an_owner_follows_the_rules_for_the_first_part_of_a_key() -> None:
 @pytest.mark.parametrize(
     "text", ["refs/heads/main", "refs/tags/v1.0", "refs/notes/commits", "refs/heads/a/b/c", "refs/heads/ä", "refs/heads/@"]
 )
-def test_good_refs(text: str) -> None:
+def test_valid_refs_are_accepted(text: str) -> None:
     assert check_writable_ref(text) == text
 
 
@@ -122,7 +122,7 @@ def test_good_refs(text: str) -> None:
         "refs/heads/" + "x" * 1024,
     ],
 )
-def test_refs_that_git_refuses(text: str) -> None:
+def test_refs_that_git_refuses_are_refused(text: str) -> None:
     with pytest.raises(BadRefName):
         check_ref_format(text)
 
@@ -139,14 +139,14 @@ def test_refs_that_git_refuses(text: str) -> None:
         "refs/conflicts/a",
     ],
 )
-def test_refs_outside_the_writable_namespaces(text: str) -> None:
+def test_refs_outside_the_writable_namespaces_are_refused(text: str) -> None:
     with pytest.raises(BadRefName):
         check_writable_ref(text)
 
 
 @pytest.mark.parametrize("check", [check_node_id, check_txn_id, check_oid, check_digest])
 @pytest.mark.parametrize("text", ["", " ", "a\n", "x" * 200, "/", "A" * 40 + "\n"])
-def test_bad_identifiers(check: object, text: str) -> None:
+def test_invalid_identifiers_are_refused(check: object, text: str) -> None:
     assert callable(check)
     with pytest.raises(BadIdentifier):
         check(text)

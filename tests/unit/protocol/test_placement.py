@@ -27,6 +27,6 @@ def test_copies_are_spread_over_zones_of_any_size():
         assert {"".join(sorted(node[0] for node in place(key, zoned, count))) for key in KEYS[:100]} == {zones}
 
 
-def test_shares_follow_weights():
+def test_shares_are_proportional_to_weights():
     firsts = Counter(place(key, [*nodes(2), Candidate("large", weight=2)], 1) for key in KEYS)
     assert abs(firsts["large",] / len(KEYS) - 0.5) < 0.03

@@ -39,7 +39,7 @@ def test_the_highest_ballot_wins_over_the_most_common_change() -> None:
 
 
 def test_an_abort_at_the_highest_ballot_does_not_hide_a_lower_change() -> None:
-    """The lower change must not be finished, but may survive on other voters, so the coordinator proposes none (C3)."""
+    """The lower change must not be finished, but may survive on other voters, so the coordinator proposes an abort (C3)."""
     lower = change("lower", HERE)
     promises = gathered(
         a=promise(accepted=Accepted(Ballot(2, A, 1), HERE, lower)), b=promise(accepted=Accepted(Ballot(3, B, 1), HERE, None))
@@ -50,7 +50,7 @@ def test_an_abort_at_the_highest_ballot_does_not_hide_a_lower_change() -> None:
     assert promises.changes_on(HERE) == (lower,)
 
 
-def test_a_change_on_an_older_version_is_not_on_this_one() -> None:
+def test_a_change_on_an_older_version_is_ignored_for_the_current_version() -> None:
     old = change("old", position(3))
     promises = gathered(a=promise(accepted=Accepted(Ballot(2, A, 1), position(3), old)))
     assert promises.changes_on(HERE) == ()

@@ -1,4 +1,4 @@
-"""Majority, blocking set and quorum (docs/rules.md, Terms), and the three-valued tally against a naive one."""
+"""Majority, blocking set and quorum (docs/rules.md, Terms). The three-valued tally is compared with a naive version."""
 
 from itertools import combinations
 
@@ -20,13 +20,13 @@ def test_majority_and_blocking_set(voters: int, most: int, block: int) -> None:
 
 
 @pytest.mark.parametrize("voters", range(1, 8))
-def test_any_two_majorities_meet(voters: int) -> None:
+def test_any_two_majorities_intersect(voters: int) -> None:
     groups = list(combinations(range(voters), majority(voters)))
     assert all(set(one) & set(other) for one in groups for other in groups)
 
 
 @pytest.mark.parametrize("voters", range(1, 8))
-def test_a_blocking_set_meets_every_majority_and_no_smaller_set_does(voters: int) -> None:
+def test_a_blocking_set_intersects_every_majority_and_no_smaller_set_does(voters: int) -> None:
     groups = [set(group) for group in combinations(range(voters), majority(voters))]
     assert all(set(block) & group for block in combinations(range(voters), blocking(voters)) for group in groups)
     smaller = combinations(range(voters), blocking(voters) - 1)
@@ -46,7 +46,7 @@ def test_quorum_can_be_raised(rule: str, needed: int) -> None:
 
 
 @pytest.mark.parametrize("rule", ["2", "0", "6", "-3", "most", ""])
-def test_quorum_below_a_majority_or_nonsense_is_refused(rule: str) -> None:
+def test_an_invalid_quorum_or_one_below_a_majority_is_refused(rule: str) -> None:
     with pytest.raises(QuorumRefused):
         quorum(5, rule)
 
@@ -58,7 +58,7 @@ def test_voter_set_is_sorted_without_duplicates_and_not_empty() -> None:
             VoterSet(tuple(bad))
 
 
-def test_digest_names_the_members() -> None:
+def test_the_digest_identifies_the_members() -> None:
     assert VoterSet.of(NODES[:3]).digest != VoterSet.of(NODES[:4]).digest
 
 

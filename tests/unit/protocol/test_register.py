@@ -1,4 +1,4 @@
-"""Which changes a register refuses, with git's messages, and how the others are applied."""
+"""Which changes a register refuses (using git's messages), and how it applies the other changes."""
 
 from dataclasses import replace
 
@@ -62,7 +62,7 @@ def test_a_change_applies_only_to_its_base() -> None:
         FULL.applied(change("t1"))
 
 
-def test_deletion_is_a_version_and_keeps_the_voter_set() -> None:
+def test_a_deletion_creates_a_version_and_keeps_the_voter_set() -> None:
     gone = REGISTER.applied(DELETION)
     assert (gone.exists, gone.position.version, gone.deleted_at_version, gone.voters) == (False, 2, 2, VOTERS)
     assert gone.refuses(pushed(update("main", "-", "a"), register=gone)) == "repository does not exist"
@@ -72,7 +72,7 @@ def test_deletion_is_a_version_and_keeps_the_voter_set() -> None:
     assert gone.applied(again).refs == {}
 
 
-def test_what_exists_is_not_created_again() -> None:
+def test_an_existing_repository_is_not_created_again() -> None:
     again = Change(
         REPOSITORY, REGISTER.position, ChangeKind.CREATE, (Request(TxnId("c"), "alice", A, 0),), str(REPOSITORY), VOTERS
     )
@@ -87,13 +87,13 @@ def test_head_moves_when_a_request_says_so() -> None:
 
 
 @pytest.mark.parametrize("head", ["refs/heads/absent", "refs/tags/v1"])
-def test_a_voter_refuses_a_head_that_is_no_branch(head: str) -> None:
+def test_a_voter_refuses_a_head_that_is_not_a_branch(head: str) -> None:
     tag = RefUpdate(RefName("refs/tags/v1"), oid("-"), oid("a"))
     assert FULL.refuses(pushed(tag, register=FULL, head=head)) == f"{head} is not a branch here: push it first"
     assert FULL.refuses(pushed(register=FULL, head="refs/heads/topic/one")) is None
 
 
 @given(st.sets(st.sampled_from([A, B, C])))
-def test_the_preferred_writer_is_the_same_for_everybody_and_alive(alive: set[NodeId]) -> None:
+def test_the_preferred_writer_is_alive_and_the_same_on_every_node(alive: set[NodeId]) -> None:
     assert preferred(REPOSITORY, VOTERS, alive) == preferred(REPOSITORY, VOTERS, sorted(alive))
     assert (preferred(REPOSITORY, VOTERS, alive) in alive) is bool(alive)

@@ -90,7 +90,7 @@ def asked(effects: Sequence[RejoinEffect]) -> list[tuple[NodeId, object]]:
     return [(effect.to, effect.message) for effect in only(Ask, effects)]  # type: ignore[arg-type]
 
 
-def test_the_new_incarnation_exceeds_all_that_a_majority_knows_or_that_were_tried() -> None:
+def test_the_new_incarnation_exceeds_every_number_known_to_a_majority_or_tried_before() -> None:
     harness = Harness(tried=4)
     assert asked(harness.feed(Begin())) == [(A, Enrol(0, "")), (C, Enrol(0, ""))]
     harness.answer(A, 3)
@@ -135,7 +135,7 @@ def test_a_member_that_knows_a_higher_number_interrupts_the_attempt() -> None:
     assert only(Keep, harness.answer(C)) == [Keep(4)]
 
 
-def test_silence_interrupts_and_the_next_attempt_asks_for_a_higher_number() -> None:
+def test_silence_interrupts_the_attempt_and_the_next_one_requests_a_higher_number() -> None:
     harness = Harness()
     harness.feed(Begin())
     harness.answer(A)
@@ -149,7 +149,7 @@ def test_silence_interrupts_and_the_next_attempt_asks_for_a_higher_number() -> N
     assert only(Keep, harness.answer(C)) == [Keep(3)]
 
 
-def test_lists_come_in_pages_and_are_put_together() -> None:
+def test_lists_arrive_in_pages_and_are_reassembled() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     first, second = replace(HELD, repository=RepoId("a/a")), replace(HELD, repository=RepoId("b/b"))
@@ -172,7 +172,7 @@ def test_the_highest_value_of_each_field_is_restored() -> None:
 
 
 @pytest.mark.parametrize("version", [BASE.version, BASE.version + 1])
-def test_history_comes_only_from_healthy_sources_and_acceptances_from_all(version: int) -> None:
+def test_history_comes_only_from_healthy_sources_but_acceptances_come_from_all(version: int) -> None:
     wrong = Position(version, Digest("f" * 64))
     accepted = Accepted(ballot(3), BASE, change("t1"))
     harness = Harness()
@@ -191,7 +191,7 @@ def test_the_highest_committed_version_is_restored_if_every_source_is_set_aside(
     assert restore.committed == BASE
 
 
-def test_a_repository_that_was_only_promised_is_restored_too() -> None:
+def test_a_repository_with_only_a_promise_is_restored_too() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     harness.page(A, HeldRecord(REPOSITORY, VOTERS, ballot(4, C, 0), None, ORIGIN))
@@ -199,7 +199,7 @@ def test_a_repository_that_was_only_promised_is_restored_too() -> None:
     assert (restore.promised, restore.accepted, restore.committed.version) == (ballot(4, C, 0), None, 0)
 
 
-def test_lists_count_only_while_no_source_knows_a_newer_incarnation_of_another() -> None:
+def test_lists_are_ignored_while_one_source_knows_a_newer_incarnation_of_another_source() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     harness.page(A, HELD, table=((C, 2),))
@@ -218,7 +218,7 @@ EPOCH = JournalEpoch(1, "journal", 3, "boot id", 90, writes_at_boot=90)
     ("seen", "counts"),
     [
         (EPOCH, True),
-        (replace(EPOCH, writes=95), True),  # seen a moment after it had answered
+        (replace(EPOCH, writes=95), True),  # this epoch was seen just after the source had answered
         (replace(EPOCH, boot=2, boot_id="before", writes=90), True),
         (replace(EPOCH, boot=2, boot_id="before", writes=91), False),
         (replace(EPOCH, boot_id="of the true disk"), False),
@@ -226,7 +226,7 @@ EPOCH = JournalEpoch(1, "journal", 3, "boot id", 90, writes_at_boot=90)
     ],
 )
 @pytest.mark.parametrize("reverse", [False, True])
-def test_lists_count_only_while_no_source_has_seen_a_newer_epoch_of_another(
+def test_lists_are_ignored_while_one_source_has_seen_a_newer_epoch_of_another_source(
     seen: JournalEpoch, counts: bool, reverse: bool
 ) -> None:
     """node-3 was rolled back and is not fenced yet. node-1 knows that, but this node has forgotten node-3's epoch."""
@@ -285,7 +285,7 @@ def test_a_majority_of_each_repositorys_own_voters_must_be_among_the_sources() -
     assert harness.step is RejoinStep.ENROLLING
 
 
-def test_the_mark_is_cleared_when_everything_is_restored_and_not_before() -> None:
+def test_the_rejoin_mark_is_cleared_only_after_everything_is_restored() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     records = [replace(HELD, repository=RepoId(f"a/{n}")) for n in range(RESTORES_MAX + 1)]
@@ -321,7 +321,7 @@ def test_an_operator_override_needs_no_majority_but_still_asks_the_others() -> N
     harness = Harness(sources=frozenset({A}))
     harness.feed(Begin())
     harness.answer(A)
-    assert harness.step is RejoinStep.ASKING  # node-3 may answer yet: it should know the new number, too
+    assert harness.step is RejoinStep.ASKING  # node-3 may still answer, and should learn the new number too
     harness.feed(Tick(), ANSWER_S)
     assert harness.step is RejoinStep.ENROLLING
     harness.answer(A, 2, granted=True)
@@ -354,7 +354,7 @@ def test_a_waiting_rejoin_schedules_wake_ups_and_never_in_the_past() -> None:
 
 
 @pytest.mark.parametrize("step", list(RejoinStep))
-def test_every_step_has_a_row_and_only_the_last_is_terminal(step: RejoinStep) -> None:
+def test_every_step_has_transitions_except_the_last(step: RejoinStep) -> None:
     assert (TRANSITIONS[step] == {}) is (step is RejoinStep.DONE)
     reached = {after for row in TRANSITIONS.values() for after in row.values()} | {RejoinStep.WAITING}
     assert step in reached

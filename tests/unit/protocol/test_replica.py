@@ -16,8 +16,8 @@ DIGEST = change("t1").position.digest
 
 
 class FakeMachine:
-    """A fake voter or coordinator that records events in a shared list, and returns the effects that ``effects_for`` has for
-    each."""
+    """A fake voter or coordinator that records events in a shared list. For each event, it returns the effects that
+    ``effects_for`` specifies."""
 
     def __init__(self, name: str, received: list[tuple[str, str]]) -> None:
         self.name = name
@@ -55,13 +55,13 @@ class Harness:
     ],
     ids=lambda value: type(value).__name__,
 )
-def test_an_event_goes_to_the_half_that_it_is_for(event: Event, who: list[str]) -> None:
+def test_an_event_goes_to_the_state_machine_that_it_is_meant_for(event: Event, who: list[str]) -> None:
     harness = Harness()
     harness.feed(event)
     assert harness.received == [(name, type(event).__name__) for name in who]
 
 
-def test_a_commit_reaches_both_halves_before_the_result_of_the_write() -> None:
+def test_a_commit_reaches_both_state_machines_before_the_result_of_the_write() -> None:
     harness, one = Harness(), change("t1")
     harness.voter.effects_for[Committed] = [Note("first")]
     effects = harness.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord()))
@@ -70,7 +70,7 @@ def test_a_commit_reaches_both_halves_before_the_result_of_the_write() -> None:
     assert effects == [Apply(one, harness.replica.register, None), Note("first")]
 
 
-def test_j1_a_decided_change_counts_at_once_and_its_commit_is_queued_first() -> None:
+def test_j1_a_decided_change_takes_effect_at_once_and_its_commit_is_queued_first() -> None:
     harness, one = Harness(), change("t1")
     harness.voter.effects_for[Requested] = [Decided(one, None)]
     harness.coordinator.effects_for[Committed] = [Note("stands on it")]
@@ -80,14 +80,14 @@ def test_j1_a_decided_change_counts_at_once_and_its_commit_is_queued_first() -> 
     assert effects == [queued, Apply(one, harness.replica.register, None), Note("stands on it")]
 
 
-def test_j1_a_change_counts_once_if_it_is_decided_while_it_is_being_learned() -> None:
+def test_j1_a_change_takes_effect_once_if_it_is_decided_while_it_is_being_learned() -> None:
     harness, one = Harness(), change("t1")
     harness.feed(Decided(one, None))
     assert harness.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord())) == []
     assert harness.feed(Decided(one, None)) == []
 
 
-def test_an_alarm_of_one_half_sets_both_aside_before_either_does_anything_more() -> None:
+def test_an_alarm_in_one_state_machine_sets_both_aside_before_either_continues() -> None:
     harness = Harness()
     harness.voter.effects_for[ObjectsStaged] = [Note("before"), Alarm("two values", set_aside=True), Note("after")]
     effects = harness.feed(ObjectsStaged(DIGEST))
@@ -102,7 +102,7 @@ def test_an_alarm_of_one_half_sets_both_aside_before_either_does_anything_more()
     assert harness.replica.aside == aside
 
 
-def test_a_half_that_raises_is_set_aside_and_gets_no_events_after_raising_again() -> None:
+def test_a_state_machine_that_raises_is_set_aside_and_gets_no_events_after_raising_again() -> None:
     harness = Harness()
     harness.voter.raises = {Requested}
     broke, kept = harness.feed(REQUEST)
@@ -118,7 +118,7 @@ def test_a_half_that_raises_is_set_aside_and_gets_no_events_after_raising_again(
     assert harness.received == [("coordinator", "ObjectsStaged")]
 
 
-def test_a_replica_is_set_aside_once_and_for_the_first_reason() -> None:
+def test_a_replica_is_set_aside_once_and_keeps_the_first_reason() -> None:
     harness = Harness()
     harness.feed(SetAside(Cause.DAMAGED, "a pack"))
     assert harness.feed(SetAside(Cause.HISTORY, "two values")) == []
@@ -126,7 +126,7 @@ def test_a_replica_is_set_aside_once_and_for_the_first_reason() -> None:
     assert harness.replica.aside == SetAside(Cause.DAMAGED, "a pack")
 
 
-def test_one_wake_up_is_scheduled_and_reaches_only_the_half_that_wanted_it() -> None:
+def test_one_wake_up_is_scheduled_and_reaches_only_the_state_machine_that_requested_it() -> None:
     harness = Harness()
     harness.voter.effects_for[ObjectsStaged] = [Wake(5.0)]
     harness.coordinator.effects_for[ObjectsStaged] = [Wake(3.0)]

@@ -41,14 +41,14 @@ def test_a_table_equals_a_dictionary_after_random_updates(names: int) -> None:
         assert table.folders == Counter(ref.rsplit("/", up)[0] for ref in plain for up in (1, 2))
 
 
-def test_the_sum_covers_name_value_and_peeled() -> None:
+def test_the_checksum_covers_the_name_the_value_and_the_peeled_value() -> None:
     a, b = oid("a"), oid("b")
     one, two = name(1), name(2)
     tables = [{}, {one: Ref(a)}, {two: Ref(a)}, {one: Ref(b)}, {one: Ref(a, b)}, {one: Ref(a), two: Ref(b)}]
     assert len({RefTable(table).sum for table in (*tables, {one: Ref(b), two: Ref(a)})}) == 7
 
 
-def test_a_new_branch_costs_as_much_among_many_refs_as_among_few() -> None:
+def test_a_new_branch_costs_the_same_with_many_refs_as_with_few() -> None:
     def calls(refs: int) -> int:
         main = {REGISTER.head: Ref(oid("a"))}
         register = replace(REGISTER, refs=RefTable(main | {name(number): Ref(oid("a")) for number in range(refs)}))

@@ -33,7 +33,7 @@ def one_vote(harness: Harness, *args: object, **more: object) -> Vote:
 
 
 class TestTable:
-    def test_every_phase_has_a_row_and_the_last_is_empty(self) -> None:
+    def test_every_phase_has_transitions_except_the_last(self) -> None:
         assert set(TRANSITIONS) == set(Phase)
         assert [phase for phase, row in TRANSITIONS.items() if not row] == [Phase.ANSWERED]
 
@@ -51,7 +51,7 @@ class TestTable:
 
 
 class TestClaims:
-    def test_v1_a_claim_is_promised_after_the_promise_is_durable(self) -> None:
+    def test_v1_a_claim_is_answered_only_after_the_promise_is_durable(self) -> None:
         harness = voter_harness()
         harness.slow = True
         assert replies(harness.request(claim(1))) == []
@@ -63,14 +63,14 @@ class TestClaims:
         harness = voter_harness()
         assert replies(harness.request(claim(1))) == replies(harness.request(claim(1)))
 
-    def test_v1_a_lower_claim_is_refused_with_what_is_promised(self) -> None:
+    def test_v1_a_lower_claim_is_refused_with_the_promised_ballot(self) -> None:
         harness = voter_harness()
         harness.request(claim(5, C), C)
         (reply,) = replies(harness.request(claim(1)))
         assert isinstance(reply, Refused)
         assert reply.promised == ballot(5, C, 0)
 
-    def test_v1_a_promise_says_what_is_accepted_and_committed(self) -> None:
+    def test_v1_a_promise_reports_the_accepted_change_and_the_committed_position(self) -> None:
         harness = voter_harness(in_doubt())
         harness.feed(Suspected(frozenset({A})))
         (reply,) = replies(harness.request(claim(2, C), C))
@@ -86,14 +86,14 @@ class TestClaims:
         (reply,) = replies(harness.tick(TIMING.hold_s))
         assert isinstance(reply, Promise)
 
-    def test_c7_a_duplicate_is_not_let_through_sooner(self) -> None:
+    def test_c7_a_duplicate_claim_does_not_shorten_the_delay(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         harness.request(claim(2, C), C, now=0.1)
         assert replies(harness.request(claim(2, C), C, now=0.15)) == []
 
     @pytest.mark.parametrize("why", ["decided", "owner suspected", "owner claims again"])
-    def test_c7_a_claim_is_not_delayed_without_need(self, why: str) -> None:
+    def test_c7_a_claim_is_not_delayed_unnecessarily(self, why: str) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         if why == "owner claims again":
@@ -105,7 +105,7 @@ class TestClaims:
 
 
 class TestPrepares:
-    def test_v2_a_yes_is_sent_after_the_acceptance_is_durable(self) -> None:
+    def test_v2_a_yes_vote_is_sent_after_the_acceptance_is_durable(self) -> None:
         harness = voter_harness()
         harness.slow = True
         assert replies(harness.request(prepare(ONE))) == []
@@ -125,7 +125,7 @@ class TestPrepares:
         harness = voter_harness()
         assert one_vote(harness, prepare(ONE)) == one_vote(harness, prepare(ONE))
 
-    def test_v2_two_values_at_one_ballot_are_an_alarm(self) -> None:
+    def test_v2_two_values_at_one_ballot_raise_an_alarm(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         out = harness.request(prepare(change("other")))
@@ -149,18 +149,18 @@ class TestPrepares:
         assert isinstance(reply, Refused)
         assert (reply.promised, harness.record.accepted) == (ballot(4, C, 0), None)
 
-    def test_v2_a_change_in_history_is_already_committed(self) -> None:
+    def test_v2_a_change_found_in_history_is_reported_as_already_committed(self) -> None:
         harness = voter_harness()
         harness.learn(ONE)
         assert one_vote(harness, prepare(ONE)).kind is VoteKind.ALREADY_COMMITTED
 
-    def test_v2_an_old_base_is_behind(self) -> None:
+    def test_v2_a_prepare_on_an_old_base_is_told_that_its_coordinator_is_behind(self) -> None:
         harness = voter_harness()
         harness.learn(ONE)
         reply = one_vote(harness, prepare(change("other")))
         assert (reply.kind, reply.committed) == (VoteKind.BEHIND_COORDINATOR, ONE.position)
 
-    def test_v2_a_base_proves_the_locally_accepted_change_committed(self) -> None:
+    def test_v2_a_base_proves_that_the_locally_accepted_change_was_committed(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         assert one_vote(harness, prepare(TWO, attempt=2)).kind is VoteKind.YES
@@ -182,7 +182,7 @@ class TestPrepares:
         assert isinstance(reply, Vote)
         assert reply.kind is VoteKind.YES
 
-    def test_v2_it_answers_lagging_at_the_deadline(self) -> None:
+    def test_v2_a_voter_still_behind_at_the_deadline_reports_that_it_is_lagging(self) -> None:
         harness = voter_harness()
         out = harness.request(prepare(TWO, deadline_s=1.0))
         assert 1.0 in wake_times(out)
@@ -199,7 +199,7 @@ class TestPrepares:
         assert isinstance(reply, Vote)
         assert reply.kind is VoteKind.YES
 
-    def test_v2_unavailable_objects_cause_a_no_with_the_reason(self) -> None:
+    def test_v2_a_voter_without_the_objects_votes_no_and_gives_the_reason(self) -> None:
         harness = voter_harness()
         harness.request(prepare(PACKED))
         (reply,) = replies(harness.feed(ObjectsStaged(PACKED.position.digest, "disk full")))
@@ -213,7 +213,7 @@ class TestPrepares:
             (prepare(change("t1"), quorum=4), "not a majority"),
         ],
     )
-    def test_v2_a_no_carries_its_reason(self, wrong: object, words: str) -> None:
+    def test_v2_a_rejecting_vote_carries_its_reason(self, wrong: object, words: str) -> None:
         reply = one_vote(voter_harness(), wrong)
         assert reply.kind is VoteKind.NO
         assert words in reply.reason
@@ -235,7 +235,7 @@ class TestPrepares:
         assert isinstance(reply, Vote)
         assert reply.kind is VoteKind.BEHIND_COORDINATOR
 
-    def test_a_failing_journal_is_a_no_and_is_not_asked_again_at_once(self) -> None:
+    def test_a_voter_whose_journal_fails_votes_no_and_does_not_retry_at_once(self) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(ONE))
@@ -243,7 +243,7 @@ class TestPrepares:
         assert isinstance(reply, Vote)
         assert (reply.kind, reply.reason) == (VoteKind.NO, "its journal refused the write")
 
-    def test_requests_that_wait_are_bounded(self) -> None:
+    def test_the_number_of_waiting_requests_is_limited(self) -> None:
         harness = voter_harness()
         for n in range(SESSIONS_MAX):
             harness.request(prepare(TWO, attempt=n + 1))
@@ -254,7 +254,7 @@ class TestPrepares:
 
 
 class TestCommits:
-    def test_v3_the_locally_accepted_change_is_committed_whatever_the_ballots(self) -> None:
+    def test_v3_the_locally_accepted_change_is_committed_regardless_of_ballots(self) -> None:
         harness = voter_harness(in_doubt(7))
         assert replies(harness.request(commit(ONE))) == []
         assert harness.record.committed == ONE.position
@@ -282,7 +282,7 @@ class TestCommits:
         harness.foreign(PromiseOp(REPOSITORY, ballot(9)))
         assert only(CatchUp, harness.write())
 
-    def test_v3_another_digest_at_the_local_version_is_an_alarm_and_ends_voting(self) -> None:
+    def test_v3_a_different_digest_at_the_local_version_raises_an_alarm_and_stops_voting(self) -> None:
         harness = voter_harness()
         harness.learn(ONE)
         assert only(Alarm, harness.request(commit(change("other"))))[0].set_aside
@@ -318,7 +318,7 @@ class TestAborts:
         harness.feed(ObjectsStaged(PACKED.position.digest))
         assert [effect.change for effect in only(Discard, harness.request(abort()))] == [PACKED]
 
-    def test_o4_an_abort_does_not_drop_what_a_higher_ballot_is_about_to_accept(self) -> None:
+    def test_o4_an_abort_does_not_drop_objects_that_a_higher_ballot_is_about_to_accept(self) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(PACKED, attempt=3))
@@ -338,7 +338,7 @@ class TestAborts:
 
 
 class TestDoubt:
-    def test_r1_a_lasting_doubt_triggers_repeated_attempts_to_settle(self) -> None:
+    def test_r1_a_change_that_stays_in_doubt_triggers_repeated_attempts_to_settle_it(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         assert only(Settle, harness.tick(TIMING.prepare_s - 0.01)) == []
@@ -347,12 +347,12 @@ class TestDoubt:
         assert min(wake_times(out)) > TIMING.prepare_s
         assert len(only(Settle, harness.tick(2 * TIMING.prepare_s))) == 1
 
-    def test_r1_a_doubt_survives_a_restart(self) -> None:
+    def test_r1_a_change_stays_in_doubt_across_a_restart(self) -> None:
         harness = voter_harness(in_doubt())
         assert wake_times(harness.tick(0.0))
         assert only(Settle, harness.tick(TIMING.prepare_s))
 
-    def test_a_voter_set_aside_asks_for_nothing_more(self) -> None:
+    def test_a_set_aside_voter_makes_no_further_requests(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         harness.request(claim(2, C), C, now=0.1)
@@ -375,7 +375,7 @@ def test_another_voter_set_is_refused_and_raises_an_alarm() -> None:
     assert harness.record.promised == RECORD.promised
 
 
-def test_a_base_with_another_digest_at_the_local_version_is_an_alarm() -> None:
+def test_a_base_with_a_different_digest_at_the_local_version_raises_an_alarm() -> None:
     out = voter_harness().request(abort(base=Position(1, Digest("1" * 64))))
     assert only(Alarm, out)[0].set_aside
 

@@ -50,8 +50,8 @@ async def test_small_packs_come_with_the_pages_and_nothing_is_fetched_one_by_one
 
 
 @simulated
-async def test_what_was_learned_survives_a_crash_before_it_was_applied() -> None:
-    """The packs are journaled with the commits, so their holders are no longer needed."""
+async def test_learned_changes_survive_a_crash_before_they_are_applied() -> None:
+    """The packs are journaled with the commits, so the node need not fetch them again."""
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 20)
         await cluster[C].start()
@@ -95,7 +95,7 @@ async def test_packs_beyond_the_inline_limit_of_a_page_are_downloaded() -> None:
 
 
 @simulated
-async def test_a_pack_that_its_change_does_not_name_is_refused_and_another_holder_asked() -> None:
+async def test_a_pack_not_listed_in_its_change_is_refused_and_another_holder_is_asked() -> None:
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 5)
 
@@ -155,7 +155,7 @@ async def test_a_node_far_behind_catches_up_while_pushes_continue() -> None:
 
 
 @simulated
-async def test_deletions_and_creations_on_the_way_are_applied_in_order() -> None:
+async def test_deletions_and_creations_in_the_missed_history_are_applied_in_order() -> None:
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 3)
         for _ in range(2):
@@ -195,7 +195,7 @@ async def test_a_batch_that_the_disk_refuses_is_applied_one_change_at_a_time() -
 
 @simulated
 async def test_catch_up_moves_on_from_a_silent_holder_to_another() -> None:
-    """A freezes just as C asks it for history. If C kept waiting for A, its votes would block pushes for two deadlines."""
+    """A freezes just as C asks it for history. If C kept waiting for A, pushes would wait two deadlines for C's vote."""
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 3)
         frozen: set[NodeId] = set()
@@ -215,7 +215,7 @@ async def test_catch_up_moves_on_from_a_silent_holder_to_another() -> None:
 
 
 @simulated
-async def test_what_is_applied_is_synced_while_a_long_catch_up_goes_on() -> None:
+async def test_applied_changes_are_synced_during_a_long_catch_up() -> None:
     """Large packs leave the stage a minute after they are written, so the sync cannot wait for the end of a long catch-up."""
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 20)
@@ -243,7 +243,7 @@ async def test_what_is_applied_is_synced_while_a_long_catch_up_goes_on() -> None
 
 
 @simulated
-async def test_a_disk_that_refuses_while_objects_are_staged_is_an_ordinary_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_disk_error_while_staging_objects_is_an_ordinary_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 3)
         with monkeypatch.context() as patch, capture_logs() as logs:

@@ -15,7 +15,7 @@ LARGE = PackRef("pack-" + "a" * 40, Digest("b" * 64), 324_000_000, Digest("c" * 
 
 
 async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tuple[str, float]:
-    """Distributes a large pack to peers that take ``takes_s`` to check it. Returns the problem and the elapsed seconds."""
+    """Distributes a large pack to peers that take ``takes_s`` to check it. Returns any error, and the elapsed seconds."""
 
     async def ask(to: NodeId, message: Stage, *, timeout_s: float) -> Staged:
         await asyncio.sleep(takes_s)
@@ -38,14 +38,14 @@ async def test_a_busy_peer_may_take_half_an_hour_to_check_a_large_pack() -> None
 
 
 @simulated
-async def test_a_peer_that_never_answers_is_given_up_in_the_end() -> None:
+async def test_the_wait_for_a_peer_that_never_finishes_its_check_times_out() -> None:
     problem, after_s = await checked(1e6)
     assert "staged nothing" in problem
     assert after_s < 3600
 
 
 @simulated
-async def test_a_silent_peer_is_given_up_soon() -> None:
+async def test_the_wait_for_a_silent_peer_times_out_quickly() -> None:
     problem, after_s = await checked(1800.0, frozenset({B, C}))
     assert "staged nothing" in problem
     assert after_s < 60

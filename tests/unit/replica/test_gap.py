@@ -1,4 +1,4 @@
-"""Nothing after a committed but unapplied change is served before it, and a repair starts from durable state."""
+"""If a change is committed but not applied (a gap), no later change is served. A repair starts from durable state."""
 
 import asyncio
 from collections.abc import Sequence
@@ -109,7 +109,7 @@ async def test_a_pack_that_is_lost_between_vote_and_apply_is_fetched() -> None:
 
 @pytest.mark.parametrize("deleted", [False, True])
 @simulated
-async def test_a_lost_pack_that_nobody_has_is_waited_for_unless_a_deletion_comes(deleted: bool) -> None:
+async def test_a_replica_waits_for_a_pack_lost_everywhere_unless_a_deletion_follows(deleted: bool) -> None:
     async with InProcessCluster(**FAST) as cluster:
         await stage_lost(cluster)
         cluster[B].store.failures["stage_downloaded"] = PackRefused("a test says so")
@@ -197,7 +197,7 @@ async def test_a_reloaded_replica_also_rewrites_the_files_of_a_failed_sync() -> 
 
 
 @simulated
-async def test_after_a_full_disk_a_deletion_is_not_applied_again_to_what_came_later() -> None:
+async def test_after_a_full_disk_a_deletion_is_not_reapplied_over_later_changes() -> None:
     """Reapplying the deletion would discard the only local copy of later packs, and stop reads and syncs."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
@@ -283,7 +283,7 @@ async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied()
 
 
 @simulated
-async def test_a_replica_that_is_loaded_while_it_is_set_aside_is_set_aside_too() -> None:
+async def test_a_replica_loaded_concurrently_with_being_set_aside_stays_set_aside() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
@@ -334,7 +334,7 @@ async def test_a_repair_rewrites_its_files_after_an_fsync_on_a_full_disk() -> No
 
 
 @simulated
-async def test_a_failed_fsync_in_a_repair_ends_this_nodes_votes_and_is_not_tried_again() -> None:
+async def test_a_failed_fsync_in_a_repair_stops_the_node_from_voting_and_is_not_retried() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED

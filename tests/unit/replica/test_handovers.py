@@ -47,7 +47,7 @@ def with_logo(cluster):
 
 
 async def hand_over(cluster):
-    """Replaces ``leaver`` by ``spare``, and keeps the rebalancers from undoing that."""
+    """Replaces ``leaver`` with ``spare``, and prevents the rebalancers from undoing the move."""
     old, runtime = cluster.voters(), cluster[cluster.first].runtime
     nodes = (cluster.first, cluster.second, cluster.spare)
     for box in cluster.boxes.values():
@@ -57,7 +57,7 @@ async def hand_over(cluster):
 
 
 @simulated
-async def test_objects_go_to_voters_only_and_nodes_compare_only_what_they_share():
+async def test_objects_go_to_voters_only_and_nodes_compare_only_shared_repositories():
     async with Placed(anti_entropy_interval_s=2) as cluster:
         await upload(cluster, cluster.first, LOGO)
         await cluster.settle(5)
@@ -72,7 +72,7 @@ async def test_objects_go_to_voters_only_and_nodes_compare_only_what_they_share(
 
 
 @simulated
-async def test_a_copy_moves_whole_and_returns_by_a_snapshot_with_its_history_across_handovers(monkeypatch):
+async def test_a_copy_moves_completely_and_moves_back_by_snapshot_with_its_full_history(monkeypatch):
     async with Placed(replaced_packs_keep_s=1) as cluster:
         first, leaver = cluster.first, cluster[cluster.leaver]
         await upload(cluster, first, LOGO)
@@ -143,7 +143,7 @@ async def test_a_replaced_copy_stays_until_every_voter_is_complete():
 
 
 @simulated
-async def test_a_departed_node_never_answers_for_the_old_voters_even_while_it_copies_again():
+async def test_a_departed_node_never_answers_for_the_old_voters_even_while_it_copies_the_repository_back():
     async with Placed() as cluster:
         old, leaver = cluster.voters(), cluster[cluster.leaver]
 
@@ -221,7 +221,7 @@ async def test_a_replaced_voter_finds_out_although_the_voters_that_it_knows_are_
 
 
 @simulated
-async def test_a_replaced_voter_that_lost_its_disk_is_not_restored_while_only_one_node_knows_of_the_handover():
+async def test_a_wiped_former_voter_is_not_restored_while_only_one_node_knows_of_the_handover():
     async with Placed() as cluster:
         behind, box = (cluster.second, cluster.spare), cluster[cluster.leaver]
         version = (await box.replica()).register.position.version
@@ -239,7 +239,7 @@ async def test_a_replaced_voter_that_lost_its_disk_is_not_restored_while_only_on
 
 
 @simulated
-async def test_writes_at_a_replaced_voter_are_passed_on_once():
+async def test_writes_at_a_replaced_voter_are_forwarded_once():
     async with Placed() as cluster:
         leaver, outcomes = cluster.leaver, []
         moving = asyncio.create_task(hand_over(cluster))

@@ -28,7 +28,7 @@ def breaks(replica: ReplicaHost, machine: str, *events: type) -> None:
 
 
 @pytest.mark.parametrize("also", [Tick, SetAside])
-def test_a_request_that_broke_its_voter_is_answered(also: type) -> None:
+def test_a_request_is_answered_even_if_it_made_the_voter_raise(also: type) -> None:
     """Otherwise the request would hold a server slot until the replica was closed."""
 
     @simulated
@@ -51,7 +51,7 @@ def test_a_request_that_broke_its_voter_is_answered(also: type) -> None:
 
 @pytest.mark.parametrize("also", [Tick, SetAside])
 @pytest.mark.parametrize("event", [Submitted, Received])
-def test_a_client_whose_coordinator_broke_gets_an_unknown_outcome(event: type, also: type) -> None:
+def test_a_client_gets_an_unknown_outcome_if_its_coordinator_raises(event: type, also: type) -> None:
     """The client must not wait for ever, and a change that may have been sent must not be reported as aborted."""
 
     @simulated
@@ -62,7 +62,7 @@ def test_a_client_whose_coordinator_broke_gets_an_unknown_outcome(event: type, a
             replica = await cluster[B].replica()
             breaks(replica, "coordinator", event, also)
             outcome = await asyncio.wait_for(cluster.push(B, 1), 10)
-            if (event, also) == (Received, Tick):  # the coordinator failed before sending, and reports that
+            if (event, also) == (Received, Tick):  # the coordinator failed before sending anything, and reports this fact
                 assert (outcome.kind, outcome.sent) == (ABORTED, False)
             else:
                 assert outcome.kind is UNKNOWN

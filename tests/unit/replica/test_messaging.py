@@ -54,7 +54,7 @@ def signed(yes: Vote, node: NodeId) -> Vote:
     return replace(yes, signature=sign(node, yes.statement.encode()))
 
 
-def test_a_prepare_gets_its_small_packs_once_for_all_peers(node: Node) -> None:
+def test_the_small_packs_of_a_prepare_are_loaded_once_for_all_peers(node: Node) -> None:
     bare = prepare(change("t1", packed=True))
     for peer in (B, C):
         node.messages.send(peer, bare)
@@ -72,7 +72,7 @@ def test_only_retransmissions_use_the_retry_budget(node: Node) -> None:
     assert [message for _, message in node.sent] == [claim(1), claim(1), abort(), claim(2)]
 
 
-def test_a_yes_counts_only_with_the_signature_of_its_sender(node: Node) -> None:
+def test_a_yes_vote_counts_only_with_the_signature_of_its_sender(node: Node) -> None:
     yes = vote(change("t1"))
     assert node.messages.genuine(B, signed(yes, B))
     assert not node.messages.genuine(B, signed(yes, C))
@@ -80,7 +80,7 @@ def test_a_yes_counts_only_with_the_signature_of_its_sender(node: Node) -> None:
     assert node.messages.genuine(B, refused(1, 1, 2, C))
 
 
-def test_a_request_is_answered_once_and_a_yes_is_signed(node: Node) -> None:
+def test_a_request_is_answered_once_and_a_yes_vote_is_signed(node: Node) -> None:
     request = node.messages.receive(B, "7", prepare(change("t1")))
     assert node.messages.owed == 1
     yes = vote(change("t1"))

@@ -46,7 +46,7 @@ async def test_a_large_pack_is_on_a_quorum_before_the_change_is_prepared() -> No
 
 
 @simulated
-async def test_a_slow_transfer_that_progresses_is_awaited_and_delays_no_other_push() -> None:
+async def test_a_slow_transfer_that_makes_progress_is_awaited_and_delays_no_other_push() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 2.0 if isinstance(message, Download) else 0.001
@@ -61,7 +61,7 @@ async def test_a_slow_transfer_that_progresses_is_awaited_and_delays_no_other_pu
 
 
 @simulated
-async def test_a_transfer_that_stands_still_is_given_up_after_the_stall_time() -> None:
+async def test_a_stalled_transfer_is_abandoned_after_the_stall_timeout() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Download) else 0.001
@@ -76,7 +76,7 @@ async def test_a_transfer_that_stands_still_is_given_up_after_the_stall_time() -
 
 
 @simulated
-async def test_a_straggler_is_waited_for_only_a_moment() -> None:
+async def test_a_straggler_is_waited_for_only_briefly() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 1.0 if isinstance(message, Download) and C in (sender, to) else 0.001
@@ -103,7 +103,7 @@ async def test_one_peer_that_cannot_store_a_pack_does_not_prevent_a_quorum() -> 
 
 
 @simulated
-async def test_a_large_push_without_a_quorum_in_reach_sends_nothing_at_all() -> None:
+async def test_a_large_push_sends_nothing_if_no_quorum_is_reachable() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.without_broker(A)
@@ -129,7 +129,7 @@ async def test_a_stale_large_push_is_neither_sent_nor_kept() -> None:
 
 
 @simulated
-async def test_a_large_push_through_a_lagging_node_is_compared_with_what_a_majority_knows() -> None:
+async def test_a_large_push_through_a_lagging_node_is_checked_against_the_refs_of_a_majority() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -141,7 +141,7 @@ async def test_a_large_push_through_a_lagging_node_is_compared_with_what_a_major
 
 
 @simulated
-async def test_a_large_push_that_looks_stale_without_a_majority_is_left_to_the_coordinator() -> None:
+async def test_without_a_majority_the_coordinator_decides_a_large_push_that_looks_stale() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -187,7 +187,7 @@ async def test_a_cancelled_push_ends_its_transfers() -> None:
 
 @pytest.mark.parametrize("method", ["missing", "stage_inline"])
 @simulated
-async def test_a_voter_whose_store_fails_says_no_and_is_not_stuck(method: str) -> None:
+async def test_a_voter_whose_store_fails_votes_no_and_does_not_hang(method: str) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures[method] = Busy("too many small packs")
@@ -201,7 +201,7 @@ async def test_a_voter_whose_store_fails_says_no_and_is_not_stuck(method: str) -
 
 
 @simulated
-async def test_a_store_that_breaks_in_an_unforeseen_way_leaves_no_machine_waiting() -> None:
+async def test_an_unexpected_store_error_leaves_no_state_machine_waiting() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures["stage_inline"] = ZeroDivisionError("a bug")
@@ -214,8 +214,8 @@ async def test_a_store_that_breaks_in_an_unforeseen_way_leaves_no_machine_waitin
 
 
 @simulated
-async def test_a_promise_is_given_even_if_the_objects_cannot_be_looked_for() -> None:
-    """Otherwise the claim would hang, and with a broker its delivery would block the inbox."""
+async def test_a_promise_is_given_even_if_the_object_lookup_fails() -> None:
+    """Otherwise the claim would hang. With a broker, the unanswered claim would also block the inbox."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -244,7 +244,7 @@ async def test_a_promise_is_given_even_if_the_objects_cannot_be_looked_for() -> 
 
 
 @simulated
-async def test_a_stream_that_a_peer_leaves_is_closed() -> None:
+async def test_a_stream_abandoned_by_a_peer_is_closed() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1, content=BIG)
@@ -273,7 +273,7 @@ async def test_fetches_that_are_never_read_release_their_slot() -> None:
 
 
 @simulated
-async def test_the_same_request_gets_another_answer_after_a_push() -> None:
+async def test_the_same_request_gets_a_different_answer_after_a_push() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         for number in range(2):
@@ -306,7 +306,7 @@ def put(stage: DiskStage, content: bytes) -> Path:
     return base.with_suffix(".pack")
 
 
-async def test_a_staged_pack_that_no_change_names_expires(stage: DiskStage) -> None:
+async def test_an_unreferenced_staged_pack_expires(stage: DiskStage) -> None:
     """Peers are not notified when a push is refused or abandoned, so they must drop its pack themselves."""
     path = put(stage, BIG)
     await stage.download(pack_of(BIG)[0], no_bytes)
@@ -315,7 +315,7 @@ async def test_a_staged_pack_that_no_change_names_expires(stage: DiskStage) -> N
     await stage.close()
 
 
-async def test_a_staged_pack_that_a_change_names_stays(stage: DiskStage) -> None:
+async def test_a_staged_pack_referenced_by_a_change_is_kept(stage: DiskStage) -> None:
     from tests.support.values.git import change_of, register
 
     pack, _ = pack_of(BIG)

@@ -55,7 +55,7 @@ def full_after_accepting(cluster: InProcessCluster, node: NodeId) -> None:
 
 
 @simulated
-async def test_j1_pushes_that_follow_each_other_cost_each_node_one_transaction() -> None:
+async def test_j1_consecutive_pushes_cost_each_node_one_transaction() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         before = [cluster[node].journal.commits for node in NODES]
@@ -106,7 +106,7 @@ async def test_j2_f1_on_a_full_disk_the_commit_waits_and_no_ref_is_written_befor
 
 
 @simulated
-async def test_j2_a_commit_that_fails_for_another_reason_ends_the_votes_of_its_replica() -> None:
+async def test_j2_a_commit_that_fails_for_another_reason_stops_its_replica_from_voting() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         journal, write = cluster[C].journal, cluster[C].journal._write
@@ -126,7 +126,7 @@ async def test_j2_a_commit_that_fails_for_another_reason_ends_the_votes_of_its_r
 
 
 @simulated
-async def test_j3_a_peer_gets_the_history_that_it_was_told_of() -> None:
+async def test_j3_a_peer_can_fetch_all_history_that_was_announced_to_it() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
@@ -147,7 +147,7 @@ async def test_f2_a_fetch_right_after_a_push_finds_its_files_on_every_node() -> 
 
 
 @simulated
-async def test_f2_files_are_written_while_a_client_looks_at_the_refs() -> None:
+async def test_f2_files_are_written_while_a_client_reads_the_refs() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
@@ -167,7 +167,7 @@ async def test_f2_a_fetch_whose_files_cannot_be_written_is_refused() -> None:
 
 
 @simulated
-async def test_f1_f2_git_checks_a_push_against_the_previous_objects_without_waiting_for_a_commit() -> None:
+async def test_f1_f2_git_checks_a_push_against_earlier_objects_without_waiting_for_a_commit() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
@@ -219,7 +219,7 @@ async def test_f3_many_pushes_are_placed_together_and_their_packs_leave_the_jour
 
 
 @simulated
-async def test_a_node_that_stops_leaves_its_repositories_current_for_stock_git() -> None:
+async def test_a_stopping_node_leaves_its_repositories_up_to_date_for_stock_git() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
@@ -245,7 +245,7 @@ async def test_a_pack_checked_against_a_deleted_repository_does_not_enter_its_su
 
 
 @simulated
-async def test_j2_a_journal_that_is_busy_for_long_sets_no_replica_aside() -> None:
+async def test_j2_a_journal_that_stays_busy_for_a_long_time_sets_no_replica_aside() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED

@@ -53,7 +53,7 @@ async def test_a_read_on_another_node_sees_an_acknowledged_push(rule: Rule) -> N
 
 
 @simulated
-async def test_a_node_that_missed_everything_serves_nothing_old() -> None:
+async def test_a_node_that_missed_everything_serves_no_stale_data() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
@@ -67,7 +67,7 @@ async def test_a_node_that_missed_everything_serves_nothing_old() -> None:
 @pytest.mark.parametrize("frozen", [B, C])
 @simulated
 async def test_a_lagging_node_catches_up_from_the_peer_that_answered(frozen: NodeId) -> None:
-    """Asking the frozen peer first would outlast a push's wait for this read, so git would see stale refs and be refused."""
+    """Asking the frozen peer first would take longer than a push waits for this read. Git would see stale refs and fail."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -92,9 +92,9 @@ async def test_a_read_with_one_peer_down_needs_only_the_other() -> None:
 
 
 @simulated
-async def test_a_node_that_is_no_voter_of_a_repository_does_not_count_itself() -> None:
+async def test_a_node_that_is_not_a_voter_of_a_repository_does_not_count_itself() -> None:
     """The member list grew after the repository was created. One voter's answer plus this node's own is not a majority of the
-    voters, and could miss what the other two have decided.
+    voters, and could miss a change that the other two voters have decided.
     """
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -110,7 +110,7 @@ async def test_a_node_that_is_no_voter_of_a_repository_does_not_count_itself() -
 
 
 @simulated
-async def test_a_read_while_the_change_is_being_aborted_ends_without_it() -> None:
+async def test_a_read_during_an_abort_completes_without_the_aborted_change() -> None:
     """The local acceptance leaves the change in doubt. The abort settles it, so the read need not time out."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -143,8 +143,8 @@ async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None
 
 
 @simulated
-async def test_a_doubt_that_its_holder_cannot_settle_is_settled_for_a_reader() -> None:
-    """B holds the change but can send nothing over its broker; the reader's node settles it (C3)."""
+async def test_a_reader_settles_a_change_in_doubt_that_its_holder_cannot_settle() -> None:
+    """B has accepted the change, but cannot send anything through its broker. The reader's node settles the change (C3)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -163,7 +163,7 @@ async def test_a_doubt_that_its_holder_cannot_settle_is_settled_for_a_reader() -
 
 
 @simulated
-async def test_a_read_without_a_majority_is_refused_in_time_and_names_the_silent() -> None:
+async def test_a_read_without_a_majority_is_refused_in_time_and_names_the_silent_peers() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
@@ -179,7 +179,7 @@ async def test_a_read_without_a_majority_is_refused_in_time_and_names_the_silent
 
 
 @simulated
-async def test_reads_go_on_while_the_broker_is_gone() -> None:
+async def test_reads_continue_while_the_broker_is_down() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -194,7 +194,7 @@ async def test_reads_go_on_while_the_broker_is_gone() -> None:
 
 
 @simulated
-async def test_a_node_without_its_broker_refuses_writes_at_once_and_delays_no_other() -> None:
+async def test_a_node_without_its_broker_refuses_writes_at_once_and_delays_no_other_node() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.without_broker(C)
@@ -278,7 +278,7 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
 
 
 @simulated
-async def test_each_of_many_reads_asks_one_peer_and_the_other_only_if_the_first_is_slow() -> None:
+async def test_each_read_asks_one_peer_and_asks_the_second_only_if_the_first_is_slow() -> None:
     """A query is never shared with a later read. The slower answer is neither cancelled nor awaited (R5)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -329,7 +329,7 @@ async def test_a_read_asks_only_enough_peers_and_replaces_a_failed_one_at_once()
 
 
 @simulated
-async def test_answers_that_nobody_waits_for_are_bounded_and_end_with_the_node() -> None:
+async def test_pending_late_answers_are_bounded_and_are_dropped_when_the_node_stops() -> None:
     async with InProcessCluster(reads_max=1000, repository_reads_max=1000) as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -345,7 +345,7 @@ async def test_answers_that_nobody_waits_for_are_bounded_and_end_with_the_node()
 
 
 @simulated
-async def test_a_local_read_asks_nobody_and_may_be_old() -> None:
+async def test_a_local_read_asks_no_peer_and_may_be_stale() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -392,7 +392,7 @@ async def test_a_local_read_with_a_minimum_version_triggers_catch_up_after_a_par
 
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
-async def test_a_version_that_no_majority_knows_is_refused_at_once_and_asked_for_once(consistency: Consistency) -> None:
+async def test_a_version_unknown_to_a_majority_is_refused_after_a_single_query(consistency: Consistency) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -430,7 +430,7 @@ async def test_without_a_majority_the_wait_for_a_version_is_bounded_and_queries_
 
 
 @simulated
-async def test_a_read_waits_for_a_version_being_decided_and_is_refused_an_aborted_one() -> None:
+async def test_a_read_waits_for_a_version_being_decided_and_is_refused_if_it_is_aborted() -> None:
     for end, seen in ((0.2, 1), (100.0, None)):
         async with InProcessCluster() as cluster:
             await cluster.create(A)
@@ -451,7 +451,7 @@ async def test_a_read_waits_for_a_version_being_decided_and_is_refused_an_aborte
 
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
-async def test_a_replica_that_is_set_aside_serves_nobody(consistency: Consistency) -> None:
+async def test_a_replica_that_is_set_aside_serves_no_reads(consistency: Consistency) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -480,7 +480,7 @@ async def test_a_reader_that_waits_is_told_when_its_replica_is_set_aside() -> No
 
 
 @simulated
-async def test_look_queries_peers_only_if_the_repository_is_unknown_locally() -> None:
+async def test_an_existence_check_queries_peers_only_for_a_locally_unknown_repository() -> None:
     async with InProcessCluster() as cluster:
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: (
@@ -505,7 +505,7 @@ async def test_look_queries_peers_only_if_the_repository_is_unknown_locally() ->
 
 @pytest.mark.parametrize("seed", range(6))
 @simulated
-async def test_a_client_never_sees_less_than_before_on_any_node_through_crashes_and_cuts(seed: int) -> None:
+async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitions(seed: int) -> None:
     """Clients send the highest version they saw (Min-Version) with local or linearizable reads, while nodes crash, return and
     are cut off. No read goes back in time, and no linearizable read misses an acknowledged push.
     """
@@ -543,7 +543,7 @@ async def test_a_client_never_sees_less_than_before_on_any_node_through_crashes_
 
         async def read(consistency: Consistency) -> None:
             nonlocal served
-            seen = 1  # the creation
+            seen = 1  # the version that created the repository
             while not ended.is_set():
                 before = acknowledged
                 register = await answered(partial(cluster.read, consistency=consistency, at_least=seen))
@@ -559,7 +559,7 @@ async def test_a_client_never_sees_less_than_before_on_any_node_through_crashes_
             nonlocal crashes, cuts
             while not ended.is_set():
                 victim = chance.choice((A, B, C))
-                if crashes == 0 or (cuts and chance.random() < 0.5):  # one of each at the least, whatever the seed
+                if crashes == 0 or (cuts and chance.random() < 0.5):  # at least one crash and one cut for any seed
                     await cluster[victim].crash()
                     crashes += 1
                     await asyncio.sleep(chance.random() * 3)
@@ -589,14 +589,14 @@ async def test_a_client_never_sees_less_than_before_on_any_node_through_crashes_
 
 
 @simulated
-async def test_a_node_that_was_stopped_for_a_while_serves_at_once_when_it_is_woken() -> None:
+async def test_a_suspended_node_serves_immediately_when_it_is_resumed() -> None:
     """After SIGSTOP, the node's own heartbeats have expired. It must not suspect every peer and refuse reads."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
         await cluster.settle(2)
         cluster.network.rule = late(3.0, Pong)
-        await cluster.settle(0.7)  # heartbeats to both are under way
+        await cluster.settle(0.7)  # heartbeats to both peers are in flight
         stand_still(10.0)
         cluster.network.rule = lambda sender, to, message: 0.001
         await asyncio.sleep(0)
@@ -607,7 +607,7 @@ async def test_a_node_that_was_stopped_for_a_while_serves_at_once_when_it_is_wok
         cluster.network.rule = lost(Pong)
         await cluster.settle(0.7)
         stand_still(10.0)
-        await cluster.settle(2)  # the peers get one more chance, not unlimited ones
+        await cluster.settle(2)  # the peers get only one more chance
         assert {peer.state for peer in cluster[A].service.status.state().peers} == {"suspected"}
 
 

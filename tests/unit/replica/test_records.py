@@ -45,7 +45,7 @@ async def test_every_node_reports_a_committed_transaction_with_its_votes_and_pha
 
 
 @simulated
-async def test_a_repository_does_not_show_what_came_before_its_deletion() -> None:
+async def test_a_repository_does_not_show_transactions_from_before_its_deletion() -> None:
     async with InProcessCluster() as cluster:
         outcomes = [await cluster.create(), await cluster.push(A, 1), await cluster.delete(), await cluster.create()]
         outcomes.append(await cluster.push(B, 2))
@@ -77,7 +77,7 @@ async def test_a_running_transaction_has_no_outcome_yet_on_any_node() -> None:
 
 
 @simulated
-async def test_an_unknown_push_is_settled_on_the_node_that_took_it() -> None:
+async def test_an_unknown_push_is_settled_on_the_node_that_received_it() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare | Abort) else QUICK
@@ -118,7 +118,7 @@ async def test_a_push_whose_coordinator_died_after_the_votes_is_committed_everyw
 
 
 @simulated
-async def test_a_push_that_only_its_dead_coordinator_accepted_is_not_called_aborted_early() -> None:
+async def test_a_push_that_only_its_dead_coordinator_accepted_is_not_reported_as_aborted_too_early() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -166,8 +166,8 @@ async def test_the_original_node_learns_the_outcome_that_others_settled() -> Non
 
 
 @simulated
-async def test_an_abort_can_be_looked_up_while_the_node_that_took_the_push_is_gone() -> None:
-    """C accepted the change and B its abort at a higher ballot. They settle it, and only they know the outcome."""
+async def test_an_abort_can_be_looked_up_while_the_node_that_received_the_push_is_down() -> None:
+    """C accepted the change, and B accepted its abort at a higher ballot. They settle it, so only they know the outcome."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -197,7 +197,7 @@ async def test_an_abort_can_be_looked_up_while_the_node_that_took_the_push_is_go
 
 
 @simulated
-async def test_what_was_never_proposed_before_a_crash_is_unknown_and_never_aborted() -> None:
+async def test_a_push_not_proposed_before_a_crash_is_reported_as_unknown_never_as_aborted() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -275,7 +275,7 @@ async def test_a_retry_whose_node_crashed_is_settled_under_its_first_id_too() ->
 
 
 @simulated
-async def test_how_a_doubt_was_settled_is_not_forgotten_when_its_coordinator_answers_last() -> None:
+async def test_the_record_of_who_settled_a_change_survives_a_late_answer_from_its_coordinator() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)

@@ -59,7 +59,7 @@ async def journal(tmp_path: Path, store: DiskObjects) -> AsyncIterator[SqliteJou
 
 
 async def pushed(journal: SqliteJournal, store: DiskObjects, name: RepositoryName, value: Register | None = None) -> Register:
-    """Creates a repository with one push that is committed and applied but not synced. ``value`` is its earlier state."""
+    """Creates a repository with one push that is committed and applied but not synced. ``value`` is its previous register."""
     value = value or register(name)
     change = creation(value, name)
     await journal.write(CommitOp(name.key, change), at_ms=1)
@@ -172,7 +172,7 @@ async def test_damage_in_one_repository_does_not_prevent_startup(
         assert OTHER.key not in {repository for repository, *_ in await journal.unsynced()}, synced
 
 
-async def test_after_a_lost_journal_only_folders_that_no_row_may_name_are_kept_aside(
+async def test_after_a_journal_is_lost_only_folders_that_cannot_belong_to_any_row_are_moved_aside(
     journal: SqliteJournal, store: DiskObjects, tmp_path: Path
 ) -> None:
     """Repositories listed after damaged rows must not be mistaken for leftovers and removed."""
@@ -191,7 +191,7 @@ async def test_after_a_lost_journal_only_folders_that_no_row_may_name_are_kept_a
     assert len(list((tmp_path / "data/.rescued").iterdir())) == 1
 
 
-async def test_the_start_removes_locks_where_the_journal_says_something_was_written(
+async def test_startup_removes_locks_only_in_repositories_with_unsynced_changes(
     journal: SqliteJournal, store: DiskObjects
 ) -> None:
     await pushed(journal, store, NAME)
@@ -214,7 +214,7 @@ async def test_a_deleted_folder_is_removed_even_if_its_name_is_reused_in_another
         change = make(value)
         await journal.write(CommitOp(old.key, change), at_ms=1)
         value = value.applied(change)
-    await store.apply((change,), value, ())  # a power cut has kept the new folder, and brought back the old one
+    await store.apply((change,), value, ())  # simulates a power cut that kept the new folder and restored the old one
     await replay(CONFIG, journal, store)
     assert await store.cleanup.namesakes(old.key) == [str(new)]
 
@@ -241,7 +241,7 @@ async def test_a_deletion_is_not_reapplied_over_packs_that_came_after_it(journal
 
 
 async def test_an_accepted_loss_keeps_a_copy_of_packs_that_no_journal_knows(journal: SqliteJournal, store: DiskObjects) -> None:
-    """Otherwise they would count as obsolete packs and be deleted ten minutes later."""
+    """Otherwise the packs would count as obsolete and be deleted ten minutes later."""
     value = await pushed(journal, store, NAME)
     storage = SimpleNamespace(journal=journal, store=store, dirty=DirtySet(128))
     parts = SimpleNamespace(config=CONFIG, clock=LoopClock()), storage, None, SimpleNamespace(transfers=None)

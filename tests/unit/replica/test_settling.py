@@ -87,7 +87,7 @@ async def test_without_a_majority_the_outcome_stays_unknown() -> None:
 
 
 @simulated
-async def test_a_push_that_one_voter_holds_is_finished_and_reported_as_committed() -> None:
+async def test_a_push_that_one_voter_accepted_is_finished_and_reported_as_committed() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -101,7 +101,7 @@ async def test_a_push_that_one_voter_holds_is_finished_and_reported_as_committed
 
 @simulated
 async def test_an_abort_accepted_before_the_push_proves_nothing() -> None:
-    """B and C hold an earlier abort on the same base. The push survives on A, which is down, and is committed later."""
+    """B and C accepted an earlier abort on the same base. The push survives on A, which is down, and is committed later."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -171,7 +171,7 @@ async def test_a_wrong_base_never_makes_a_committed_push_look_aborted() -> None:
 
 
 @simulated
-async def test_a_creation_and_a_push_before_a_deletion_are_answered_too() -> None:
+async def test_outcomes_are_also_resolved_for_a_creation_and_for_pushes_before_a_deletion() -> None:
     async with InProcessCluster() as cluster:
         lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
         creation = await cluster.create(A)
@@ -239,7 +239,7 @@ async def _random_faults(cluster: InProcessCluster, chance: random.Random, seen:
     async def note(ref: RefName, node: NodeId) -> None:
         try:
             outcome = (await ask(cluster, node, unknown[ref])).outcome
-        except NodeError:  # it rejoins, or has crashed meanwhile
+        except NodeError:  # the node is rejoining, or has crashed in the meantime
             assert not calm
         else:
             answers.append((ref, outcome))

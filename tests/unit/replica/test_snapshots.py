@@ -68,7 +68,7 @@ async def pushes(cluster: InProcessCluster, first: int, last: int, name: Reposit
 
 
 async def away(cluster: InProcessCluster, missed: int) -> None:
-    """Makes two pushes, stops node-3, and makes ``missed`` more."""
+    """Pushes twice, stops node-3, and pushes ``missed`` more times."""
     await cluster.create()
     await pushes(cluster, 1, 2)
     await cluster.settle()
@@ -93,7 +93,7 @@ async def replace_packs(cluster: InProcessCluster) -> None:
 
 
 async def level(cluster: InProcessCluster, name: RepositoryName = NAME) -> None:
-    """Asserts that node-3 has caught up with node-1: the same value, its packs on disk, and all history."""
+    """Asserts that node-3 has caught up with node-1: it has the same value, all packs on disk, and the full history."""
     await cluster.settle(30)
     here, there = [(await cluster[node].replica(name)).register for node in (C, A)]
     assert here == there
@@ -108,7 +108,7 @@ async def level(cluster: InProcessCluster, name: RepositoryName = NAME) -> None:
 
 @pytest.mark.parametrize("lost_disk", [False, True])
 @simulated
-async def test_a_node_that_is_far_behind_takes_a_snapshot(asked: list[Any], lost_disk: bool) -> None:
+async def test_a_node_that_is_far_behind_downloads_a_snapshot(asked: list[Any], lost_disk: bool) -> None:
     async with InProcessCluster() as cluster:
         await away(cluster, 3 * FAR)
         if lost_disk:
@@ -160,7 +160,7 @@ async def test_a_lost_pack_is_not_waited_for_once_it_is_replaced() -> None:
 
 
 @simulated
-async def test_a_damaged_replica_comes_back_when_its_pack_was_replaced() -> None:
+async def test_a_damaged_replica_is_readmitted_when_its_pack_was_replaced() -> None:
     async with InProcessCluster() as cluster:
         await away(cluster, 0)
         await cluster[C].journal.set_aside(NAME.key, SetAside(Cause.DAMAGED, "a pack is gone"))
@@ -172,8 +172,8 @@ async def test_a_damaged_replica_comes_back_when_its_pack_was_replaced() -> None
 
 @pytest.mark.parametrize("name", [NAME, RepositoryName("alice", "Project")])
 @simulated
-async def test_a_snapshot_across_a_deletion_leaves_nothing_of_the_old(name: RepositoryName) -> None:
-    """The new repository has the first pack of the old one, and not its second."""
+async def test_a_snapshot_across_a_deletion_leaves_no_data_of_the_old_repository(name: RepositoryName) -> None:
+    """The new repository shares the old repository's first pack, but not its second."""
     async with InProcessCluster() as cluster:
         await away(cluster, FAR)
         await cluster.delete()
@@ -186,7 +186,7 @@ async def test_a_snapshot_across_a_deletion_leaves_nothing_of_the_old(name: Repo
 
 @simulated
 async def test_a_rejoin_in_several_pages_leaves_nothing_of_a_deleted_repository(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One shared pack must not make the old folder pass for the new one, or git would see objects that no other node has."""
+    """The old folder must not be reused because of one shared pack, or git would see objects that no other node has."""
     monkeypatch.setattr(catch_up, "HISTORY_PAGE", 3)
     async with InProcessCluster() as cluster:
         await away(cluster, 0)
@@ -218,7 +218,7 @@ async def test_a_snapshot_of_a_deleted_repository_removes_it() -> None:
 
 @pytest.mark.usefixtures("no_backfill")
 @simulated
-async def test_skipped_history_is_refused_and_the_node_serves_all_else() -> None:
+async def test_requests_for_skipped_history_are_refused_and_all_others_are_served() -> None:
     async with InProcessCluster() as cluster:
         await away(cluster, 2 * FAR)
         await cluster[C].start()
@@ -257,7 +257,7 @@ async def test_a_ready_node_reports_whether_its_history_is_complete(monkeypatch:
 
 
 @simulated
-async def test_the_download_of_history_goes_on_after_an_internal_error(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_download_of_history_continues_after_an_internal_error(monkeypatch: pytest.MonkeyPatch) -> None:
     errors = [RuntimeError("planted")]
 
     async def fill(*arguments: Any, real: Any = backfill.fill) -> None:
@@ -275,7 +275,7 @@ async def test_the_download_of_history_goes_on_after_an_internal_error(monkeypat
 
 
 @simulated
-async def test_history_is_filled_after_a_restart_and_a_second_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_history_is_backfilled_after_a_restart_and_a_second_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     async with InProcessCluster() as cluster:
         with monkeypatch.context() as patch:
             patch.setattr(backfill.Backfill, "run", lambda _: asyncio.Event().wait())

@@ -1,4 +1,4 @@
-"""A record shows where a push spent its time, and ``tx show`` names the voter and cause. Simulated time makes it exact."""
+"""A record shows where a push spent its time, and ``tx show`` names the slow voter and the cause. Time is simulated."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -34,7 +34,7 @@ async def ready(cluster: InProcessCluster) -> None:
 
 @pytest.mark.parametrize("slow", [A, B, C])
 @simulated
-async def test_a_slow_disk_is_named_for_each_of_twenty_pushes(slow: NodeId) -> None:
+async def test_a_slow_disk_is_identified_for_each_of_twenty_pushes(slow: NodeId) -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[slow].journal.write_s = 0.05
@@ -44,7 +44,7 @@ async def test_a_slow_disk_is_named_for_each_of_twenty_pushes(slow: NodeId) -> N
 
 
 @simulated
-async def test_a_slow_link_is_named_for_each_of_twenty_pushes() -> None:
+async def test_a_slow_link_is_identified_for_each_of_twenty_pushes() -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster.network.rule = lambda sender, to, message: 0.025 if C in (sender, to) else QUICK
@@ -76,7 +76,7 @@ async def test_the_timeline_has_every_phase_and_they_add_up_to_the_total() -> No
 
 
 @simulated
-async def test_of_two_slow_voters_the_one_that_made_the_quorum_is_named() -> None:
+async def test_the_slow_voter_that_completed_the_quorum_is_the_one_identified() -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[B].journal.write_s, cluster[C].journal.write_s = 0.4, 0.9
@@ -101,7 +101,7 @@ async def test_a_vote_that_comes_after_the_answer_is_added_to_the_record() -> No
 
 @pytest.mark.parametrize("way_s", [QUICK / 2, QUICK * 4])
 @simulated
-async def test_a_full_disk_is_named_even_if_its_no_comes_after_the_decision(way_s: float) -> None:
+async def test_a_full_disk_is_reported_even_if_its_vote_arrives_after_the_decision(way_s: float) -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[C].store.free = 0
@@ -115,7 +115,7 @@ async def test_a_full_disk_is_named_even_if_its_no_comes_after_the_decision(way_
 
 
 @simulated
-async def test_an_aborted_push_has_the_time_of_its_prepare_and_of_its_abort() -> None:
+async def test_an_aborted_push_records_the_duration_of_its_prepare_and_its_abort() -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else QUICK

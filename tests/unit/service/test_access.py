@@ -66,7 +66,7 @@ async def test_a_grant_applies_at_once_and_a_revocation_shortly_after_on_every_n
 
 @simulated
 async def test_a_partitioned_node_serves_for_ten_seconds_and_then_answers_unknown() -> None:
-    """It must not deny access, because git would then forget the password."""
+    """The node must not deny access, because git would then forget the password."""
     async with closed() as cluster:
         await edit(cluster, ADA)
         assert await answer(cluster, C, "ada-read") is Ruling.ALLOWED
@@ -157,7 +157,7 @@ YEAR_MS = 366 * 24 * 3600 * 1000
 
 
 @simulated
-async def test_one_clock_that_jumps_by_a_year_expires_no_token() -> None:
+async def test_a_single_clock_that_jumps_ahead_by_a_year_expires_no_token() -> None:
     """If the token were refused, git would forget the password."""
     async with closed() as cluster:
         access = cluster[A].service.access
@@ -175,7 +175,7 @@ async def test_one_clock_that_jumps_by_a_year_expires_no_token() -> None:
 
 
 @simulated
-async def test_of_two_clocks_the_earlier_counts() -> None:
+async def test_the_earlier_of_two_clocks_is_used() -> None:
     async with InProcessCluster((A, B)) as cluster:
         today = cluster[A].service.access.now.date()
         cluster[B].clock.ahead_ms = YEAR_MS
@@ -193,7 +193,7 @@ async def test_a_node_trusts_only_the_issuers_in_its_configuration() -> None:
 
 
 @simulated
-async def test_the_log_has_every_change_with_the_record_before_and_after_in_pages() -> None:
+async def test_the_log_is_paginated_and_shows_the_record_before_and_after_every_change() -> None:
     async with closed() as cluster:
         assert (await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE)).changes == ()
         await edit(cluster, {"bob": {"kind": "user"}})
@@ -262,7 +262,7 @@ async def test_only_admins_learn_who_has_a_login() -> None:
 
 @simulated
 async def test_a_flood_of_edits_cannot_delay_disabling_a_user() -> None:
-    """Neither edits of the user's own record nor refused edits may hold it up."""
+    """Neither edits of the user's own record nor refused edits may delay disabling the user."""
     async with closed() as cluster:
         await edit(cluster, {"eve": user("eve"), "mallory": user("mallory")})
         answers = Counter[str]()
@@ -346,7 +346,7 @@ async def test_a_rule_added_while_a_push_waits_applies_to_it() -> None:
 
 @pytest.mark.parametrize("failure", [None, PackRefused("did not receive expected object")], ids=["stale", "missing"])
 @simulated
-async def test_a_push_that_is_held_open_learns_nothing_after_its_user_is_disabled(failure: PackRefused | None) -> None:
+async def test_a_push_held_open_learns_nothing_after_its_user_is_disabled(failure: PackRefused | None) -> None:
     """A large push with wrong old values must not reveal the current value of each ref."""
     async with closed() as cluster:
         await edit(cluster, {"alice": user("alice")})
@@ -377,7 +377,7 @@ async def test_a_node_whose_access_records_are_set_aside_keeps_running_and_logs_
 
 
 @simulated
-async def test_a_record_that_cannot_be_read_is_an_alarm_until_it_is_gone() -> None:
+async def test_an_unreadable_record_raises_an_alarm_until_it_is_removed() -> None:
     async with closed() as cluster:
         with pytest.MonkeyPatch.context() as newer:
             newer.setattr(access_edits, "encode", lambda record: b'{"kind": "robot"}')
@@ -439,7 +439,7 @@ async def test_a_deletion_is_committed_though_its_record_cannot_be_removed() -> 
 
 
 @simulated
-async def test_a_weak_token_revokes_itself_and_does_nothing_else() -> None:
+async def test_a_weak_token_can_revoke_itself_but_can_edit_nothing_else() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
         weak, itself = Credential.of("ada-read"), {"read": None, "read~": None}
@@ -472,7 +472,7 @@ async def test_a_token_that_is_replaced_while_it_waits_does_not_revoke_the_new_o
 
 
 @simulated
-async def test_a_login_or_a_job_needs_an_issuer_that_the_node_has() -> None:
+async def test_a_login_or_a_job_needs_an_issuer_that_is_configured_on_the_node() -> None:
     async with closed(issuers=(CORP,)) as cluster:
         await edit(cluster, ADA)
         await make(cluster, "ada/web", "ada-all")
@@ -482,7 +482,7 @@ async def test_a_login_or_a_job_needs_an_issuer_that_the_node_has() -> None:
 
 
 @simulated
-async def test_private_and_absent_are_refused_after_the_same_time() -> None:
+async def test_refusing_a_private_repository_takes_as_long_as_refusing_an_absent_one() -> None:
     took_s = []
     for name in ("ada/secret", "ada/absent"):
         async with closed() as cluster:
@@ -498,7 +498,7 @@ async def test_private_and_absent_are_refused_after_the_same_time() -> None:
 
 @simulated
 async def test_records_that_a_full_disk_could_not_store_are_not_treated_as_damaged() -> None:
-    """Reading unwritten records as empty would disable all tokens of their accounts on that node (F2)."""
+    """Treating unwritten records as empty would disable all tokens of those accounts on that node (F2)."""
     async with closed() as cluster:
         await edit(cluster, ADA)
         await cluster.settle(3)

@@ -9,7 +9,7 @@ from tests.support.in_process.runtime import simulated
 
 
 async def write(batcher: Batcher, comes_s: float, takes_s: float) -> float:
-    """Simulates a write that arrives after ``comes_s`` and lasts ``takes_s``. Returns when it was submitted."""
+    """Simulates a write that arrives after ``comes_s`` and lasts ``takes_s``. Returns the time at which it was submitted."""
     loop = asyncio.get_running_loop()
     began = loop.time()
     await asyncio.sleep(comes_s)
@@ -23,7 +23,7 @@ async def write(batcher: Batcher, comes_s: float, takes_s: float) -> float:
 
 
 @simulated
-async def test_writes_that_follow_each_other_never_wait() -> None:
+async def test_sequential_writes_never_wait() -> None:
     batcher = Batcher()
     assert [await write(batcher, 0, 0.004) for _ in range(3)] == [0, 0, 0]
 
@@ -43,7 +43,7 @@ async def test_a_write_that_is_stuck_delays_others_once_and_briefly() -> None:
 
 
 @simulated
-async def test_a_write_cancelled_while_waiting_delays_no_other() -> None:
+async def test_a_write_cancelled_while_waiting_delays_no_other_write() -> None:
     batcher = Batcher()
     gone = asyncio.create_task(write(batcher, 0.001, 1))
     asyncio.get_running_loop().call_later(0.002, gone.cancel)

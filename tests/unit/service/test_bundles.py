@@ -21,7 +21,7 @@ async def filled(cluster):
     return cluster[A].service.bundles, things[-1]
 
 
-async def test_the_second_clone_gets_a_bundle_and_growth_replaces_it(tmp_path):
+async def test_the_second_clone_gets_a_bundle_which_is_replaced_when_the_repository_grows(tmp_path):
     async with InProcessCluster((A,), disks=tmp_path) as cluster:
         cache, tip = await filled(cluster)
         assert await cache.for_clone(NAME.key) is None
@@ -37,7 +37,7 @@ async def test_the_second_clone_gets_a_bundle_and_growth_replaces_it(tmp_path):
         assert await cache.find(NAME.key, first.sha256) is first
 
 
-async def test_a_bundle_that_does_not_fit_is_not_tried_for_each_clone(tmp_path):
+async def test_a_bundle_that_does_not_fit_is_not_rebuilt_for_each_clone(tmp_path):
     async with InProcessCluster((A,), disks=tmp_path, bundles_bytes_max=10_000) as cluster:
         cache, _ = await filled(cluster)
         with capture_logs() as lines:

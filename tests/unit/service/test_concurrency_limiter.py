@@ -108,7 +108,7 @@ async def test_retries_are_limited_to_a_tenth_of_requests_plus_a_few_a_second() 
 
 
 async def queue(through: ConcurrencyLimiter, clients: str, key: RepoId = ONE, takes_s: float = 1.0) -> list[str]:
-    """Queues one request per character of ``clients``, which names its client. Returns the clients in order of completion."""
+    """Queues one request per character of ``clients``; each character is a client. Returns clients in completion order."""
     done: list[str] = []
 
     async def one(client: str) -> None:
@@ -125,7 +125,7 @@ async def queue(through: ConcurrencyLimiter, clients: str, key: RepoId = ONE, ta
 
 
 @simulated
-async def test_the_next_slot_goes_to_the_client_that_holds_the_fewest() -> None:
+async def test_the_next_slot_goes_to_the_client_that_holds_the_fewest_slots() -> None:
     through = limiter(at_once=2, each=2, waiting=40)
     assert "".join(await queue(through, "ffffffffa")) == "ffaffffff"
     assert "".join(await queue(through, "ffffffaba")) == "ffabfafff"

@@ -20,7 +20,7 @@ async def voters_of(cluster, name=NAME, through=A):
 
 
 @simulated
-async def test_every_node_lists_every_repository_also_when_its_voters_are_down(monkeypatch):
+async def test_every_node_lists_every_repository_even_when_its_voters_are_down(monkeypatch):
     monkeypatch.setattr(directory, "ROWS", 2)
     async with InProcessCluster(SEVEN, replicas=3) as cluster:
         names = [RepositoryName("ada", f"R{number}") for number in range(9)]
@@ -53,7 +53,7 @@ async def test_followers_read_and_write_the_access_records_and_readiness_depends
         voters = await voters_of(cluster, REGISTER)
         writer, listener = (cluster[node] for node in SEVEN if node not in voters)
         assert (await writer.service.edits.edit(operator, {"bob": {"kind": "user"}})).kind is OutcomeKind.COMMITTED
-        await cluster.settle(0.1)  # less than the lag detector waits
+        await cluster.settle(0.1)  # shorter than the lag detector's delay
         assert listener.service.access.snapshot.user("bob")
 
         for node in (writer.node, listener.node, *voters[:2]):
@@ -68,7 +68,7 @@ async def test_followers_read_and_write_the_access_records_and_readiness_depends
 
 
 @simulated
-async def test_a_push_outlasts_the_replacement_of_all_its_voters():
+async def test_a_push_survives_the_replacement_of_all_its_voters():
     async with InProcessCluster(SEVEN[:6], replicas=3) as cluster:
         await cluster.create()
         old = await voters_of(cluster)

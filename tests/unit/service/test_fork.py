@@ -49,7 +49,7 @@ async def test_forks_made_during_pushes_and_repacks_are_complete_without_their_p
                 await cluster.read(box.node, name)
                 await (await box.replica(name)).write_out()
                 copies.append(box.store.path(str(name)))
-    for copy in copies:  # only now: a running node would delete obsolete packs while fsck reads them
+    for copy in copies:  # checked last, because a running node would delete obsolete packs while fsck reads them
         await asyncio.to_thread(git, "-C", copy, "fsck", "--strict")
 
 
@@ -100,7 +100,7 @@ async def test_an_interrupted_fork_resumes_and_a_complete_one_is_not_repeated(mo
 
 
 @simulated
-async def test_an_empty_repository_of_somebody_else_is_not_filled() -> None:
+async def test_a_fork_does_not_fill_an_empty_repository_owned_by_someone_else() -> None:
     async with InProcessCluster() as cluster:
         await asyncio.gather(cluster.create(), cluster.create(name=FORK))
         await cluster.push(A, 1, content=pack_of())

@@ -49,7 +49,7 @@ class Node:
         return await self._issuers.credential(secret, NOW_S)
 
     async def answer(self, secret: str) -> Ruling:
-        """Returns the ruling on whether the secret may act as bob."""
+        """Returns the ruling on whether the secret authenticates its holder as bob."""
         return decide(WORLD, await self.shown(secret), NOW, Right.ADMIN, OwnerId("bob")).answer
 
 
@@ -191,7 +191,7 @@ async def test_a_token_of_an_entra_managed_identity_is_accepted(node):
     ("claim", "rule", "allowed"),
     [(42, "42", True), ("42", "42", True), (421, "42", False), (True, "true", True), (True, "1", False), (None, "null", False)],
 )
-async def test_a_job_matches_by_a_subject_with_ids_and_by_claims_that_are_not_strings(node, claim, rule, allowed):
+async def test_a_job_can_match_on_a_subject_with_ids_and_on_non_string_claims(node, claim, rule, allowed):
     subject = "repo:octo@123/web@456:ref:refs/heads/main"
     job = {"issuer": "corp", "sub": subject, "claims": {"runner_id": rule}}
     world = access({"bob": user("bob"), "bob/web": {"jobs": {"ci": job}}})

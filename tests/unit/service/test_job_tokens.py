@@ -43,7 +43,7 @@ async def test_a_one_minute_token_expires_on_every_node_with_its_session_and_tic
 
 
 @simulated
-async def test_rotation_lifts_no_limit():
+async def test_rotating_a_token_keeps_its_limits():
     async with HookCluster() as world:
         old = (await world.service.edits.create_token(BOB, job(minutes=5, refs=(MAIN,)))).token
         with pytest.raises(RecordRefused, match="give minutes or days"):
@@ -83,7 +83,7 @@ async def test_level_1_stores_nothing_that_an_older_node_cannot_read(tmp_path):
 
 
 @pytest.mark.slow
-async def test_a_limit_to_refs_holds_in_every_interface(tmp_path, capsys):
+async def test_a_ref_restriction_is_enforced_in_every_interface(tmp_path, capsys):
     need("ssh")
     async with ssh_site(tmp_path) as here, terminal(here.site, capsys) as shell:
         token = (await shell.run("token create job --minutes 30 --refs 'bot/*' --refs exact")).out

@@ -25,7 +25,7 @@ def holders(cluster: InProcessCluster, content: bytes = LOGO) -> set[str]:
 
 
 @simulated
-async def test_an_upload_is_on_all_nodes_and_travels_to_each_once() -> None:
+async def test_an_upload_reaches_all_nodes_and_is_sent_to_each_only_once() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         assert (await upload(cluster, A, LOGO)).confirmed == 3
@@ -35,7 +35,7 @@ async def test_an_upload_is_on_all_nodes_and_travels_to_each_once() -> None:
 
 
 @simulated
-async def test_uploads_that_end_together_share_a_change() -> None:
+async def test_uploads_that_finish_together_share_a_change() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await asyncio.gather(*(upload(cluster, A, b"%d" % n) for n in range(10)), cluster.push(A, 1))
@@ -45,7 +45,7 @@ async def test_uploads_that_end_together_share_a_change() -> None:
 
 
 @simulated
-async def test_voters_that_have_lost_the_file_since_it_was_staged_say_no() -> None:
+async def test_voters_that_have_lost_the_file_since_it_was_staged_vote_no() -> None:
     """A voter accepts a change only if it has the change's files on its own disk (L1)."""
     async with InProcessCluster() as cluster:
         await cluster.create()
@@ -63,7 +63,7 @@ async def test_voters_that_have_lost_the_file_since_it_was_staged_say_no() -> No
 
 @simulated
 async def test_a_node_that_lacks_a_file_applies_the_change_and_reports_the_missing_file() -> None:
-    """It fetches the file afterwards (L1), and counts it as missing until then (L6)."""
+    """The node fetches the file afterwards (L1), and counts it as missing until the download completes (L6)."""
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster[C].store.files.failure = DiskFull("disk full")
@@ -134,7 +134,7 @@ async def test_an_upload_that_no_peer_stores_is_refused_and_names_the_peers() ->
 
 
 @simulated
-async def test_the_others_finish_the_upload_of_a_coordinator_that_dies() -> None:
+async def test_the_other_nodes_finish_the_upload_of_a_coordinator_that_dies() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster[C].store.files.failure = DiskFull("disk full")
@@ -211,7 +211,7 @@ async def test_files_left_by_another_journal_are_rescued() -> None:
 
 
 @simulated
-async def test_a_file_that_all_have_lost_can_be_sent_again() -> None:
+async def test_a_file_that_all_nodes_have_lost_can_be_sent_again() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await upload(cluster, A, LOGO)
@@ -227,7 +227,7 @@ async def test_a_file_that_all_have_lost_can_be_sent_again() -> None:
 
 
 @simulated
-async def test_a_snapshot_brings_files_and_locks() -> None:
+async def test_a_snapshot_includes_files_and_locks() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster[C].crash()

@@ -1,4 +1,4 @@
-"""Names and refs of level 2 are refused at level 1, before anything about them is stored or sent."""
+"""Names and refs that need level 2 are refused at level 1, before anything about them is stored or sent."""
 
 import pytest
 

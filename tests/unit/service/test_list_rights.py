@@ -47,7 +47,7 @@ async def test_a_hook_follows_a_transfer_only_if_its_creator_can_still_read(keep
 
 
 @pytest.mark.parametrize(("issuer", "shared"), [(AUTHORITY_NAME, True), ("our authority", False)])
-async def test_an_invitation_passes_on_only_the_clusters_own_ca(tmp_path, monkeypatch, issuer, shared):
+async def test_an_invitation_shares_only_the_clusters_own_ca(tmp_path, monkeypatch, issuer, shared):
     monkeypatch.setattr("node.crypto.authority.AUTHORITY_NAME", issuer)
     authority.create(tmp_path)
     authority.issue(tmp_path, ["localhost"])

@@ -72,12 +72,12 @@ def reveal_list(cluster):
 
 
 @simulated
-async def test_two_nodes_that_want_one_name_have_one_winner():
+async def test_only_one_of_two_nodes_that_race_for_a_name_wins():
     assert len(await race(8, seed=1)) > 2
 
 
 @simulated
-async def test_the_first_rename_lists_an_existing_cluster_while_it_creates_repositories():
+async def test_the_first_rename_builds_the_list_of_an_existing_cluster_despite_concurrent_creations():
     async with with_web(trash_days=0) as (cluster, client):
         for name in ("Acme/Docs", "acme/.github", "acme/gone"):
             committed(await client.create(name))
@@ -102,7 +102,7 @@ async def test_the_first_rename_lists_an_existing_cluster_while_it_creates_repos
 
 
 @simulated
-async def test_a_slow_creation_from_before_the_lists_is_not_listed_as_absent():
+async def test_a_slow_creation_that_began_before_the_lists_existed_is_not_listed_as_absent():
     async with with_web(trash_days=0) as (cluster, client):
         cluster.network.rule = lambda sender, to, message: (
             1.0 if isinstance(message, Promise) and message.repository == SITE else LATENCY_S
@@ -163,7 +163,7 @@ async def test_a_setting_that_races_with_a_rename_is_never_left_behind():
 
 
 @simulated
-async def test_a_transfer_needs_both_owners_and_drops_what_the_old_one_granted():
+async def test_a_transfer_needs_both_owners_and_drops_the_grants_of_the_old_owner():
     async with with_web(access="tokens") as (cluster, client):
         old, new, deployer = await account(cluster, "acme"), await account(cluster, "bob"), await holder(cluster, WEB)
         await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}, "about": "stays"}})
@@ -205,7 +205,7 @@ async def test_a_node_with_an_old_list_acknowledges_no_push_into_the_wrong_repos
 
 
 @simulated
-async def test_a_push_that_meets_a_newer_label_is_checked_again_and_commits(monkeypatch):
+async def test_a_push_that_encounters_a_newer_label_is_checked_again_and_commits(monkeypatch):
     async with with_web() as (cluster, client):
         replica, reasons = await cluster[B].replica(parse(WEB)), []
         submit = replica.submit
@@ -242,7 +242,7 @@ async def test_the_trash_frees_the_name_and_keeps_content_and_settings():
 
 
 @simulated
-async def test_the_trash_is_emptied_when_its_time_is_over(monkeypatch):
+async def test_the_trash_is_emptied_when_its_retention_period_ends(monkeypatch):
     monkeypatch.setattr(naming, "DAY_MS", 10_000)
     async with with_web() as (cluster, client):
         committed(await client.delete(WEB))
@@ -270,7 +270,7 @@ async def test_of_a_concurrent_undelete_and_purge_only_the_first_succeeds():
 
 
 @simulated
-async def test_a_late_deletion_spares_the_next_repository_whose_versions_continue(monkeypatch):
+async def test_a_late_deletion_spares_a_recreated_repository_that_continues_the_same_versions(monkeypatch):
     async with with_web() as (cluster, client):
         submit, held, go = client.service.writes.submit, asyncio.Event(), asyncio.Event()
 
@@ -292,7 +292,7 @@ async def test_a_late_deletion_spares_the_next_repository_whose_versions_continu
 
 
 @simulated
-async def test_others_finish_a_rename_whose_node_has_died():
+async def test_other_nodes_finish_a_rename_whose_node_has_died():
     async with with_web() as (cluster, client):
         cluster.network.rule = lambda sender, to, message: (
             None if sender == A and isinstance(message, Prepare) and message.repository == WEB else LATENCY_S
@@ -308,7 +308,7 @@ async def test_others_finish_a_rename_whose_node_has_died():
 
 
 @simulated
-async def test_first_voters_follow_placement_and_a_fork_joins_its_parent():
+async def test_initial_voters_follow_placement_and_a_fork_gets_the_voters_of_its_parent():
     async with InProcessCluster((A, B, C, "node-4", "node-5"), replicas=3) as cluster:
         client = Client(cluster)
         sets = {committed(await client.create(f"acme/r{n}")).change.voters.nodes for n in range(6)}
@@ -340,7 +340,7 @@ async def test_a_hook_follows_a_rename_and_reports_the_trash():
 
 
 @simulated
-async def test_a_change_of_the_list_walks_no_large_table(monkeypatch):
+async def test_a_change_of_the_list_scans_no_large_table(monkeypatch):
     monkeypatch.setattr("node.service.access.authorizer.RECORDS_INLINE_MAX", 10_000)  # simulated time has no threads
     async with with_web(access="tokens") as (cluster, client):
         listing = client.lists.get(WEB)

@@ -57,7 +57,7 @@ async def test_owning_a_repository_reveals_no_transaction_of_another() -> None:
 
 
 @simulated
-async def test_a_node_that_does_not_know_the_rights_says_so() -> None:
+async def test_a_node_that_cannot_confirm_access_rights_refuses_and_gives_that_reason() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await furnish(cluster)
         cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}

@@ -1,4 +1,4 @@
-"""Webhooks, quotas, the list for backups and the bucket's sweep, on six nodes of which three store each repository."""
+"""Webhooks, quotas, the backup list and the bucket sweep on six nodes, where each repository is stored on three."""
 
 import asyncio
 from dataclasses import replace
@@ -125,7 +125,7 @@ async def test_a_hook_follows_names_through_renames_and_the_trash():
 
 
 @simulated
-async def test_an_owners_quota_counts_other_nodes_transfers_and_the_trash():
+async def test_an_owners_quota_covers_remote_repositories_transfers_and_the_trash():
     async with Placed() as cluster:
         names = [f"bob/r{number}" for number in range(4)]
         await cluster.make(*names, "ada/web")
@@ -151,7 +151,7 @@ async def test_an_owners_quota_counts_other_nodes_transfers_and_the_trash():
 
 
 @simulated
-async def test_one_node_lists_every_id_for_a_backup_while_others_are_created(monkeypatch):
+async def test_one_node_lists_every_id_for_a_backup_while_more_repositories_are_created(monkeypatch):
     monkeypatch.setattr("node.service.repositories.snapshots.SUMMARY_PAGE", 3)
     async with Placed() as cluster:
         names = {f"bob/r{number}" for number in range(6)}

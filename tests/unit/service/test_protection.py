@@ -39,7 +39,7 @@ async def edit(cluster: InProcessCluster, patch: dict[str, Any]) -> None:
 
 
 async def begin(cluster: InProcessCluster) -> None:
-    """Makes ada an admin and bob a writer, creates three refs at commit 5, and waits until every node knows."""
+    """Makes ada an admin and bob a writer, creates three refs at commit 5, and waits until every node has these changes."""
     await edit(cluster, {"ada": user("ada", admin=True), "bob": user("bob")})
     await cluster[A].service.names.create(NAME, by=OPERATOR, head=None, key=None)
     await edit(cluster, {str(NAME): {"grants": {"bob": "write"}}})
@@ -121,7 +121,7 @@ async def test_concurrent_first_pushes_all_commit_although_one_sets_the_default_
 
 
 @simulated
-async def test_ancestry_checks_per_push_are_limited_and_the_rest_must_be_pushed_again() -> None:
+async def test_ancestry_checks_per_push_are_limited_and_the_remaining_refs_must_be_pushed_again() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         await edit(cluster, {str(NAME): {"protect": {"refs/heads/*": {}}}})
@@ -146,7 +146,7 @@ def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | No
 
 
 async def test_a_slow_pre_receive_hook_does_not_delay_disabling_the_pusher(tmp_path: Path) -> None:
-    """The hook must not hold the slots that packs of access records need."""
+    """The hook must not hold the slots that are needed to receive packs of access records."""
     program, work = tmp_path / "judge", tmp_path / "work"
     program.write_text("#!/bin/sh\nsleep 3\n")
     program.chmod(0o755)

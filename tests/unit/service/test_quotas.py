@@ -46,12 +46,12 @@ async def test_an_owners_quota_covers_all_its_repositories_and_concurrent_pushes
 
 
 @simulated
-async def test_a_fork_counts_in_full_and_a_refused_one_leaves_nothing():
+async def test_a_fork_counts_in_full_and_a_refused_fork_leaves_nothing_behind():
     async with HookCluster() as world:
         await world.make("bob/web")
         await fits(world, "bob/web", "main")
         await world.edit({"bob": {"quota_bytes": 29_000}})
-        for _ in range(2):  # the repeated request needs no more room
+        for _ in range(2):  # repeating the request uses no additional quota
             forked = await world.service.forks.fork(WEB, RepositoryName("bob", "one"), by=BOB, key="same")
             assert forked.outcome.kind is OutcomeKind.COMMITTED
         with pytest.raises(QuotaExceeded):

@@ -17,7 +17,7 @@ COMMITTED = OutcomeKind.COMMITTED
 
 @pytest.mark.parametrize("look", [False, True])
 def test_a_queued_read_uses_the_current_replica(look: bool) -> None:
-    """If the replica is repaired and reloaded meanwhile, the read must not report that it is set aside."""
+    """If the replica is repaired and reloaded during the wait, the read must not report the replica as set aside."""
 
     @simulated
     async def reads() -> None:

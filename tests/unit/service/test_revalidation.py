@@ -118,7 +118,7 @@ async def test_a_push_that_needs_objects_this_node_has_lost_is_rechecked_after_t
     assert node.questions == 0, "the push itself asks nobody"
 
 
-async def test_a_push_to_a_node_under_repair_gets_that_message(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_push_to_a_node_under_repair_is_told_about_the_repair(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     said = "alice/project is being repaired on this node; try again in a moment"
 
     async def repairing(register: Register, words: str, repairs: int) -> bool:
@@ -162,13 +162,13 @@ async def test_objects_missing_on_all_nodes_are_refused_after_one_query_per_push
     assert not transactions(node.cluster[C].journal)
 
 
-async def test_a_node_whose_disk_is_behind_says_so(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_reports_that_its_disk_is_behind(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.replica.host.WRITE_OUT_S", 0.05)
     monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)
     monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", lambda *_: asyncio.sleep(0, False))
     monkeypatch.setattr(
         node.cluster[C].runtime.read_repair, "ensure_intact", lambda *_, **__: asyncio.sleep(0)
-    )  # it may wait for still()
+    )  # the real ensure_intact could block while the replica is paused
     async with (await node.cluster[C].replica()).paused():
         answer = await node.push(node.seen, EMPTY_PACK)
     assert b"missing necessary objects (this node has not written the latest pushes to its disk yet; try again)" in answer.body

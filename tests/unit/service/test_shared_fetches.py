@@ -1,4 +1,4 @@
-"""Identical fetches share a response, queued fetches get progress reports, and a slow reader delays no other."""
+"""Identical fetches share a response, queued fetches get progress reports, and a slow reader delays no other reader."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Hashable
@@ -58,7 +58,7 @@ def whole(git: Git) -> bytes:
 
 
 class Node(FakeObjects):
-    """A fake store with its fetches, which records the spools that they create."""
+    """A fake store whose fetches record the spools that they create."""
 
     def __init__(self, turns: int, room: int = 1 << 40) -> None:
         super().__init__()
@@ -102,7 +102,7 @@ def reading(reader: AnswerReader, every_s: float = 0.0) -> "asyncio.Task[bytes]"
 
 @pytest.mark.parametrize("pieces", [3, MANY])
 @simulated
-async def test_forty_eight_identical_fetches_run_one_git(pieces: int) -> None:
+async def test_forty_eight_identical_fetches_share_one_git_process(pieces: int) -> None:
     node, git = Node(turns=1), Git(pieces, takes_s=0.01)
     tasks = []
     for _ in range(48):
@@ -113,7 +113,7 @@ async def test_forty_eight_identical_fetches_run_one_git(pieces: int) -> None:
 
 
 @simulated
-async def test_a_stalled_reader_does_not_affect_others_of_the_same_response() -> None:
+async def test_a_stalled_reader_does_not_affect_other_readers_of_the_same_response() -> None:
     node, git = Node(turns=1), Git(MANY)
     stalled = node.fetch("same", git)
     await anext(stalled)
@@ -138,7 +138,7 @@ async def test_a_late_reader_gets_the_beginning_from_memory_and_the_rest_from_th
 
 
 @simulated
-async def test_an_answer_is_kept_for_a_minute_if_it_was_asked_for_twice() -> None:
+async def test_a_response_requested_twice_is_cached_for_a_minute() -> None:
     node, git = Node(turns=2), Git()
     await read(node.fetch("once", git))
     assert node.left == 0
@@ -259,7 +259,7 @@ async def test_a_fetch_that_waits_for_a_repository_check_holds_no_slot() -> None
 
 @simulated
 async def test_the_queue_order_is_computed_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Computing it for each of 2,000 waiting fetches would overload the node."""
+    """Computing the order separately for each of 2,000 waiting fetches would overload the node."""
     order, found = shared_fetches.Turns._order, list[float]()
 
     def counted(turns: shared_fetches.Turns) -> object:
@@ -293,7 +293,7 @@ async def test_the_wait_for_a_slot_is_long_but_bounded() -> None:
 
 
 @simulated
-async def test_a_client_that_hangs_up_ends_its_git_or_leaves_the_queue() -> None:
+async def test_a_disconnect_stops_the_clients_git_process_or_removes_it_from_the_queue() -> None:
     node, git = Node(turns=1), Git(takes_s=1.0)
     first, second = reading(node.fetch("a", git)), reading(node.fetch("b", git))
     unread = node.fetch("c", git)
@@ -309,7 +309,7 @@ async def test_a_client_that_hangs_up_ends_its_git_or_leaves_the_queue() -> None
 
 
 @simulated
-async def test_a_node_that_stops_ends_every_git() -> None:
+async def test_a_stopping_node_terminates_every_git_process() -> None:
     node, git = Node(turns=1), Git(takes_s=1.0)
     tasks = [reading(node.fetch(key, git)) for key in "ab"]
     await asyncio.sleep(0.5)
@@ -321,7 +321,7 @@ async def test_a_node_that_stops_ends_every_git() -> None:
 
 
 @simulated
-async def test_a_clone_does_not_queue_behind_all_of_a_build_farm() -> None:
+async def test_a_clone_does_not_queue_behind_every_fetch_of_a_build_farm() -> None:
     node, done = Node(turns=2), list[str]()
 
     async def clone(client: str, key: str) -> None:
@@ -343,7 +343,7 @@ async def test_a_clone_does_not_queue_behind_all_of_a_build_farm() -> None:
 
 
 @simulated
-async def test_a_slow_reader_that_nobody_waits_for_is_left_alone() -> None:
+async def test_a_slow_reader_is_left_alone_if_no_fetch_is_waiting() -> None:
     node, git = Node(turns=1, room=0), Git(MANY)
     assert await read(node.fetch("a", git), every_s=60) == whole(git)
 
@@ -372,7 +372,7 @@ def at(kib_per_s: float) -> float:
 
 
 @simulated
-async def test_sixteen_slow_readers_keep_a_small_fetch_waiting_for_a_minute_and_not_an_hour() -> None:
+async def test_sixteen_slow_readers_delay_a_small_fetch_by_a_minute_instead_of_an_hour() -> None:
     node, git = Node(turns=16, room=0), Git(20 * MANY)
     slow = [reading(node.fetch(number, git), at(50 if number else 40)) for number in range(16)]
     await asyncio.sleep(60)
@@ -387,7 +387,7 @@ async def test_sixteen_slow_readers_keep_a_small_fetch_waiting_for_a_minute_and_
 
 
 @simulated
-async def test_a_slow_reader_stays_while_nobody_waits_for_long() -> None:
+async def test_a_slow_reader_keeps_its_slot_while_other_fetches_wait_only_briefly() -> None:
     node, git = Node(turns=2, room=0), Git(2 * MANY)
     slow = reading(node.fetch("slow", git), at(40))
     brief = Git(takes_s=1.0)
@@ -411,7 +411,7 @@ async def test_a_fast_reader_keeps_its_slot_however_long_others_wait(monkeypatch
 
 
 @simulated
-async def test_a_reader_that_has_just_stopped_soon_counts_as_slow() -> None:
+async def test_a_reader_that_stops_reading_is_soon_treated_as_slow() -> None:
     node, git = Node(turns=1, room=0), Git(MANY)
     quick_at_first = node.fetch("a", git)
     for _ in range(20):

@@ -87,7 +87,7 @@ async def test_every_push_of_a_storm_is_answered_and_nothing_is_left_behind(repo
 
 
 @simulated
-async def test_a_storm_on_one_repository_does_not_keep_another_from_a_push_or_a_read() -> None:
+async def test_a_storm_on_one_repository_does_not_block_pushes_or_reads_of_another() -> None:
     async with InProcessCluster(**LIMITS) as cluster:
         await cluster.create(A)
         await cluster.create(A, repository(1))
@@ -129,7 +129,7 @@ async def test_every_read_of_a_storm_is_answered() -> None:
 @pytest.mark.slow
 @simulated
 async def test_retries_to_a_silent_peer_stay_within_the_budget() -> None:
-    """Three hundred repositories in doubt at once, each asking again twice a second, would be 1,200 messages a second."""
+    """If 300 repositories in doubt each retried twice a second, the node would send 1,200 messages a second."""
     async with InProcessCluster(writes_max=1000) as cluster:
         names = [repository(number) for number in range(300)]
         for name in names:
@@ -147,7 +147,7 @@ async def test_retries_to_a_silent_peer_stay_within_the_budget() -> None:
 
 @simulated
 async def test_a_push_whose_replica_is_reloaded_while_it_waits_for_its_turn_is_answered() -> None:
-    """A repair reloads the replica. A push submitted to the closed one would wait, and hold its slot, for ever."""
+    """A repair reloads the replica. A push submitted to the closed replica would wait for ever and never release its slot."""
     async with InProcessCluster(repository_writes_max=1, turn_wait_s=5.0) as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 0.5 if isinstance(message, Prepare) else 0.001
@@ -165,7 +165,7 @@ async def test_a_push_whose_replica_is_reloaded_while_it_waits_for_its_turn_is_a
 
 @simulated
 async def test_a_request_for_a_replica_during_a_reload_gets_the_new_one() -> None:
-    """A replica loaded while the old one still writes would never learn what that write commits."""
+    """A replica loaded while the old replica is still writing would never learn of the change that the write commits."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         replicas, old = registry(cluster[A].runtime), await cluster[A].replica()
@@ -183,7 +183,7 @@ async def test_a_request_for_a_replica_during_a_reload_gets_the_new_one() -> Non
 
 @simulated
 async def test_a_closed_replica_refuses_requests_immediately() -> None:
-    """A rejoin closes all replicas. A caller that has just obtained one must not wait for its answer for ever."""
+    """A rejoin closes all replicas. A caller that has just obtained a replica must not wait for ever for an answer."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         replica, runtime = await cluster[A].replica(), cluster[A].runtime

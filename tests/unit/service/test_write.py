@@ -28,7 +28,7 @@ LONGEST_S = 2.0 + 0.6 + 0.1
 
 
 @simulated
-async def test_a_push_through_any_node_is_on_all_disks() -> None:
+async def test_a_push_through_any_node_reaches_all_disks() -> None:
     async with InProcessCluster() as cluster:
         assert (await cluster.create(B)).kind is COMMITTED
         for number, node in enumerate((A, B, C, A), start=1):
@@ -173,7 +173,7 @@ FAILING = ("PromiseOp", "AcceptOp", "CommitOp")
 @pytest.mark.parametrize("op", FAILING)
 @pytest.mark.parametrize("error", [StorageError("fsync failed"), DiskRefused("disk full"), RuntimeError("a bug")])
 @simulated
-async def test_a_client_is_answered_in_time_whatever_write_fails_on_its_node(op: str, error: Exception) -> None:
+async def test_a_client_is_answered_in_time_whichever_write_fails_on_its_node(op: str, error: Exception) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(B)
         await cluster.push(B, 1, content=b"first")
@@ -186,7 +186,7 @@ async def test_a_client_is_answered_in_time_whatever_write_fails_on_its_node(op:
             assert outcome.kind is COMMITTED, "a quorum has accepted it (J1)"
         else:
             assert outcome.kind in (ABORTED, UNKNOWN)
-        # The others go on without it, and agree about what became of the push.
+        # The other nodes continue without the failed node, and agree on the outcome of the push.
         main = await cluster.main(B)
         assert main in ((2,) if op == "CommitOp" else (1, 2))
         assert (await cluster.push(B, 3, main, content=b"third")).kind is COMMITTED
@@ -196,7 +196,7 @@ async def test_a_client_is_answered_in_time_whatever_write_fails_on_its_node(op:
 
 @pytest.mark.parametrize("op", FAILING)
 @simulated
-async def test_a_peer_whose_journal_fails_delays_nobody(op: str) -> None:
+async def test_a_peer_whose_journal_fails_delays_no_push(op: str) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         _fail(cluster, C, op, StorageError("fsync failed"))
@@ -325,7 +325,7 @@ async def test_a_request_whose_record_cannot_be_stored_is_never_submitted() -> N
 
 
 @simulated
-async def test_a_nearly_full_disk_votes_no_and_says_so() -> None:
+async def test_a_node_with_a_nearly_full_disk_votes_no_and_gives_the_reason() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.free = cluster[C].store.free = 1024
@@ -342,7 +342,7 @@ async def test_a_nearly_full_disk_votes_no_and_says_so() -> None:
 
 
 @simulated
-async def test_names_that_differ_by_capitals_are_one_repository() -> None:
+async def test_names_that_differ_only_in_case_refer_to_one_repository() -> None:
     shouted = RepositoryName("Alice", "Project")
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -355,7 +355,7 @@ async def test_names_that_differ_by_capitals_are_one_repository() -> None:
 
 
 @simulated
-async def test_an_idempotency_key_makes_one_repository_whichever_nodes_are_asked() -> None:
+async def test_an_idempotency_key_creates_one_repository_whichever_nodes_are_asked() -> None:
     async with InProcessCluster() as cluster:
         cluster.network.rule = lambda sender, to, message: 0.01
         outcomes = await asyncio.gather(*(cluster.create(node, key="k1") for node in (A, B, C, A, B, C)))
@@ -391,8 +391,8 @@ async def test_racing_pushes_to_one_ref_have_one_winner_each_round() -> None:
 
 
 @simulated
-async def test_the_cost_of_a_push_grows_with_its_refs_and_not_with_their_square() -> None:
-    """Searching all refs for each new one would block every node's event loop for over a second at 5,000 refs."""
+async def test_the_cost_of_a_push_is_linear_in_the_number_of_its_refs() -> None:
+    """Searching all refs for each new ref would block every node's event loop for over a second at 5,000 refs."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
 

@@ -45,7 +45,7 @@ def test_every_unmet_requirement_is_named(monkeypatch, tmp_path):
         check_environment()
 
 
-def test_an_old_sqlite_changes_no_file(data, monkeypatch):
+def test_an_unsupported_sqlite_version_changes_no_file(data, monkeypatch):
     before = contents(data)
     monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 34, 1))
     with pytest.raises(UnsupportedEnvironment):
@@ -79,7 +79,7 @@ for step in range(200):
 
 
 @pytest.mark.parametrize("resource", ["memory", "descriptors"])
-async def test_starts_that_run_out_of_a_resource_keep_the_journal(data, resource):
+async def test_the_journal_is_kept_when_startup_runs_out_of_a_resource(data, resource):
     """Each start gets a little more of the resource, until one succeeds."""
     refused = subprocess.check_output([sys.executable, "-c", STARVED, data, resource], text=True)  # noqa: ASYNC221
     assert int(refused) > 2
@@ -88,7 +88,7 @@ async def test_starts_that_run_out_of_a_resource_keep_the_journal(data, resource
     assert (journal.epochs.member_record.state, journal.sequence) == (MemberState.MEMBER, 1)
 
 
-def test_a_page_that_sqlite_had_no_memory_for_is_not_damaged():
+def test_sqlite_running_out_of_memory_is_not_reported_as_a_damaged_page():
     db = Mock()
     db.execute().fetchone.return_value = ("Page 9: unable to get the page. error code=7",)
     with pytest.raises(OutOfResources):
@@ -115,6 +115,6 @@ async def test_a_scrub_that_cannot_open_files_finds_no_damage(tmp_path, monkeypa
         await store.close()
 
 
-def test_a_denied_fsync_is_still_a_failed_disk():
-    """NFS reports lost writes this way."""
+def test_a_permission_error_from_fsync_still_counts_as_a_disk_failure():
+    """NFS reports lost writes as permission errors."""
     assert isinstance(refusal(OSError(errno.EACCES, "Permission denied")), DiskFailed)

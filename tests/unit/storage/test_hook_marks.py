@@ -23,7 +23,7 @@ async def test_marks_of_removed_hooks_and_damaged_rows_are_not_loaded(tmp_path: 
     assert await file.load([WEB.hook, "hook:old@1"]) == [WEB]
 
 
-async def test_a_file_that_is_damaged_or_gone_is_written_anew_from_memory(tmp_path: Path) -> None:
+async def test_a_damaged_or_missing_file_is_rewritten_from_memory(tmp_path: Path) -> None:
     data = tmp_path / "data"
     marks = Marks(SqliteMarks(data))
     with capture_logs() as lines:

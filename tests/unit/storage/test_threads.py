@@ -50,7 +50,7 @@ async def test_a_caller_of_finish_is_cancelled_only_after_the_work_has_ended(thr
         await caller
 
 
-async def test_work_whose_caller_has_left_does_not_begin(threads: Threads) -> None:
+async def test_work_does_not_start_if_its_caller_was_cancelled(threads: Threads) -> None:
     go, done = threading.Event(), list[int]()
     busy = [threads.finish(go.wait, 10) for _ in range(2)]
     caller = asyncio.create_task(threads.run(done.append, 1))
@@ -63,7 +63,7 @@ async def test_work_whose_caller_has_left_does_not_begin(threads: Threads) -> No
     assert done == []
 
 
-async def test_close_waits_for_all_work_and_takes_no_more(threads: Threads) -> None:
+async def test_close_waits_for_all_work_and_accepts_no_new_work(threads: Threads) -> None:
     done = list[int]()
     for number in range(50):
         threads.submit(done.append, number)

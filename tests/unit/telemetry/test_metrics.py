@@ -25,7 +25,7 @@ def test_every_value_of_a_label_is_known_from_the_start() -> None:
     assert METRICS["requests_total"].labels["told"] == get_args(RequestResult)
 
 
-def test_a_node_of_three_has_at_most_800_series_and_30_for_each_further_peer() -> None:
+def test_a_node_exports_at_most_800_series_with_two_peers_and_30_per_extra_peer() -> None:
     def series(peers: int) -> int:
         return len(Figures(bytes(Text((), [f"node-{number}" for number in range(peers)]))).samples)
 
@@ -33,7 +33,7 @@ def test_a_node_of_three_has_at_most_800_series_and_30_for_each_further_peer() -
     assert 0 < series(3) - series(2) <= 30
 
 
-def test_a_duration_counts_in_its_bucket_and_all_above() -> None:
+def test_a_duration_counts_in_its_bucket_and_in_all_larger_buckets() -> None:
     histogram = Histogram()
     for seconds in (0.001, 0.0011, 0.3, 11):
         histogram.add(seconds)

@@ -1,4 +1,4 @@
-"""The metrics port, and the scrapes behind it."""
+"""The metrics port, and the scrapes that it serves."""
 
 import asyncio
 import threading
@@ -66,13 +66,13 @@ async def test_silent_clients_block_no_scrape_and_are_disconnected(number: int, 
     assert await asyncio.gather(*(client.until_closed() for client in silent)) == [(0, b"")] * len(silent)
 
 
-async def test_a_port_that_is_taken_is_named(number: int) -> None:
+async def test_a_port_that_is_in_use_is_reported(number: int) -> None:
     with pytest.raises(OSError, match=f"127.0.0.1:{number}.*set another metrics_port"):
         async with MetricsPort(text, bool).open("127.0.0.1", number):
             pass
 
 
-async def test_scrapes_of_one_second_share_one_text(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_scrapes_within_one_second_share_a_response(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scrapes, "KEEP_S", 60.0)
     reads = []
 
@@ -85,8 +85,8 @@ async def test_scrapes_of_one_second_share_one_text(tmp_path: Path, monkeypatch:
     assert (Figures(only)("alarms"), len(reads)) == (7, 1)
 
 
-async def test_a_disk_that_hangs_delays_a_scrape_only_a_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A scrape waits only briefly for the disk, and then omits its metrics (W2)."""
+async def test_a_hanging_disk_delays_a_scrape_only_briefly(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A scrape waits only briefly for the disk, and then omits the disk metrics (W2)."""
     hangs, looks = threading.Event(), []
     monkeypatch.setattr(scrapes, "hardware", lambda folder: (looks.append(1), hangs.wait(30), [])[2])
     monkeypatch.setattr(scrapes, "DISK_WAIT_S", 0.05)
@@ -101,7 +101,7 @@ async def test_a_disk_that_hangs_delays_a_scrape_only_a_moment(tmp_path: Path, m
     assert len(looks) == 1, "one thread hangs, not one for each scrape"
 
 
-async def test_a_blocked_event_loop_shows_in_its_delay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_blocked_event_loop_shows_in_the_delay_metric(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scrapes, "KEEP_S", 0.0)
     with closing(Scrapes(make_config(tmp_path), [])) as made:
         await made.text()

@@ -25,7 +25,7 @@ async def test_a_healthy_node_reports_health_even_after_an_idle_hour() -> None:
         await cluster.create()
         await cluster.push(A, 1)
         await asyncio.sleep(3600)
-        for _ in range(12):  # at each moment between two slow heartbeats
+        for _ in range(12):  # samples the whole interval between two slow heartbeats
             await asyncio.sleep(0.5)
             now = figures(cluster)
             assert (now("ready"), now("peer_up"), now("member", state="member"), now("broker_up")) == (2, 2, 1, 1)
@@ -33,7 +33,7 @@ async def test_a_healthy_node_reports_health_even_after_an_idle_hour() -> None:
 
 
 @simulated
-async def test_scrapes_ask_nobody_and_do_not_wake_an_idle_node() -> None:
+async def test_scrapes_query_no_peer_and_do_not_wake_an_idle_node() -> None:
     async with InProcessCluster() as cluster:
         await asyncio.sleep(60)
         before = cluster.network.sent[A, Ping.__name__]
@@ -45,7 +45,7 @@ async def test_scrapes_ask_nobody_and_do_not_wake_an_idle_node() -> None:
 
 @simulated
 async def test_a_partitioned_node_reports_how_stale_it_may_be() -> None:
-    """It knows of no missing change, but cannot confirm that its data or access rights are current (W2)."""
+    """The node knows of no missing change, but cannot confirm that its data or access rights are current (W2)."""
     async with InProcessCluster(access="tokens") as cluster:
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await asyncio.sleep(100)
@@ -61,7 +61,7 @@ async def test_a_partitioned_node_reports_how_stale_it_may_be() -> None:
 
 
 @simulated
-async def test_a_node_that_cannot_get_a_change_is_behind_until_it_has_it() -> None:
+async def test_a_node_reports_being_behind_until_it_obtains_the_missing_change() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster[C].crash()
@@ -77,7 +77,7 @@ async def test_a_node_that_cannot_get_a_change_is_behind_until_it_has_it() -> No
 
 
 @simulated
-async def test_a_node_that_keeps_up_with_lasting_load_is_not_behind_and_not_in_doubt() -> None:
+async def test_a_node_that_keeps_up_with_sustained_load_is_not_behind_and_not_in_doubt() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         for number in range(1, 60):
@@ -88,7 +88,7 @@ async def test_a_node_that_keeps_up_with_lasting_load_is_not_behind_and_not_in_d
 
 
 @simulated
-async def test_a_doubt_ages_until_it_is_settled() -> None:
+async def test_the_age_of_a_change_in_doubt_grows_until_it_is_settled() -> None:
     def deaf(sender: NodeId, to: NodeId, message: Message) -> float | None:
         return 0.001 if B not in (sender, to) or not isinstance(message, Commit | Query | History) else None
 
@@ -179,7 +179,7 @@ async def test_writes_and_votes_are_counted_including_votes_after_the_answer() -
 
 
 @simulated
-async def test_a_prepare_that_is_repeated_is_counted_once_and_silence_is_no_vote() -> None:
+async def test_a_repeated_prepare_is_counted_once_and_silence_is_not_counted_as_a_vote() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001
@@ -191,7 +191,7 @@ async def test_a_prepare_that_is_repeated_is_counted_once_and_silence_is_no_vote
 
 
 @simulated
-async def test_a_no_is_counted_by_the_coordinator_and_logged_by_the_voter() -> None:
+async def test_a_rejecting_vote_is_counted_by_the_coordinator_and_logged_by_the_voter() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster[C].store.free_bytes = lambda: 0
@@ -219,7 +219,7 @@ async def test_a_full_limiter_reports_running_waiting_and_refused_requests() -> 
 
 
 @simulated
-async def test_a_disk_that_has_failed_is_shown() -> None:
+async def test_a_disk_that_has_failed_is_reported() -> None:
     async with InProcessCluster() as cluster:
         cluster[A].journal.fail("an I/O error")
         assert (figures(cluster)("disk_failed"), figures(cluster)("ready")) == (1, 0)

@@ -60,7 +60,7 @@ def numbered(record: TransactionRecord, number: object) -> TransactionRecord:
     return replace(record, txn=TxnId(f"t{number}"))
 
 
-def test_a_record_is_a_tree_of_spans_with_its_times() -> None:
+def test_a_record_becomes_a_tree_of_timed_spans() -> None:
     (resource,) = parsed(json.dumps(export("test", A, spans_of(ABORTED, link_of(CLIENT)))).encode()).resource_spans
     spans = resource.scope_spans[0].spans
     names = {span.span_id: span.name for span in spans}
@@ -93,12 +93,12 @@ def test_a_record_is_a_tree_of_spans_with_its_times() -> None:
     "header",
     ["", CLIENT.upper(), CLIENT + "-more", "ff" + CLIENT[2:], f"00-{'0' * 32}{CLIENT[35:]}", f"{CLIENT[:36]}{'0' * 16}-01"],
 )
-def test_a_traceparent_that_is_not_valid_is_no_link(header: str) -> None:
+def test_an_invalid_traceparent_creates_no_link(header: str) -> None:
     assert link_of(header) is None
     assert link_of(f"01{CLIENT[2:]}-more") == link_of(CLIENT)
 
 
-async def test_all_failed_or_slow_transactions_are_sent_and_a_share_of_the_rest(jaeger: Receiver) -> None:
+async def test_all_failed_or_slow_transactions_are_sent_and_the_rest_are_sampled(jaeger: Receiver) -> None:
     notable = [ABORTED, replace(ABORTED, outcome=OutcomeKind.UNKNOWN), replace(COMMITTED, phases_ms={"queue": 1001.0})]
     async with sending(jaeger.url, share=0.1) as sender:
         for number in range(300):
@@ -151,7 +151,7 @@ async def test_traces_that_are_not_accepted_are_counted_and_logged_once(
     assert len(jaeger.bodies) <= 3, "nothing is sent again, and no redirect is followed"
 
 
-async def test_a_receiver_that_is_not_there_is_counted_too(jaeger: Receiver) -> None:
+async def test_traces_for_an_unreachable_receiver_are_counted_too(jaeger: Receiver) -> None:
     async with sending("http://127.0.0.1:1/v1/traces") as sender:
         sender.add(ABORTED)
         await until(lambda: sender.dropped == 1)

@@ -27,7 +27,7 @@ _SIGNS = {"ins": "+", "del": "-", "span": " "}
 
 
 def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -> list[Line]:
-    """Returns the diff lines that the page shows. If it only lists file names, reads the page of each file."""
+    """Returns the diff lines that the page shows. If the page lists only file names, reads the page of each file."""
     job = PageJob(str(folder), (0, 0), new, new, kind="commit", repository="a/b", ignore_spaces=spaces, file=file)
     diff = diffs.between(Git(str(folder)), job, old, new)
     if not diff.rows:
@@ -37,7 +37,7 @@ def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -
 
 
 def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
-    """Returns the lines of ``git diff``, counting those of each hunk as ``patch`` does."""
+    """Returns the lines of ``git diff``. The lines of each hunk are counted as ``patch`` counts them."""
     lines, found = iter(text_of(git("diff", "-M", *(["-w"] if spaces else []), old, new, cwd=folder)).split("\n")), []
     for head in lines:
         if hunk := re.match(r"@@ -(\d+)(?:,(\d+))? \+(\d+)(?:,(\d+))? @@", head):
@@ -52,7 +52,7 @@ def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
 
 
 def compare(folder: Path, count: int, seed: int) -> Counter[str]:
-    """Compares ``count`` random pairs of commits. Most are close together, like those that people view."""
+    """Compares ``count`` random pairs of commits. Most pairs are close together in history, as in real use."""
     chance, commits, seen = random.Random(seed), git("rev-list", "--all", cwd=folder).decode().split(), Counter[str]()
     for _ in range(count):
         at = chance.randrange(len(commits))

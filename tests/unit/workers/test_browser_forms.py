@@ -1,11 +1,11 @@
-"""Charset labels and image addresses are ones that a browser can use."""
+"""Pages use only charset labels and image URLs that a browser understands."""
 
 from node.workers.charsets import charset_of, decode
 from node.workers.html.markup.targets import Targets
 from node.workers.links import Links
 
 
-def test_thai_text_has_the_label_of_the_encoding_standard():
+def test_thai_text_gets_its_charset_label_from_the_encoding_standard():
     text = "ภาษาไทยเป็นภาษาราชการของประเทศไทย"
     raw = text.encode("cp874")
     assert (charset_of(raw), decode(raw)) == ("windows-874", text)

@@ -1,4 +1,4 @@
-"""README formats that other programs convert."""
+"""README formats that are converted by external programs."""
 
 from html import unescape
 
@@ -20,7 +20,7 @@ DOCUMENTS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("suffix", DOCUMENTS)
-def test_a_document_is_converted_and_includes_no_file(suffix, tmp_path):
+def test_a_document_is_converted_and_cannot_include_other_files(suffix, tmp_path):
     need(external.COMMANDS[f".{suffix}"][0])
     (local := tmp_path / "local.txt").write_text("PRIVATE\n")
     html = external.to_html(external.command_for(f"README.{suffix}"), DOCUMENTS[suffix].format(local) + "\n在庫\n", 120)

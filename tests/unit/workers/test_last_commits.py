@@ -1,4 +1,4 @@
-"""The walk for a folder's last commits agrees with ``git log -1``, also when it is interrupted."""
+"""The walk that finds the last commit of each folder entry agrees with ``git log -1``, even when it is interrupted."""
 
 import random
 from itertools import count
@@ -13,7 +13,7 @@ from tests.support.in_process.git_node import git
 
 
 @pytest.mark.parametrize("folder", ["", "sub"])
-def test_each_entry_gets_the_commit_that_git_names(tmp_path, monkeypatch, folder):
+def test_each_entry_gets_the_commit_that_git_log_reports(tmp_path, monkeypatch, folder):
     chance, trees, script = random.Random(1), [{f"{at}f{n}": 0 for at in ("", "sub/") for n in range(25)}], ""
     for mark in range(1, 80):
         parents = chance.sample(range(max(1, mark - 4), mark), min(mark - 1, chance.choice((1, 2))))

@@ -89,7 +89,7 @@ async def test_twenty_one_concurrent_readers_are_all_served(workers: Workers, jo
     assert {made.status for made in await crowd} == {200}
 
 
-async def test_a_process_that_hangs_is_ended_with_its_git(
+async def test_a_hanging_process_is_killed_together_with_its_git_child(
     workers: Workers, job: PageJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await workers.run(job, None)
@@ -108,7 +108,7 @@ async def test_a_process_that_hangs_is_ended_with_its_git(
 async def test_a_process_that_was_killed_is_replaced(workers: Workers, job: PageJob) -> None:
     await workers.run(job, None)
     running()[0].send_signal(signal.SIGKILL)
-    with suppress(Busy):  # if the node has not noticed yet
+    with suppress(Busy):  # raised if the node has not noticed the kill yet
         await workers.run(replace(job, page=2), None)
     assert (await workers.run(replace(job, page=2), None)).status == 200
 

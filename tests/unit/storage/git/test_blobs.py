@@ -1,4 +1,4 @@
-"""Records are read from the newest pack, and by git whenever that fails."""
+"""Records are read directly from the newest pack. If that fails, git reads them."""
 
 import subprocess
 from pathlib import Path

@@ -142,7 +142,7 @@ TABLE = dict(documented())
 KNOWN = known()
 
 
-def test_the_table_lists_every_message_once_and_each_possible_one_has_an_object() -> None:
+def test_the_table_lists_every_message_once_and_each_reachable_message_has_a_test_object() -> None:
     assert len(list(documented())) == len(TABLE)
     assert set(KNOWN) - set(TABLE) == set()
     assert set(TABLE.values()) == {TAKEN, REFUSED, NEVER}

@@ -13,7 +13,7 @@ from tests.support.in_process.insides import remembered_repositories
 from tests.support.values.git import MAIN, NAME, created, git, history, pack_of, pushed
 
 
-async def test_leftovers_are_removed_counted_and_the_repository_is_untouched(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_leftovers_are_removed_and_counted_and_the_repository_is_intact(objects: DiskObjects, tmp_path: Path) -> None:
     things = history()
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
     folder, data = objects.path(str(NAME)), tmp_path / "data"
@@ -38,7 +38,7 @@ async def test_leftovers_are_removed_counted_and_the_repository_is_untouched(obj
     assert sum((await objects.cleanup.remove_leftovers({used})).values()) == 0
 
 
-async def test_namesakes_are_found_regardless_of_case(objects: DiskObjects) -> None:
+async def test_folders_with_the_same_name_are_found_regardless_of_case(objects: DiskObjects) -> None:
     for name in ("alice/Project", "Alice/pROJECT", "alice/other"):
         await created(objects, RepositoryName.parse(name))
     assert sorted(await objects.cleanup.namesakes(NAME.key)) == ["Alice/pROJECT", "alice/Project"]

@@ -1,4 +1,4 @@
-"""A long history (7,000 commits, 176 tags) from a client's pack to a second node's repository."""
+"""Follows a long history (7,000 commits, 176 tags) from a client's pack into a second node's repository."""
 
 import subprocess
 from functools import partial
@@ -15,7 +15,7 @@ from tests.support.values.history import long_history
 
 
 @pytest.mark.slow
-async def test_a_real_history_reaches_a_second_node_whole(tmp_path: Path) -> None:
+async def test_a_real_history_reaches_a_second_node_intact(tmp_path: Path) -> None:
     source = long_history(tmp_path / "source")
     refs = {ref: oid for ref, oid in refs_by_git(source).items() if ref.startswith(("refs/heads/", "refs/tags/"))}
     packed = packed_by_git(source)

@@ -1,4 +1,4 @@
-"""The steps that remove an obsolete pack, concurrently with git and with changes that need the pack again (K4)."""
+"""The steps that remove an obsolete pack, while git runs and while new changes need the pack again (K4)."""
 
 import asyncio
 import os
@@ -67,7 +67,7 @@ async def test_each_step_leaves_the_repository_intact_and_not_suspected(joined: 
     assert pack_files(joined.folder) == files_of(joined.after)
 
 
-async def test_the_age_of_a_hidden_pack_counts_from_hiding_regardless_of_its_links(joined: Joined, tmp_path: Path) -> None:
+async def test_the_age_of_a_hidden_pack_counts_from_hiding_despite_other_links(joined: Joined, tmp_path: Path) -> None:
     base = f"{joined.folder}/objects/pack/{joined.first.name}"
     os.utime(f"{base}.idx", (0, 0))
     os.link(f"{base}.idx", tmp_path / "staged")
@@ -79,14 +79,14 @@ async def test_the_age_of_a_hidden_pack_counts_from_hiding_regardless_of_its_lin
 
 async def test_a_pack_of_another_user_is_hidden_like_any_other(joined, monkeypatch):
     os.utime(f"{joined.folder}/objects/pack/{joined.first.name}.idx", (0, 0))
-    monkeypatch.setattr(os, "utime", Mock(side_effect=PermissionError(13, "Permission denied")))  # names no file
+    monkeypatch.setattr(os, "utime", Mock(side_effect=PermissionError(13, "Permission denied")))  # the error has no file name
     await joined.hide()
     assert (await joined.obsolete_packs.survey(REPOSITORY)).hidden_s[joined.first.name] < 600
     await joined.delete()
     assert pack_files(joined.folder) == files_of(joined.after)
 
 
-async def test_peers_get_a_hidden_pack_and_git_does_not(joined: Joined) -> None:
+async def test_peers_can_download_a_hidden_pack_but_git_cannot_see_it(joined: Joined) -> None:
     (whole,) = await joined.objects.reader.read_small(REPOSITORY, [joined.first])
     await joined.hide()
     assert "packs: 1\n" in git("-C", joined.folder, "count-objects", "-v")
@@ -96,7 +96,7 @@ async def test_peers_get_a_hidden_pack_and_git_does_not(joined: Joined) -> None:
     assert await chunks_of(index) == whole.index
 
 
-async def test_a_pack_stays_while_the_index_over_all_packs_names_it(joined: Joined) -> None:
+async def test_a_pack_stays_while_the_multi_pack_index_lists_it(joined: Joined) -> None:
     await joined.obsolete_packs.remove(joined.after, joined.old, set(), lambda: ())
     assert joined.old <= await joined.shown()
 
@@ -127,14 +127,14 @@ async def test_a_pack_stays_if_a_change_has_found_it_in_the_repository(joined: J
     assert pack_files(joined.folder) == files_of(after)
 
 
-async def test_a_change_that_is_placed_already_keeps_no_pack(joined: Joined) -> None:
+async def test_a_change_that_is_already_placed_does_not_pin_its_packs(joined: Joined) -> None:
     await joined.objects.missing(joined.before.needs(0))
     await joined.hide()
     assert await joined.shown() == set(joined.after.packs)
 
 
 async def test_a_change_does_not_rely_on_a_pack_that_is_being_removed(joined: Joined, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The change looks for its pack after it was chosen for removal, and is applied before the files are removed."""
+    """The change looks up its pack after the pack was chosen for removal, and is applied before the files are removed."""
     began, go_on = threading.Event(), threading.Event()
 
     def stalled(folder: Path) -> set[str]:
@@ -200,7 +200,7 @@ async def test_a_push_finds_an_object_although_a_listed_pack_is_hidden_meanwhile
 
 
 @pytest.mark.parametrize("suffix", [".pack", ".idx"])
-async def test_a_replay_drops_a_torn_stray_and_the_index_that_names_it(joined: Joined, suffix: str) -> None:
+async def test_a_replay_drops_a_torn_stray_pack_and_the_index_that_lists_it(joined: Joined, suffix: str) -> None:
     torn = joined.folder / "objects" / "pack" / f"{joined.first.name}{suffix}"
     size = torn.stat().st_size
     torn.unlink()

@@ -39,7 +39,7 @@ def test_types_and_tag_targets_match_git(base: Path) -> None:
 
 
 @pytest.mark.parametrize("suffix", [".idx", ".pack"])
-def test_a_file_emptied_while_it_is_read_is_damage_and_does_not_end_the_process(base: Path, suffix: str) -> None:
+def test_a_file_emptied_during_a_read_is_reported_as_damaged_without_a_crash(base: Path, suffix: str) -> None:
     with Pack(base) as pack:
         oid = Oid(git("rev-parse", "--tags", cwd=base.parent).out.split()[0])
         assert pack.kind(oid) is EntryKind.TAG
@@ -63,7 +63,7 @@ def test_objects_in_a_damaged_pack_count_as_missing_for_a_push(base: Path, suffi
         assert objects.examine([update]) == ((), {update.ref: "missing necessary objects"})
 
 
-def test_a_delta_with_an_endless_size_is_refused() -> None:
+def test_a_delta_with_an_unterminated_size_field_is_refused() -> None:
     """Parsing the size without a limit would let a 1 KB pack occupy the node for a minute."""
     with pytest.raises(MalformedPack):
         delta_sizes(b"\xff" * 3000 + b"\1\1")

@@ -35,7 +35,7 @@ async def git(tmp_path: Path) -> AsyncIterator[Git]:
 def alive(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().split(") ")[1][0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):  # the latter if it exits between open and read
+    except (FileNotFoundError, ProcessLookupError):  # ProcessLookupError if it exits between open and read
         return False
 
 
@@ -67,7 +67,7 @@ async def test_git_inherits_nothing_from_the_environment(git: Git, tmp_path: Pat
 
 
 @pytest.mark.parametrize("name", ["shallow", "info/grafts", "objects/info/commit-graph"])
-async def test_no_file_of_another_program_cuts_history_short(git: Git, objects: DiskObjects, name: str) -> None:
+async def test_files_left_by_other_programs_cannot_truncate_history(git: Git, objects: DiskObjects, name: str) -> None:
     """Otherwise one ``git fetch --depth`` in the folder would silently truncate the history of every clone."""
     value = await filled(objects)
     folder, tip = objects.path(value.name), value.refs[MAIN].oid
@@ -76,7 +76,7 @@ async def test_no_file_of_another_program_cuts_history_short(git: Git, objects: 
     assert await output(git, f"git rev-list --count {tip} 2>&1", folder) == "3\n"
 
 
-async def test_limits_are_set_before_anything_is_fed(git: Git, tmp_path: Path) -> None:
+async def test_limits_are_set_before_git_receives_input(git: Git, tmp_path: Path) -> None:
     """git forks nothing before it has read input, so its children inherit the limits."""
     async with await git.start(lambda: shell(git, "read line", tmp_path)) as process:
         pid = process.spawned.process.pid
@@ -127,7 +127,7 @@ async def test_input_that_git_does_not_read_blocks_nothing(git: Git, tmp_path: P
             raise AssertionError("the pipe was never found closed")
 
 
-async def test_a_slow_reader_holds_git_back(git: Git, tmp_path: Path) -> None:
+async def test_a_slow_reader_applies_backpressure_to_git(git: Git, tmp_path: Path) -> None:
     async with await git.start(lambda: shell(git, "cat /dev/zero", tmp_path)) as process:
         await asyncio.sleep(0.3)
         assert len(process._reader._buffer) < MIB  # type: ignore[attr-defined]
@@ -139,7 +139,7 @@ def test_git_errors_are_reported_without_paths() -> None:
     assert error_line("") == ""
 
 
-async def test_an_os_error_in_a_thread_is_a_refusal() -> None:
+async def test_an_os_error_in_a_thread_becomes_a_refusal() -> None:
     threads = Threads(1)
     with pytest.raises(DiskRefused, match="No such file"):
         await threads.run(os.stat, "/nowhere")
@@ -162,7 +162,7 @@ def test_only_a_valid_git_protocol_header_is_passed_on(text: str, safe: str) -> 
     assert safe_protocol(text) == safe
 
 
-async def test_the_beginning_of_a_fetch_is_held_back(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_beginning_of_a_fetch_is_buffered(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.storage.git.read.upload_pack.HELD_S", 0.0)  # this client wants no progress
     things = history(1, os.urandom(HELD_BYTES - 4096))
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
@@ -186,10 +186,10 @@ async def test_a_failed_fetch_reports_the_error_and_output_of_git(objects: DiskO
         assert answer in broke.value.answer
 
 
-async def test_a_running_node_makes_its_own_folders_again(
+async def test_a_running_node_recreates_its_own_folders(
     objects: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The deletion of a large data directory may still be running when the node has restarted in it."""
+    """The deletion of a large data directory may still be in progress when the node restarts in that directory."""
     monkeypatch.setattr(store_module, "FREE_S", 0.0)
     things = history(1, os.urandom(MIB))
     data = objects.path(str(NAME)).parents[1]

@@ -1,4 +1,4 @@
-"""Which packs a repository accepts, the messages for those that it refuses, and that a refusal leaves nothing behind."""
+"""Which packs a repository accepts, and the error messages for the others. A refused pack leaves no files behind."""
 
 import asyncio
 import os
@@ -122,7 +122,7 @@ async def test_a_pre_receive_hook_has_a_time_limit(
             await received.run_pre_receive(program, updates, {}, said.append)
 
 
-async def test_a_push_of_no_objects_makes_no_pack(objects: DiskObjects) -> None:
+async def test_a_push_without_objects_creates_no_pack(objects: DiskObjects) -> None:
     async with await receive(objects, pack_of()) as received:
         assert (received.packs, received.inline) == ((), ())
     assert left_in_quarantine(objects) == []
@@ -176,7 +176,7 @@ async def test_links_to_missing_objects_are_refused(objects: DiskObjects) -> Non
     assert f"did not receive expected object {tip.oid}" in await refusal(objects, pack_of(tag(tip)))
 
 
-async def test_links_into_the_repository_count_and_links_into_another_do_not(objects: DiskObjects) -> None:
+async def test_links_within_the_repository_resolve_but_links_into_another_do_not(objects: DiskObjects) -> None:
     register = await created(objects)
     first = history()
     await pushed(objects, register, pack_of(*first), {MAIN: first[-1].oid}, "one")
@@ -217,19 +217,19 @@ async def test_a_delta_bomb_of_a_few_hundred_bytes_is_refused_before_git_sees_it
     assert "delta expands 65536 bytes to 524288000" in await refusal(objects, pack)
 
 
-async def test_a_delta_bomb_in_a_large_pack_meets_the_limit_on_memory(tmp_path: Path) -> None:
+async def test_a_delta_bomb_in_a_large_pack_hits_the_memory_limit(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=256 * MIB))
     base = blob(bytes(65536))
     delta = varint(65536) + varint(65536 * 8000) + b"\x80" * 8000
     pack = pack_of(base, blob(os.urandom(INLINE_PACK_BYTES_MAX)), extra=[ref_delta(base, delta)])
-    earlier = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss  # the largest child of any test before
+    earlier = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss  # the peak of any earlier test's child process
     assert "ut of memory" in await refusal(store, pack)
     await store.close()
-    ours = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss  # also counts for a forked child until it executes git
+    ours = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss  # a forked child inherits this peak until it executes git
     assert resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss <= max(600 * 1024, 1.1 * ours, earlier)
 
 
-async def test_what_a_small_pack_inflates_to_is_bounded(tmp_path: Path) -> None:
+async def test_the_inflated_size_of_a_small_pack_is_limited(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, inflated_bytes_max=MIB))
     assert "inflate to more than 1048576 bytes" in await refusal(store, pack_of(blob(bytes(2 * MIB))))
     await store.close()
@@ -237,7 +237,7 @@ async def test_what_a_small_pack_inflates_to_is_bounded(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 async def test_a_zlib_bomb_is_accepted_with_bounded_memory(tmp_path: Path) -> None:
-    """408 kB that inflate to 400 MiB: git hashes it as it streams by, in a fraction of the memory."""
+    """The pack is 408 kB and inflates to 400 MiB. Git hashes the data as a stream, so it needs far less memory."""
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=200 * MIB))
     stream = zlib.compressobj(9)
     packed = b"".join(stream.compress(bytes(MIB)) for _ in range(400)) + stream.flush()
@@ -248,7 +248,7 @@ async def test_a_zlib_bomb_is_accepted_with_bounded_memory(tmp_path: Path) -> No
 
 
 @pytest.mark.slow
-async def test_cpu_time_is_bounded_and_the_refusal_says_so(tmp_path: Path) -> None:
+async def test_cpu_time_is_bounded_and_the_refusal_names_the_limit(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, cpu_s_max=1))
     stream = zlib.compressobj(9)
     packed = b"".join(stream.compress(bytes(MIB)) for _ in range(700)) + stream.flush()
@@ -257,7 +257,7 @@ async def test_cpu_time_is_bounded_and_the_refusal_says_so(tmp_path: Path) -> No
     await store.close()
 
 
-async def test_a_pack_above_the_size_limit_is_refused_while_it_comes(tmp_path: Path) -> None:
+async def test_a_pack_above_the_size_limit_is_refused_during_the_upload(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, pack_bytes_max=100_000))
     assert "exceeds maximum allowed size" in await refusal(store, pack_of(*history(1, os.urandom(MIB))))
     await store.close()
@@ -271,7 +271,7 @@ async def test_a_nearly_full_disk_accepts_nothing(tmp_path: Path) -> None:
     await store.close()
 
 
-async def test_a_client_that_vanishes_leaves_nothing(objects: DiskObjects) -> None:
+async def test_a_client_that_vanishes_leaves_no_files(objects: DiskObjects) -> None:
     async def vanishing() -> AsyncIterator[bytes]:
         yield pack_of(*history(1, os.urandom(MIB)))[4:-50]
         raise ConnectionResetError("gone")
@@ -281,7 +281,7 @@ async def test_a_client_that_vanishes_leaves_nothing(objects: DiskObjects) -> No
     assert left_in_quarantine(objects) == []
 
 
-async def test_a_cancelled_push_ends_its_git_and_leaves_nothing(objects: DiskObjects) -> None:
+async def test_a_cancelled_push_stops_git_and_leaves_no_files(objects: DiskObjects) -> None:
     stuck = asyncio.Event()
 
     async def slow() -> AsyncIterator[bytes]:
@@ -359,7 +359,7 @@ async def test_a_shallow_push_is_refused_only_if_it_would_leave_a_hole(objects: 
     assert await refusal(objects, pack_of(stranger), (stranger.oid,)) == "shallow update not allowed"
 
 
-async def test_examine_knows_what_git_would_refuse(objects: DiskObjects) -> None:
+async def test_examine_predicts_what_git_would_refuse(objects: DiskObjects) -> None:
     register = await created(objects)
     first = history()
     file, root, tip = first
@@ -406,7 +406,7 @@ async def test_a_warm_process_sees_what_was_applied_after_it_started(tmp_path: P
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
-    # This one is received by a cold process, so that the warm one is older than its objects.
+    # This push is received by a cold process, so that the warm process is older than the pushed objects.
     ((waiting, timer),) = warm_processes(store).items()
     warm_processes(store).clear()
     more = history(1, b"more\n", things[-1])
@@ -447,7 +447,7 @@ async def test_a_warm_process_whose_folder_was_removed_is_not_used(tmp_path: Pat
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
     (waiting,) = warm_processes(store)
-    os.rename(waiting.folder, tmp_path / "removed")  # in one step: git may be making a file in it
+    os.rename(waiting.folder, tmp_path / "removed")  # a rename is atomic; git may be creating a file in the folder
     more = history(1, b"more\n", things[-1])
     await pushed(store, register, pack_of(*more), {MAIN: more[-1].oid}, "two")
     assert waiting._spawned.process.returncode is not None
@@ -461,7 +461,7 @@ async def test_a_push_needs_a_second_git_only_if_the_warm_one_missed_objects(tmp
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
-    await asyncio.sleep(0.2)  # git has read its alternates, if it does so at its start
+    await asyncio.sleep(0.2)  # gives git time to read its alternates, if it does so at startup
     told, index = [], index_pack.IndexPack.index
 
     def counted(process, pack):
@@ -477,7 +477,7 @@ async def test_a_push_needs_a_second_git_only_if_the_warm_one_missed_objects(tmp
     await store.close()
 
 
-async def test_warm_processes_are_few_end_when_idle_and_leave_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_warm_processes_are_limited_and_exit_cleanly_when_idle(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0, warm_idle_s=100, warm_max=1))
     before = len(_children())
     register = await created(store)
@@ -544,7 +544,7 @@ async def test_only_a_real_parent_header_counts_as_a_parent(objects: DiskObjects
 
 
 @pytest.mark.parametrize("cancelled", [False, True])
-async def test_a_git_that_hangs_on_a_small_pack_is_ended(tmp_path: Path, cancelled: bool) -> None:
+async def test_a_git_that_hangs_on_a_small_pack_is_killed(tmp_path: Path, cancelled: bool) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     async with await receive(store, pack_of(*history())) as first:
         await first.discard()

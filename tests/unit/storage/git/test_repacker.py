@@ -51,7 +51,7 @@ async def test_a_joined_pack_has_the_objects_of_the_chosen_packs_and_no_others(o
     register, things = await with_pushes(objects, 4)
     loose, named = blob(b"no ref reaches this"), tag(things[2])
     register = await pushed(objects, register, pack_of(loose, named, things[9]), {"refs/tags/v1": named.oid}, "tag")
-    chosen = register.needs(3).packs  # their commits have parents, and the tag has a target, in packs that stay
+    chosen = register.needs(3).packs  # the commits' parents and the tag's target are in packs that are not repacked
     joined = await objects.repacker.join(REPOSITORY, chosen)
     await objects.repacker.check(REPOSITORY, joined, chosen)
     with Pack(tmp_path / "data" / STAGE / joined.sha256) as pack:
@@ -61,7 +61,7 @@ async def test_a_joined_pack_has_the_objects_of_the_chosen_packs_and_no_others(o
 
 
 @pytest.mark.parametrize("names_at_once", [1, 20_000])
-async def test_a_pack_with_an_object_too_few_or_too_many_is_refused(
+async def test_a_pack_with_a_missing_or_an_extra_object_is_refused(
     objects: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, names_at_once: int
 ) -> None:
     monkeypatch.setattr(repacker, "NAMES_AT_ONCE", names_at_once)
@@ -109,7 +109,7 @@ async def test_a_joined_pack_in_memory_is_checked_too(objects: DiskObjects, tmp_
         await objects.repacker.check(REPOSITORY, replace(pack, index_sha256=pack.sha256), register.needs(0).packs)
 
 
-async def test_a_joined_pack_may_be_one_of_those_that_it_replaces(objects: DiskObjects) -> None:
+async def test_a_joined_pack_may_be_identical_to_a_pack_that_it_replaces(objects: DiskObjects) -> None:
     register, things = await with_pushes(objects, 3)
     for _ in range(2):
         once = await all_repacked(objects, register)

@@ -64,7 +64,7 @@ async def with_commits(objects: DiskObjects, count: int = 3) -> tuple[Register, 
     return value, [thing.oid for thing in things if thing.kind == 1]
 
 
-async def test_a_created_repository_is_one_that_git_can_use(objects: DiskObjects) -> None:
+async def test_git_can_use_a_newly_created_repository(objects: DiskObjects) -> None:
     value = await created(objects)
     agree(objects, value)
     folder = objects.path(FOLDER)
@@ -74,7 +74,7 @@ async def test_a_created_repository_is_one_that_git_can_use(objects: DiskObjects
     assert list((objects.path(FOLDER).parent.parent / ".quarantine").iterdir()) == []
 
 
-async def test_objects_and_refs_of_a_push_are_there_and_packs_are_read_only(objects: DiskObjects) -> None:
+async def test_a_push_stores_its_objects_and_refs_and_packs_are_read_only(objects: DiskObjects) -> None:
     value, _ = await with_commits(objects)
     agree(objects, value)
     packs = list((objects.path(FOLDER) / "objects" / "pack").iterdir())
@@ -96,7 +96,7 @@ async def test_applying_twice_changes_nothing(objects: DiskObjects) -> None:
 
 
 @pytest.mark.parametrize("count", [1, repositories.LOOSE_REFS_MAX * 2, 5])
-async def test_refs_are_made_moved_and_deleted_loose_or_packed(objects: DiskObjects, count: int) -> None:
+async def test_loose_and_packed_refs_are_created_moved_and_deleted(objects: DiskObjects, count: int) -> None:
     value, commits = await with_commits(objects)
     names = [f"refs/heads/topic/{number}" for number in range(count)]
     value = await apply(objects, value, moved(value, dict.fromkeys(names, commits[0])))
@@ -127,7 +127,7 @@ async def test_a_packed_ref_that_is_deleted_does_not_come_back(objects: DiskObje
     agree(objects, value)
 
 
-async def test_a_branch_may_become_a_folder_and_a_folder_a_branch(objects: DiskObjects) -> None:
+async def test_a_branch_may_become_a_folder_and_vice_versa(objects: DiskObjects) -> None:
     value, commits = await with_commits(objects)
     value = await apply(objects, value, moved(value, {"refs/heads/a": commits[0]}))
     value = await apply(objects, value, moved(value, {"refs/heads/a": None, "refs/heads/a/b/c": commits[0]}))
@@ -139,7 +139,7 @@ async def test_a_branch_may_become_a_folder_and_a_folder_a_branch(objects: DiskO
     agree(objects, value)
 
 
-async def test_many_small_pushes_are_packed_in_the_end(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_refs_of_many_small_pushes_are_eventually_packed(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repositories, "LOOSE_REFS_MAX", 5)
     value, commits = await with_commits(objects)
     for number in range(9):
@@ -192,7 +192,7 @@ async def test_materialise_repairs_any_damage_to_refs_and_config(objects: DiskOb
     agree(objects, value)
 
 
-async def test_materialise_makes_what_is_absent_and_removes_what_is_deleted(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_materialise_creates_a_missing_repository_and_removes_a_deleted_one(objects: DiskObjects, tmp_path: Path) -> None:
     value = register().applied(creation(register()))
     await objects.materialise(value)
     agree(objects, value)
@@ -204,7 +204,7 @@ async def test_materialise_makes_what_is_absent_and_removes_what_is_deleted(obje
 async def test_a_crash_after_any_step_of_apply_is_healed_by_applying_again(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """Every rename in ``node.storage`` is a step; the process "dies" before the first, the second, … of them."""
+    """Every rename in ``node.storage`` is a step. The test simulates a crash before each step in turn."""
     value, commits = await with_commits(objects)
     value = await apply(objects, value, moved(value, {"refs/heads/gone": commits[0]}, txn="before"))
     folder, kept = objects.path(FOLDER), tmp_path / "kept"
@@ -356,7 +356,7 @@ async def test_a_deleted_repository_is_removed_and_can_be_created_again(objects:
     assert list((tmp_path / "data" / ".trash").iterdir()) == []
 
 
-async def test_symbolic_links_are_not_followed_out(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_symlinks_are_not_followed_out_of_the_repository(objects: DiskObjects, tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     outside.mkdir()
     (tmp_path / "data" / "alice").symlink_to(outside)

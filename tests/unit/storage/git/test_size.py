@@ -1,4 +1,4 @@
-"""Files larger than git's memory limit can be pushed, served and checked. A delta needs twice the file's size."""
+"""Files larger than git's memory limit can be pushed, served and checked. A delta needs twice the file's size in memory."""
 
 import os
 from pathlib import Path
@@ -31,7 +31,7 @@ def committed(file: Thing, *parents: Thing) -> tuple[Thing, Thing]:
 def changed(old: Thing) -> tuple[Thing, bytes]:
     """Returns the file with a word appended, and the delta that stock git would send for it."""
     size = len(old.content)
-    steps = range(0, size, MIB)  # a copy: four bytes of offset, three of size
+    steps = range(0, size, MIB)  # each copy instruction has four bytes of offset and three of size
     copies = b"".join(b"\xff" + at.to_bytes(4, "little") + min(MIB, size - at).to_bytes(3, "little") for at in steps)
     return blob(old.content + b"more"), varint(size) + varint(size + 4) + copies + b"\x04more"
 
@@ -56,7 +56,7 @@ async def test_a_file_larger_than_the_memory_limit_is_pushed_served_and_checked(
 
 
 @pytest.mark.slow
-async def test_a_changed_large_file_needs_twice_its_size_and_the_refusal_names_a_way_out(tmp_path: Path) -> None:
+async def test_a_changed_large_file_needs_twice_its_size_in_memory_and_the_refusal_suggests_a_fix(tmp_path: Path) -> None:
     old = blob(os.urandom(20 * MIB))
     new, delta = changed(old)
     before = committed(old)
@@ -77,7 +77,7 @@ async def test_a_changed_large_file_needs_twice_its_size_and_the_refusal_names_a
         await objects.close()
 
 
-async def test_a_pack_for_which_several_threads_lack_memory_is_indexed_by_one(
+async def test_indexing_falls_back_to_one_thread_if_several_threads_run_out_of_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     olds = [blob(bytes([number]) * 20 * MIB) for number in range(4)]

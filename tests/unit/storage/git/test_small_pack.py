@@ -19,7 +19,7 @@ def test_objects_and_deltas_are_read():
     assert {name: each.content for name, each in objects.items()} == {SOURCE.raw: SOURCE.content, blob(b"000").raw: b"000"}
 
 
-def test_a_bomb_is_not_inflated():
+def test_a_decompression_bomb_is_not_inflated():
     source = blob(b"a" * 65_536)
     bomb = ref_delta(source, varint(65_536) + varint(65_536 * 20_000) + b"\x80" * 20_000)
     for pack in (pack_of(blob(bytes(10**6))), pack_of(source, extra=[bomb])):
@@ -27,7 +27,7 @@ def test_a_bomb_is_not_inflated():
             SmallPack(pack)
 
 
-def test_instructions_are_bounded_for_the_whole_pack():
+def test_delta_instructions_are_bounded_for_the_whole_pack():
     deltas = [repeated(count) for count in (449, 450, 451)]
     assert len(SmallPack(pack_of(SOURCE, extra=deltas[:2])).objects) == 3
     with pytest.raises(MalformedPack, match="bad delta"):

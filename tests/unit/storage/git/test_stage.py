@@ -122,7 +122,7 @@ async def small_of(source: DiskObjects, content: bytes) -> tuple[PackRef, Inline
         return received.packs[0], received.inline[0]
 
 
-def test_memory_is_bounded_and_what_is_pending_is_never_dropped() -> None:
+def test_memory_is_bounded_and_pending_packs_are_never_dropped() -> None:
     now = [0.0]
     packs = SmallPacks(300, now=lambda: now[0])
     a, b, c = (InlinePack(Digest(letter * 64), bytes(50), bytes(50)) for letter in "abc")
@@ -155,7 +155,7 @@ async def test_a_large_pack_is_downloaded_verified_and_then_not_asked_for_again(
     assert tail == holder.content[0][1000:]
 
 
-async def test_a_broken_download_goes_on_where_it_stopped(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_an_interrupted_download_resumes_where_it_stopped(objects: DiskObjects, source: DiskObjects) -> None:
     pack, holder = await large(source)
     holder.fail_after = 100_000
     with pytest.raises(NoAnswer):
@@ -171,7 +171,7 @@ async def test_a_broken_download_goes_on_where_it_stopped(objects: DiskObjects, 
 async def test_an_abandoned_partial_download_is_deleted(
     objects: DiskObjects, source: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, looked_for: bool
 ) -> None:
-    """It may contain a secret that garbage collection is meant to remove (K3)."""
+    """The partial file may contain a secret that garbage collection is meant to remove (K3)."""
     monkeypatch.setattr(stage_module, "UNPROPOSED_S", 0.2)
     monkeypatch.setattr(stage_module, "REAP_S", 0.0)
     value, (pack, holder) = await created(objects), await large(source)
@@ -213,7 +213,7 @@ async def test_callers_that_want_the_same_pack_share_one_download(objects: DiskO
     assert first.cancelled()
 
 
-async def test_a_download_that_nobody_waits_for_ends(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_download_that_nobody_waits_for_is_cancelled(objects: DiskObjects, source: DiskObjects) -> None:
     pack, holder = await large(source)
     holder.gate.clear()
     task = asyncio.create_task(objects.stage_downloaded(pack, holder.read))
@@ -224,14 +224,14 @@ async def test_a_download_that_nobody_waits_for_ends(objects: DiskObjects, sourc
     assert not [task for task in asyncio.all_tasks() if task.get_name().startswith("stage ")]
 
 
-async def test_more_bytes_than_were_named_are_refused(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_download_longer_than_announced_is_refused(objects: DiskObjects, source: DiskObjects) -> None:
     pack, holder = await large(source)
     holder.extra = b"x"
     with pytest.raises(PackRefused, match="more than"):
         await objects.stage_downloaded(pack, holder.read)
 
 
-async def test_fewer_bytes_than_were_named_are_refused(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_download_shorter_than_announced_is_refused(objects: DiskObjects, source: DiskObjects) -> None:
     pack, holder = await large(source)
     holder.content = (holder.content[0][:-1], holder.content[1])
     with pytest.raises(PackRefused, match="only"):
@@ -259,7 +259,7 @@ async def test_a_full_disk_refuses_a_download(source: DiskObjects, tmp_path: Pat
     await store.close()
 
 
-async def test_missing_looks_in_memory_stage_and_repository(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_the_search_for_missing_packs_covers_memory_stage_and_repo(objects: DiskObjects, source: DiskObjects) -> None:
     value = await created(objects)
     little, inline = await small(source)
     big, holder = await large(source)
@@ -274,7 +274,7 @@ async def test_missing_looks_in_memory_stage_and_repository(objects: DiskObjects
     assert {path.name for path in folder.iterdir()} == {f"{p.name}{s}" for p in (little, big) for s in (".pack", ".idx")}
 
 
-async def test_missing_finds_a_repository_that_is_spelled_with_capitals(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_the_search_for_missing_packs_handles_uppercase_names(objects: DiskObjects, source: DiskObjects) -> None:
     name = RepositoryName("Alice", "Project")
     value = await created(objects, name)
     pack, inline = await small(source)
@@ -284,10 +284,10 @@ async def test_missing_finds_a_repository_that_is_spelled_with_capitals(objects:
     assert await objects.missing(change) == ()
 
 
-async def test_discard_spares_what_another_change_needs(
+async def test_discard_keeps_packs_that_another_change_needs(
     objects: DiskObjects, source: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A push tried again is a new change with the same packs (C6)."""
+    """A retried push is a new change with the same packs (C6)."""
     monkeypatch.setattr(stage_module, "CONDEMNED_S", -1.0)
     monkeypatch.setattr(stage_module, "REAP_S", 0.0)
     value = await created(objects)
@@ -304,7 +304,7 @@ async def test_discard_spares_what_another_change_needs(
     assert await objects.missing(again) == (pack,)
 
 
-async def test_a_small_pack_leaves_memory_a_while_after_its_change(
+async def test_a_small_pack_is_evicted_from_memory_some_time_after_its_change(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise small packs would stay in memory until they reached 64 MiB."""
@@ -319,7 +319,7 @@ async def test_a_small_pack_leaves_memory_a_while_after_its_change(
     assert not objects.inline(received.packs)
 
 
-async def test_writing_a_whole_value_releases_the_changes_up_to_it(
+async def test_writing_a_whole_register_releases_the_packs_of_all_changes_up_to_its_version(
     objects: DiskObjects, source: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise, after a rejoin or a snapshot, even replaced or deleted packs would stay staged until the next start."""
@@ -345,7 +345,7 @@ async def test_a_discarded_pack_can_be_claimed_again_for_a_while(objects: DiskOb
     assert await objects.missing(moved(value, {}, [pack], "again")) == ()
 
 
-async def test_open_pack_of_a_repository_whose_creation_has_not_arrived_finds_nothing(objects: DiskObjects) -> None:
+async def test_open_pack_finds_nothing_in_a_repository_that_is_not_created_yet(objects: DiskObjects) -> None:
     pack = PackRef(f"pack-{'0' * 40}", Digest("0" * 64), 32, Digest("0" * 64), 32)
     assert await objects.reader.open_pack("", pack, False, 0) is None
 
@@ -397,7 +397,7 @@ async def test_two_pushes_of_one_transaction_do_not_share_a_folder(objects: Disk
     await received.discard()
 
 
-async def test_a_cancelled_lookup_leaves_an_accepted_change_its_pack(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_cancelled_lookup_keeps_the_pack_of_an_accepted_change(objects: DiskObjects, source: DiskObjects) -> None:
     value, (pack, holder) = await created(objects), await large(source)
     await objects.stage_downloaded(pack, holder.read)
     change = moved(value, {}, [pack], "accepted")

@@ -1,4 +1,4 @@
-"""The stat cache reports every file that another program changes in a repository, and none that the node writes."""
+"""The stat cache reports every file that another program changes in a repository, but no file that the node writes."""
 
 import asyncio
 import os
@@ -83,7 +83,7 @@ def replaced(path: Path) -> None:
 @pytest.mark.parametrize(
     "pattern", ["HEAD", "config", "packed-refs", "refs/heads/new", "objects/pack/*.pack", "objects/pack/*.idx"]
 )
-async def test_every_file_that_somebody_touched_is_named(
+async def test_every_file_that_another_program_touched_is_reported(
     objects: DiskObjects, pattern: str, harm: Callable[[Path], None]
 ) -> None:
     value = await filled(objects)
@@ -99,7 +99,7 @@ async def test_every_file_that_somebody_touched_is_named(
 
 
 @pytest.mark.parametrize("name", FOREIGN)
-async def test_a_file_that_changes_what_git_reads_is_named_and_removed(objects: DiskObjects, name: str) -> None:
+async def test_a_file_that_changes_what_git_reads_is_reported_and_removed(objects: DiskObjects, name: str) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
     path = objects.path(value.name) / name
@@ -113,7 +113,7 @@ async def test_a_file_that_changes_what_git_reads_is_named_and_removed(objects: 
 
 
 @pytest.mark.parametrize("name", [".", "objects/pack", "refs"])
-async def test_an_unreadable_or_missing_folder_is_damage_and_is_repaired(objects: DiskObjects, name: str) -> None:
+async def test_an_unreadable_or_missing_folder_is_detected_and_repaired(objects: DiskObjects, name: str) -> None:
     value = await filled(objects)
     await objects.materialise(value)  # nothing is left in refs
     await trusted(objects, value.name)
@@ -126,7 +126,7 @@ async def test_an_unreadable_or_missing_folder_is_damage_and_is_repaired(objects
         assert await objects.checker.verify_refs(value) == []
 
 
-async def test_what_changes_while_it_is_examined_is_not_trusted(objects: DiskObjects) -> None:
+async def test_a_file_that_changes_while_it_is_examined_is_not_trusted(objects: DiskObjects) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
     head = objects.path(value.name) / "HEAD"
@@ -137,7 +137,7 @@ async def test_what_changes_while_it_is_examined_is_not_trusted(objects: DiskObj
     assert set((await objects.checker.suspicion(value.name)).files) == {"HEAD"}
 
 
-async def test_a_folder_that_is_gone_is_noticed_and_so_is_a_link_in_its_place(objects: DiskObjects) -> None:
+async def test_a_folder_that_is_missing_or_replaced_by_a_link_is_detected(objects: DiskObjects) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
     folder = objects.path(value.name)
@@ -163,7 +163,7 @@ def test_memory_is_bounded(tmp_path: Path) -> None:
     assert list(stat_cache._known) == ["17", "18", "19"], "files that are written count too"
 
 
-async def test_a_pack_that_somebody_wrote_to_is_known_after_a_restart_too(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_a_modified_pack_is_detected_even_after_a_restart(objects: DiskObjects, tmp_path: Path) -> None:
     value = await filled(objects)
     (pack,) = objects.path(value.name).glob("objects/pack/*.pack")
 

@@ -125,7 +125,7 @@ async def test_wrong_or_missing_files_are_detected_and_repaired(objects: DiskObj
     assert await objects.checker.verify_refs(value) == []
 
 
-async def test_a_deleted_repository_that_is_still_there_is_found(objects: DiskObjects) -> None:
+async def test_a_deleted_repository_that_is_still_on_disk_is_detected(objects: DiskObjects) -> None:
     value = await filled(objects)
     from dataclasses import replace
 
@@ -192,7 +192,7 @@ async def test_a_missing_pack_and_dangling_refs_are_detected(objects: DiskObject
     assert wrong.part == "objects"
 
 
-async def test_the_index_over_all_packs_is_checked_and_made_again(objects: DiskObjects) -> None:
+async def test_the_multi_pack_index_is_checked_and_rebuilt(objects: DiskObjects) -> None:
     value = await filled(objects)
     folder = objects.path(value.name)
     git("-C", folder, "multi-pack-index", "write")
@@ -206,9 +206,7 @@ async def test_the_index_over_all_packs_is_checked_and_made_again(objects: DiskO
     assert await objects.checker.verify_objects(value.name) is None
 
 
-async def test_what_was_not_synced_yet_is_synced_before_it_is_rescued(
-    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_unsynced_files_are_synced_before_they_are_rescued(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a power cut could leave the rescued repository without its last packs."""
     value = await filled(objects)
     folder = objects.path(value.name)
@@ -222,7 +220,7 @@ async def test_what_was_not_synced_yet_is_synced_before_it_is_rescued(
 async def test_the_sync_of_a_repository_includes_a_pack_that_replaced_a_damaged_one(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """If the pack were synced separately and that failed, the next check would find it intact and trust it."""
+    """If the pack had a separate sync that failed, the next check would still find the pack intact and trust it."""
     value = await filled(objects)
     path, index = pack_here(objects, value)
     ref, whole = ref_of(path, index), {False: path.read_bytes(), True: index.read_bytes()}
@@ -239,7 +237,7 @@ async def test_the_sync_of_a_repository_includes_a_pack_that_replaced_a_damaged_
     assert {path, index, path.parent} <= set(synced)
 
 
-async def test_a_rescued_repository_keeps_all_it_had_out_of_service(objects: DiskObjects) -> None:
+async def test_a_rescued_repository_is_taken_out_of_service_and_keeps_all_its_data(objects: DiskObjects) -> None:
     value = await filled(objects)
     place = Path(await objects.cleanup.rescue(value, "node-3-7"))
     assert not objects.path(value.name).exists()

@@ -1,4 +1,4 @@
-"""A journal that cannot be marked as closed keeps its log. Without the log, the next start would treat it as damaged."""
+"""A journal that cannot be marked as closed keeps its log. Otherwise the next start would treat the journal as damaged."""
 
 import errno
 import sqlite3

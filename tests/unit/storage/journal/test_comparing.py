@@ -44,7 +44,7 @@ async def grown(journal: SqliteJournal) -> str:
     return root
 
 
-async def test_the_stored_tree_answers_like_one_in_memory_after_changes_and_a_start(
+async def test_the_stored_tree_matches_an_in_memory_tree_after_changes_and_a_restart(
     journal: SqliteJournal, tmp_path: Path
 ) -> None:
     model = HashTree(MODEL)
@@ -81,14 +81,14 @@ async def test_a_damaged_tree_is_detected_by_a_query_and_rebuilt(journal: Sqlite
     assert await journal.tree.subtrees(prefixes) == [HashTree(MODEL).subtree(prefix) for prefix in prefixes]
 
 
-async def test_the_tree_forgets_what_a_rejoin_has_dropped(journal: SqliteJournal) -> None:
+async def test_the_tree_forgets_repositories_dropped_by_a_rejoin(journal: SqliteJournal) -> None:
     await grown(journal)
     await journal.epochs.forget(FIRST.repository)
     await journal.epochs.clear_rejoining(2, (), 1)
     assert await grown(journal) == HashTree(MODEL[1:]).hash()
 
 
-async def test_a_damaged_bookmark_counts_as_none(journal: SqliteJournal) -> None:
+async def test_a_damaged_bookmark_counts_as_absent(journal: SqliteJournal) -> None:
     await journal.followed.keep(ME, Bookmark("theirs", 1, 7))
     assert await journal.followed.bookmark(ME) == ("theirs", 1, 7)
     await damage(journal, "UPDATE followed SET sequence = 71")
@@ -127,7 +127,7 @@ async def test_a_corrupt_record_in_a_sealed_file_is_never_trusted(journal: Sqlit
 async def test_a_stop_interrupts_the_query_of_the_scrub_and_seals_the_file(
     journal: SqliteJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With a million repositories, that query takes minutes, and so does the check of an unsealed file."""
+    """With a million repositories, the scrub's query takes minutes, and so does the startup check of an unsealed file."""
     begun, ended = threading.Event(), threading.Event()
 
     def long_check(db: sqlite3.Connection, rest_s: float) -> str:

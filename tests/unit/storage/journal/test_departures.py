@@ -50,7 +50,7 @@ async def write(journal, change, **more):
     return change
 
 
-async def test_voters_and_label_are_stored_as_the_register_has_them(journal):
+async def test_the_stored_voters_and_label_match_the_register(journal):
     early = handover(ORIGIN, MEMBERS, WITH_ME)
     created = replace(create(base=early.position), voters=WITH_ME)
     labeled = Change(REPO, created.position, ChangeKind.LABEL, (replace(request("label"), label=Label(7)),))
@@ -84,7 +84,7 @@ async def test_a_departure_leaves_only_a_promise_and_the_new_voters(journal):
     assert (await journal.write(promise(ballot(WITH_ME.first_round + 99)), at_ms=1))[0] is WriteVerdict.REFUSED
 
 
-async def test_the_tree_of_a_peer_has_what_both_vote_on(journal):
+async def test_the_tree_for_a_peer_covers_only_repositories_that_both_nodes_vote_on(journal):
     async def shared(change):
         await journal.tree.grow(16)
         roots = {peer: root for peer, root in (await journal.tree.roots()).items() if root}

@@ -62,7 +62,7 @@ async def promise_all(journal: SqliteJournal, number: int, round_: int = 1) -> l
 
 
 class ConcurrencyLimiter:
-    """Blocks the writer thread until it is opened, so that later writes queue up together."""
+    """A gate that blocks the writer thread until the test opens it, so that later writes queue up together."""
 
     def __init__(self, journal: SqliteJournal) -> None:
         self._open, self.entered = threading.Event(), threading.Event()
@@ -101,13 +101,13 @@ async def test_writes_that_wait_together_share_one_transaction(journal: SqliteJo
     assert journal.commits == 1
 
 
-async def test_each_write_that_comes_alone_is_a_transaction_of_its_own(journal: SqliteJournal) -> None:
+async def test_each_isolated_write_gets_its_own_transaction(journal: SqliteJournal) -> None:
     for round_ in range(1, 4):
         await journal.write(promise(ballot(round_)), at_ms=1)
     assert journal.commits == 3
 
 
-async def test_an_answer_that_changes_nothing_costs_no_fsync(journal: SqliteJournal) -> None:
+async def test_a_write_that_changes_nothing_costs_no_fsync(journal: SqliteJournal) -> None:
     await journal.write(promise(ballot(2)), at_ms=1)
     await journal.write(promise(ballot(2)), at_ms=1)
     await journal.write(promise(ballot(1)), at_ms=1)
@@ -132,7 +132,7 @@ async def test_notes_are_written_with_other_writes_and_cost_a_push_no_fsync(jour
     assert await journal.transaction(TxnId("t-1")) == record
 
 
-async def test_notes_are_written_soon_when_nothing_else_is(tmp_path: Path) -> None:
+async def test_notes_are_written_soon_even_without_other_writes(tmp_path: Path) -> None:
     journal = open_(tmp_path, linger_s=0.3)
     try:
         await journal.write(commit(create()), at_ms=1)
@@ -146,7 +146,7 @@ async def test_notes_are_written_soon_when_nothing_else_is(tmp_path: Path) -> No
         await journal.close()
 
 
-async def test_close_writes_the_notes_that_wait(tmp_path: Path) -> None:
+async def test_close_flushes_pending_notes(tmp_path: Path) -> None:
     journal = open_(tmp_path, linger_s=LONG_S)
     await journal.write(commit(create()), at_ms=1)
     await journal.mark_synced(REPO, 1)
@@ -196,7 +196,7 @@ async def test_the_waiting_queue_is_bounded_in_number_and_bytes(tmp_path: Path) 
 # ---------------------------------------------------------------- disks that fail
 
 
-async def test_a_full_disk_refuses_the_batch_and_the_journal_goes_on_when_there_is_room(journal: SqliteJournal) -> None:
+async def test_a_full_disk_fails_the_batch_and_the_journal_resumes_when_there_is_room(journal: SqliteJournal) -> None:
     await journal.write(commit(create()), at_ms=1)
     db = connection(journal)
     (pages,) = db.execute("PRAGMA page_count").fetchone()
@@ -283,7 +283,7 @@ async def test_a_bug_in_a_write_fails_only_its_caller_and_the_writer_continues(j
     assert rows == (0,)
 
 
-async def test_a_closed_journal_says_so_and_can_be_closed_again(tmp_path: Path) -> None:
+async def test_a_closed_journal_reports_that_it_is_closed_and_can_be_closed_again(tmp_path: Path) -> None:
     journal = open_(tmp_path)
     await journal.close()
     await journal.close()
@@ -315,7 +315,7 @@ async def test_the_creation_of_database_and_folder_is_synced(tmp_path: Path, mon
     assert synced == [data_dir / ".journal", data_dir, tmp_path]
 
 
-async def test_a_second_opening_in_one_process_is_refused_too(journal: SqliteJournal, tmp_path: Path) -> None:
+async def test_a_second_open_in_the_same_process_is_refused_too(journal: SqliteJournal, tmp_path: Path) -> None:
     with pytest.raises(DataDirectoryInUse, match="by this process"):
         open_(tmp_path)
 
@@ -347,14 +347,14 @@ async def test_an_unknown_format_is_refused(tmp_path: Path) -> None:
         open_(tmp_path)
 
 
-async def test_somebody_elses_database_is_refused(tmp_path: Path) -> None:
+async def test_a_database_of_another_application_is_refused(tmp_path: Path) -> None:
     (tmp_path / FILE).parent.mkdir()
     alter(tmp_path, "CREATE TABLE holidays (day TEXT)")
     with pytest.raises(JournalRefused, match="not a gitquorum journal"):
         open_(tmp_path)
 
 
-async def test_a_creation_that_was_interrupted_is_done_again(tmp_path: Path) -> None:
+async def test_a_creation_that_was_interrupted_is_repeated(tmp_path: Path) -> None:
     (tmp_path / FILE).parent.mkdir()
     (tmp_path / FILE).touch()
     journal = open_(tmp_path)
@@ -363,7 +363,7 @@ async def test_a_creation_that_was_interrupted_is_done_again(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("where", [0, 0.3, 0.6])
-async def test_a_damaged_journal_is_kept_aside_and_the_node_has_to_rejoin(tmp_path: Path, where: float) -> None:
+async def test_a_damaged_journal_is_moved_aside_and_the_node_has_to_rejoin(tmp_path: Path, where: float) -> None:
     journal = open_(tmp_path)
     await promise_all(journal, 500)
     before = journal.identity
@@ -421,7 +421,7 @@ async def test_no_flipped_byte_of_the_header_keeps_a_node_from_starting(tmp_path
         await journal.close()
 
 
-async def test_a_column_that_was_renamed_is_damage(tmp_path: Path) -> None:
+async def test_a_renamed_column_counts_as_damage(tmp_path: Path) -> None:
     await open_(tmp_path).close()
     data = (tmp_path / FILE).read_bytes()
     assert b"committed_at_ms INTEGER" in data
@@ -489,7 +489,7 @@ async def test_a_writer_killed_with_sigkill_loses_nothing_that_was_acknowledged(
     try:
         for number, round_, digest in told:
             if len(digest) != 64:
-                continue  # the last line, cut off
+                continue  # the last line may be truncated
             loaded = await journal.load(RepoId(f"o/r{number}"), MEMBERS)
             assert loaded.record.promised >= ballot(int(round_))
             assert loaded.record.committed.version >= int(round_)
@@ -501,7 +501,7 @@ async def test_a_writer_killed_with_sigkill_loses_nothing_that_was_acknowledged(
         await journal.close()
 
 
-async def test_a_second_process_is_refused_by_a_line_that_names_the_first_and_what_to_do(
+async def test_a_second_process_is_refused_with_a_message_that_names_the_first_process_and_the_fix(
     tmp_path: Path, other: subprocess.Popen[str]
 ) -> None:
     assert other.stdout

@@ -59,7 +59,7 @@ async def test_every_durable_write_of_a_record_is_counted_once(open_: Open) -> N
 
 
 async def test_rewriting_the_rejoin_mark_undoes_a_cancelled_clear(open_: Open) -> None:
-    """A cancelled clear still reaches the disk, so the mark must be rewritten even if memory says that it is set."""
+    """A cancelled write that clears the mark still reaches the disk, so the mark is rewritten even if it is set in memory."""
     journal = await open_()
     await journal.mark_rejoining("lost", 6)
     await journal.epochs.keep_attempt(2)
@@ -91,7 +91,7 @@ async def test_a_journal_is_new_until_founded_and_keeps_the_first_reason_to_rejo
     assert journal.epochs.member_record.state is MemberState.MEMBER
     assert journal.epochs.member_record.founders == ("a", "b", "c")
     assert journal.identity.incarnation == journal.epochs.epoch.incarnation == 3
-    assert journal.epochs.incarnations == ((B, 4),)  # what others had granted is known here again
+    assert journal.epochs.incarnations == ((B, 4),)  # the node has relearned the incarnations that others granted
 
 
 async def test_an_incarnation_is_granted_to_only_one_requester(open_: Open) -> None:
@@ -119,7 +119,7 @@ async def test_a_grant_counts_as_a_write_so_that_peers_can_detect_its_loss(open_
     assert journal.epochs.epoch.writes == before + 1
 
 
-async def test_what_was_seen_of_others_is_remembered(open_: Open) -> None:
+async def test_the_epochs_seen_of_peers_are_remembered(open_: Open) -> None:
     journal = await open_()
     epoch = JournalEpoch(1, "journal", 2, "boot id", 7)
     await journal.epochs.keep_seen({B: epoch})
@@ -133,7 +133,7 @@ def test_an_epoch_is_stored_with_the_field_names_of_the_journal_format() -> None
     assert (epoch_to_text(epoch), epoch_from_text(text)) == (text, epoch)
 
 
-async def test_records_are_listed_in_order_including_those_only_promised(open_: Open) -> None:
+async def test_records_are_listed_in_order_including_those_with_only_a_promise(open_: Open) -> None:
     journal = await open_()
     other, third = type(REPO)("bob/a"), type(REPO)("bob/b")
     await journal.write(promise(ballot(7), third), at_ms=1)

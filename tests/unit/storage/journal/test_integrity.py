@@ -1,4 +1,4 @@
-"""Each kind of damage that the scrub finds in a journal on disk, and that its repair leaves the journal intact."""
+"""Each kind of damage that the scrub finds in a journal on disk. After each repair, the journal must be intact."""
 
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -126,7 +126,7 @@ async def test_an_intact_journal_has_no_findings(journal: SqliteJournal) -> None
 
 
 @pytest.mark.parametrize(("sql", "part", "version", "repair"), KINDS, ids=[sql[:50] for sql, *_ in KINDS])
-async def test_what_is_damaged_is_found_and_repaired(
+async def test_a_damaged_part_is_found_and_repaired(
     journal: SqliteJournal, sql: str, part: DamagedPart, version: int, repair: Repair
 ) -> None:
     before = await dumped(journal)
@@ -201,7 +201,7 @@ async def test_a_row_under_an_unknown_key_is_found_and_dropped(journal: SqliteJo
     assert await found(journal) == [(PART.REFS, 0)]
 
 
-async def test_value_is_not_repaired_from_a_history_that_grew_meanwhile(journal: SqliteJournal) -> None:
+async def test_a_value_is_not_repaired_from_a_history_that_has_grown_meanwhile(journal: SqliteJournal) -> None:
     old = Register(REPO, MEMBERS).applied(FIRST)
     assert not await journal.integrity.repair_value(old)
 

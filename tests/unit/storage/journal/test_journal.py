@@ -92,7 +92,7 @@ async def bench(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator
     await bench.journal.close()
 
 
-async def test_an_unknown_repository_stands_at_the_origin_with_the_configured_members(bench: Bench) -> None:
+async def test_an_unknown_repository_starts_at_the_origin_with_the_configured_members(bench: Bench) -> None:
     assert await bench.load() == Loaded(AcceptorRecord(), Register(REPO, MEMBERS))
 
 
@@ -113,7 +113,7 @@ async def test_a_promise_survives_a_restart_and_lower_ones_are_refused(bench: Be
     assert (await bench.load()).record.promised == ballot(2)
 
 
-async def test_an_accepted_change_survives_a_restart_whole(bench: Bench) -> None:
+async def test_an_accepted_change_survives_a_restart_intact(bench: Bench) -> None:
     change = create(key="once")
     assert await bench.write(accept(ballot(3, 1), change)) is DONE
     await bench.restart()
@@ -126,7 +126,7 @@ async def test_an_accepted_change_survives_a_restart_whole(bench: Bench) -> None
     assert (await bench.load()).record == record
 
 
-async def test_accepting_none_is_kept_with_its_ballot_and_ends_the_doubt(bench: Bench) -> None:
+async def test_an_accepted_abort_is_stored_with_its_ballot_and_clears_the_doubt(bench: Bench) -> None:
     await bench.write(accept(ballot(1, 1), create()))
     assert await bench.journal.in_doubt() == [REPO]
     assert await bench.write(accept_none(ballot(1, 2), ORIGIN)) is DONE
@@ -137,7 +137,7 @@ async def test_accepting_none_is_kept_with_its_ballot_and_ends_the_doubt(bench: 
     assert await bench.journal.in_doubt() == []
 
 
-async def test_an_accept_on_another_base_than_the_committed_one_is_refused_by_kind(bench: Bench) -> None:
+async def test_an_accept_on_the_wrong_base_is_refused_as_moved_or_divergent(bench: Bench) -> None:
     change = create()
     await bench.commit_all(change)
     assert await bench.write(accept(ballot(1, 1), create("t-late"))) is MOVED
@@ -146,7 +146,7 @@ async def test_an_accept_on_another_base_than_the_committed_one_is_refused_by_ki
     assert (await bench.load()).record == AcceptorRecord(committed=change.position)
 
 
-async def test_a_commit_stores_history_value_certificate_and_indexes_at_once(bench: Bench) -> None:
+async def test_a_commit_stores_history_value_certificate_and_indexes_atomically(bench: Bench) -> None:
     first = create(key="once")
     second = update(first, "t-push", point(new=5))
     proof = certificate(second)
@@ -186,7 +186,7 @@ async def test_sizes_and_removals_of_large_files_are_counted(bench: Bench) -> No
     assert await bench.journal.sizes([REPO]) == {REPO: 0}
 
 
-async def test_an_out_of_order_commit_is_repeated_moved_or_divergent(bench: Bench) -> None:
+async def test_an_out_of_order_commit_is_classified_as_repeated_moved_or_divergent(bench: Bench) -> None:
     first = create()
     second = update(first, "t-2", point(new=5))
     third = update(second, "t-3", point(new=6, old=5))
@@ -244,7 +244,7 @@ async def test_a_deleted_repository_keeps_its_voters_and_can_be_created_again(be
     assert await bench.journal.repositories("", 10) == [register]
 
 
-async def test_a_claim_that_lands_between_check_and_write_refuses_the_late_accept(bench: Bench) -> None:
+async def test_a_claim_between_check_and_write_causes_the_late_accept_to_be_refused(bench: Bench) -> None:
     """The record is reread inside the transaction, even if both writes share that transaction."""
     seen = (await bench.load()).record
     assert seen.promised == NO_BALLOT
@@ -256,7 +256,7 @@ async def test_a_claim_that_lands_between_check_and_write_refuses_the_late_accep
     assert (await bench.load()).record == record
 
 
-async def test_of_two_different_changes_at_one_ballot_the_second_is_divergent(bench: Bench) -> None:
+async def test_a_second_different_change_at_the_same_ballot_is_divergent(bench: Bench) -> None:
     writes = [bench.journal.write(accept(ballot(1, 1), create(f"t-{n}")), at_ms=1) for n in range(2)]
     verdicts = [verdict for verdict, _ in await asyncio.gather(*writes)]
     assert verdicts == [DONE, DIVERGENT]
@@ -291,7 +291,7 @@ async def test_an_alarm_about_history_is_kept_on_a_replica_that_is_damaged(bench
     assert (await bench.load()).aside == SetAside(Cause.HISTORY, "two digests at version 3")
 
 
-async def test_marks_are_seen_at_once_never_fall_and_never_pass_what_is_committed(bench: Bench) -> None:
+async def test_sync_marks_never_decrease_or_exceed_the_committed_version(bench: Bench) -> None:
     first = create()
     second = update(first, "t-2", point())
     await bench.commit_all(first, second)
@@ -311,7 +311,7 @@ async def test_marks_are_seen_at_once_never_fall_and_never_pass_what_is_committe
     assert await bench.journal.unsynced() == []
 
 
-async def test_repositories_come_in_order_a_page_at_a_time_without_refs(bench: Bench) -> None:
+async def test_repositories_are_listed_in_order_and_in_pages_without_their_refs(bench: Bench) -> None:
     names = [RepoId(f"alice/{letter}") for letter in "cab"]
     for name in names:
         first = create(f"t-{name[-1]}", repository=name)
@@ -324,7 +324,7 @@ async def test_repositories_come_in_order_a_page_at_a_time_without_refs(bench: B
     assert [register.repository for register in await bench.journal.repositories("alice/b", 2)] == ["alice/c"]
 
 
-async def test_summaries_lead_a_peer_page_by_page_to_the_newest_position_of_each(bench: Bench) -> None:
+async def test_summaries_are_paginated_and_give_the_newest_position_of_each_repository(bench: Bench) -> None:
     first = {name: create(f"t-{name[-1]}", repository=RepoId(name)) for name in ("o/a", "o/b", "o/c")}
     await bench.commit_all(*first.values())
     later = update(first["o/a"], "t-later", point())
@@ -371,7 +371,7 @@ async def test_small_packs_are_deleted_when_their_change_is_replaced(bench: Benc
     assert await bench.journal.packs_in_use() == set()
 
 
-async def test_a_pack_that_two_repositories_name_stays_until_both_let_it_go(bench: Bench) -> None:
+async def test_a_pack_shared_by_two_repositories_stays_until_both_release_it(bench: Bench) -> None:
     ref, inline = pack(1)
     changes = []
     for name in ("o/a", "o/b"):
@@ -422,7 +422,7 @@ async def test_a_transaction_is_visible_at_once_survives_a_restart_and_keeps_its
     assert await bench.journal.transaction(TxnId("t-2")) is None
 
 
-async def test_transactions_are_bounded_and_the_oldest_settled_go_first(bench: Bench) -> None:
+async def test_transactions_are_bounded_and_the_oldest_settled_are_evicted_first(bench: Bench) -> None:
     outcomes = [None, OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN, OutcomeKind.ABORTED, OutcomeKind.REJECTED]
     kept = [record(number, outcome) for number, outcome in enumerate(outcomes, 1)]
     for each in [*kept, record(6), record(7)]:
@@ -447,7 +447,7 @@ async def test_a_write_that_cannot_be_stored_does_not_fail_its_neighbours(bench:
     assert (await bench.load()).record == AcceptorRecord()
 
 
-async def test_a_page_of_large_changes_ends_early_but_with_a_certificate(
+async def test_a_page_of_large_changes_is_cut_short_but_still_ends_with_a_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.storage.journal.reads.HISTORY_PAGE_BYTES", 10)

@@ -1,4 +1,4 @@
-"""The journal's format follows the cluster level, in one transaction (U3)."""
+"""The journal's format changes with the cluster level, in a single transaction (U3)."""
 
 import signal
 import sqlite3
@@ -39,7 +39,7 @@ def sql(folder, statement):
         return db.execute(statement).fetchall()
 
 
-async def test_the_format_changes_when_the_node_is_prepared_and_levels_never_fall(tmp_path):
+async def test_the_format_changes_when_the_node_is_prepared_and_levels_never_decrease(tmp_path):
     assert await reopened(tmp_path, INITIAL) == INITIAL
     assert sql(tmp_path, "SELECT schema FROM identity") == [(10,)]
     assert await reopened(tmp_path, Levels(3, 2)) == Levels(3, 2, 1, 1)

@@ -36,7 +36,7 @@ CHANGES = chain(12)
 UNPROVEN = CHANGES[5]
 """The change that has no certificate."""
 ALL = [(1, 4), (5, 8)]
-"""The version ranges of all blocks. Version 12 is the newest, so 9 to 12 form no block."""
+"""The version ranges of all blocks. Versions 9 to 12 are not compressed, because their block would include the newest."""
 
 
 def entry(change: Change) -> HistoryEntry:
@@ -86,7 +86,7 @@ async def test_every_query_returns_the_same_after_compression(journal: SqliteJou
     assert await answers(journal) == before
 
 
-async def test_young_and_unsynced_changes_stay_plain(journal: SqliteJournal) -> None:
+async def test_recent_and_unsynced_changes_stay_uncompressed(journal: SqliteJournal) -> None:
     assert await compress(journal, REPO, before_ms=4) == []
     assert await compress(journal, REPO, before_ms=5) == [(1, 4)]
     for change in chain(20)[12:]:
@@ -94,7 +94,7 @@ async def test_young_and_unsynced_changes_stay_plain(journal: SqliteJournal) -> 
     assert await compress(journal, REPO) == [*ALL, (9, 12)]
 
 
-async def test_the_list_of_recent_changes_is_as_before(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_compression_does_not_alter_the_recent_changes(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
     assert CHANGES_MAX <= NEWEST_PLAIN
     monkeypatch.setattr(compaction, "NEWEST_PLAIN", 5)
     before = await journal.recent(5)
@@ -102,7 +102,7 @@ async def test_the_list_of_recent_changes_is_as_before(journal: SqliteJournal, m
     assert await journal.recent(5) == before
 
 
-async def test_large_changes_make_short_blocks(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_large_changes_produce_short_blocks(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
     before = await answers(journal)
     monkeypatch.setattr(blocks, "TEXT_BYTES_MAX", 1)
     assert await compress(journal, REPO) == [(version, version) for version in range(1, 12)]
@@ -115,7 +115,7 @@ async def test_another_digest_at_a_compressed_version_is_divergent(journal: Sqli
     assert (await journal.write(commit(update(CHANGES[1], "t-other")), at_ms=1))[0] is WriteVerdict.DIVERGENT
 
 
-async def test_a_late_certificate_reaches_a_compressed_change(journal: SqliteJournal) -> None:
+async def test_a_late_certificate_is_stored_for_a_compressed_change(journal: SqliteJournal) -> None:
     await compress(journal, REPO)
     await journal.add_certificate(certificate(CHANGES[0]))
     await journal.add_certificate(certificate(UNPROVEN))
@@ -125,7 +125,7 @@ async def test_a_late_certificate_reaches_a_compressed_change(journal: SqliteJou
     assert await journal.history(REPO, 0, 20) == tuple(replace(entry(c), certificate=certificate(c)) for c in CHANGES)
 
 
-async def test_a_certificate_that_comes_while_a_block_is_made_is_kept(journal: SqliteJournal) -> None:
+async def test_a_certificate_that_arrives_while_a_block_is_built_is_kept(journal: SqliteJournal) -> None:
     await compress(journal, REPO, before_ms=5)
     piece = await look(journal, lambda db: compaction.piece(db, REPO, LATE_MS))
     assert piece is not None
@@ -156,7 +156,7 @@ async def test_a_damaged_block_is_never_read_and_is_repaired(journal: SqliteJour
     with pytest.raises(JournalDamaged):
         await journal.integrity.repair_index(REPO)
     await journal.add_certificate(certificate(UNPROVEN))
-    await journal.flush()  # the writer goes on
+    await journal.flush()  # the writer still works
     damages, _ = await journal.integrity.verify(REPO, 0)
     assert [(each.part, each.version) for each in damages] == [(DamagedPart.HISTORY, version) for version in (5, 6, 7, 8)]
     await journal.integrity.reindex()
@@ -190,7 +190,7 @@ async def test_skipped_history_is_compressed_once_it_is_downloaded(journal: Sqli
     assert [each.change for each in await journal.history(REPO, 0, 100)] == changes
 
 
-async def test_new_rows_take_the_pages_of_old_ones(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_new_rows_reuse_the_pages_of_old_rows(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
     def pages(db: sqlite3.Connection) -> int:
         return int(db.execute("PRAGMA page_count").fetchone()[0])
 

@@ -1,4 +1,4 @@
-"""If the journal's files are moved or overwritten, no write is acknowledged, and their replacements are not trusted."""
+"""If the journal's files are moved or overwritten, no write is acknowledged, and the replacement files are not trusted."""
 
 import asyncio
 import os
@@ -91,7 +91,7 @@ def overwrite_log(data: Path, old: Path) -> None:
 
 
 def cut_log(data: Path, old: Path) -> None:
-    """Truncates the log to its first frame, because the file is longer than the part that is in use."""
+    """Truncates the log to its first frame. A smaller cut might remove only the unused end of the file."""
     os.truncate(data / f"{DATABASE}-wal", 32 + 24 + 4096)
 
 
@@ -126,7 +126,7 @@ def contents(folder: Path) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_nothing_is_promised_on_a_journal_that_cannot_be_read_again(tmp_path: Path, strike: Strike) -> None:
+async def test_no_promise_is_made_if_the_journal_could_not_be_read_again(tmp_path: Path, strike: Strike) -> None:
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     with pytest.raises(StorageError, match="while this node was running"):
@@ -206,7 +206,7 @@ async def test_an_older_database_under_an_intact_log_is_detected(
 async def test_an_older_database_under_an_intact_log_forces_a_rejoin_at_startup(
     tmp_path: Path, copied: Callable[[Path, Path], Awaitable[SqliteJournal]], killed: bool
 ) -> None:
-    """The count of writes is in the log, so the other nodes would notice nothing either."""
+    """The write count is stored in the log, so the other nodes would not notice the rollback either."""
     data, old, left = tmp_path / "data", tmp_path / "old", tmp_path / "left"
     journal = await copied(data, old)
     await promised(journal, 2)
@@ -223,7 +223,7 @@ async def test_an_older_database_under_an_intact_log_forces_a_rejoin_at_startup(
 
 
 async def test_a_log_is_not_checkpointed_into_an_older_database(tmp_path: Path) -> None:
-    """The copy would then have the newest stamp, but lack the writes of an earlier log."""
+    """The older database would then have the newest stamp, but lack the writes of an earlier log."""
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await closed_copy(data, old)
     await promised(journal, 2)
@@ -236,7 +236,7 @@ async def test_a_log_is_not_checkpointed_into_an_older_database(tmp_path: Path) 
 
 
 async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With concurrent scrub reads and VACUUM, a copy of the files taken after any write is still trusted."""
+    """A copy of the files taken after any write is still trusted, even while scrub reads and VACUUM run concurrently."""
     monkeypatch.setattr(wal_guard, "CHECKPOINT_PAGES", 20)
     monkeypatch.setattr(wal_guard, "RETRY_PAGES", 5)
     data = tmp_path / "data"
@@ -258,7 +258,7 @@ async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(tmp_path:
 
 
 async def test_an_external_checkpoint_is_not_mistaken_for_an_older_copy(tmp_path: Path) -> None:
-    """A reader blocks the node's checkpoint and then runs its own, which gives the database an earlier stamp."""
+    """A reader blocks the node's checkpoint and then runs its own checkpoint, which gives the database an earlier stamp."""
     journal, data, _ = await lived(tmp_path)
     with closing(sqlite3.connect(data / DATABASE, isolation_level=None)) as reader:
         reader.execute("BEGIN")
@@ -266,7 +266,7 @@ async def test_an_external_checkpoint_is_not_mistaken_for_an_older_copy(tmp_path
         await promised(journal, 3)
         copy_back_next(journal)
         await promised(journal, 4)
-        await journal.check_gone()  # the writer has tried
+        await journal.check_gone()  # waits until the writer has attempted its checkpoint
         reader.execute("COMMIT")
         reader.execute("PRAGMA wal_checkpoint(RESTART)")
         await promised(journal, 5)
@@ -290,7 +290,7 @@ async def test_a_journal_that_stays_in_place_is_never_reported_as_gone(tmp_path:
     assert not (data / f"{DATABASE}-wal").exists(), "closed as ever: its log is copied back"
 
 
-async def test_nothing_is_promised_on_a_log_that_was_emptied(tmp_path: Path) -> None:
+async def test_no_promise_is_made_after_the_log_was_emptied(tmp_path: Path) -> None:
     """The write would follow a hole in the log, where recovery would not find it."""
     journal, data, _ = await lived(tmp_path)
     os.truncate(data / f"{DATABASE}-wal", 0)
@@ -379,7 +379,7 @@ async def test_the_same_files_are_not_trusted_if_an_older_copy_was_written_into_
 
 
 @pytest.mark.usefixtures("hurry")
-async def test_reopening_waits_for_a_disk_and_reports_what_it_waits_for(
+async def test_reopening_waits_for_a_disk_and_reports_why_it_is_waiting(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     journal, data, old = await lived(tmp_path)

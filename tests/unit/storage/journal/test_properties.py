@@ -92,7 +92,7 @@ def histories(draw: st.DrawFn) -> list[Change]:
 
 @SLOW_DISK
 @given(history=histories())
-def test_the_value_loaded_is_the_fold_of_all_committed_changes(history: list[Change]) -> None:
+def test_the_loaded_value_equals_the_result_of_applying_all_committed_changes(history: list[Change]) -> None:
     async def commit(journal: Journal) -> None:
         value = Register(RepoId("o/a"), MEMBERS)
         for change in history:
@@ -116,7 +116,7 @@ def test_the_value_loaded_is_the_fold_of_all_committed_changes(history: list[Cha
 
 
 def candidates() -> list[Change]:
-    """Returns a small set of changes, with rivals at each version, for the random operations to use."""
+    """Returns a small set of changes for the random operations to use. Several changes compete for each version."""
     changes = []
     for repository in REPOSITORIES:
         first, rival = (create(f"t-{repository[-1]}-{n}", repository=repository) for n in range(2))
@@ -151,10 +151,10 @@ STEPS = st.lists(OPS | st.tuples(st.sampled_from(REPOSITORIES), st.integers(0, 4
 @SLOW_DISK
 @given(before=STEPS, after=STEPS)
 @example(before=[CommitOp(each.repository, each) for each in (CANDIDATES[0], CANDIDATES[9], CANDIDATES[11])], after=[])  # LFS
-def test_promises_never_fall_and_disk_and_memory_answer_alike(
+def test_promises_never_decrease_and_the_disk_and_memory_journals_agree(
     before: list[Op | tuple[RepoId, int]], after: list[Op | tuple[RepoId, int]]
 ) -> None:
-    """Random operations and marks with a restart between them; the records follow the pure functions and nothing else."""
+    """Runs random operations and marks with a restart in between. The records must match the pure functions exactly."""
     answers: dict[type, list[object]] = {SqliteJournal: [], MemoryJournal: []}
 
     def run(steps: list[Op | tuple[RepoId, int]]) -> Check:

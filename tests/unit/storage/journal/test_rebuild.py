@@ -1,4 +1,4 @@
-"""A journal with damaged pages that reindexing cannot repair is rebuilt, or else abandoned."""
+"""A journal with damaged pages that reindexing cannot repair is rebuilt. If the rebuild fails, the journal is abandoned."""
 
 import asyncio
 import sqlite3
@@ -55,7 +55,7 @@ def repairable(data_dir: Path) -> None:
     spoil(data_dir, "transactions", 5, b"\x00\x01\xff\xff")
 
 
-async def test_a_stop_between_the_verdict_and_the_repair_does_not_seal_the_file(tmp_path: Path, journal: SqliteJournal) -> None:
+async def test_a_stop_between_detection_and_repair_does_not_seal_the_file(tmp_path: Path, journal: SqliteJournal) -> None:
     repairable(tmp_path)
     assert await journal.integrity.verify_database(0.0)
     await journal.close()
@@ -83,7 +83,7 @@ async def test_pages_that_reindex_leaves_damaged_are_rebuilt_during_a_rejoin(tmp
         await again.close()
 
 
-async def test_a_file_beyond_repair_ends_all_writes_and_the_next_start_keeps_it_aside(
+async def test_a_file_beyond_repair_stops_all_writes_and_is_moved_aside_at_the_next_start(
     tmp_path: Path, journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The startup check may miss damage that the scrub has found."""
@@ -107,7 +107,7 @@ async def test_a_file_beyond_repair_ends_all_writes_and_the_next_start_keeps_it_
         await again.close()
 
 
-async def test_pages_that_cannot_be_read_are_given_up(tmp_path: Path, journal: SqliteJournal) -> None:
+async def test_unreadable_pages_make_the_rebuild_fail(tmp_path: Path, journal: SqliteJournal) -> None:
     spoil(tmp_path, "registers", 12, b"\x00\x00")  # the first cell pointer of an inner page
     await alone(journal, "PRAGMA shrink_memory")  # drops the cached copy of the page
     await journal.mark_rejoining("damaged", 1)
@@ -116,8 +116,8 @@ async def test_pages_that_cannot_be_read_are_given_up(tmp_path: Path, journal: S
     assert "restarted" in journal.failed
 
 
-async def test_a_schema_with_invalid_utf8_is_damage_too(tmp_path: Path, journal: SqliteJournal) -> None:
-    """Python cannot decode SQLite's error message about it, which must not make every start fail."""
+async def test_a_schema_with_invalid_utf8_counts_as_damage(tmp_path: Path, journal: SqliteJournal) -> None:
+    """Python cannot decode SQLite's error message for such a schema. The decoding error must not prevent startup."""
     assert "schema" not in await journal.integrity.verify_database(0.0)
     path = tmp_path / FOLDER_NAME / FILE_NAME
     whole = path.read_bytes()
@@ -174,7 +174,7 @@ async def test_closing_the_journal_interrupts_an_exclusive_job(
 
 
 async def test_a_rebuild_still_queued_at_close_is_not_started(tmp_path: Path, journal: SqliteJournal) -> None:
-    """A rebuild first marks the file as incomplete. If it were then interrupted, the next start would discard the journal."""
+    """A rebuild first marks the file as incomplete, so the next start would discard the journal if it were interrupted."""
     began, go_on = Event(), Event()
 
     def slow(_: sqlite3.Connection) -> None:

@@ -46,7 +46,7 @@ def open_(data_dir: Path) -> SqliteJournal:
 
 
 async def filled(data_dir: Path) -> SqliteJournal:
-    """Returns a journal in which one repository has history, refs, a small pack and a change in doubt, and one a promise."""
+    """Returns a journal of two repositories: one with history, refs, a small pack and a change in doubt, one with a promise."""
     journal = open_(data_dir)
     journal.keep_transaction(TransactionRecord(TxnId("t-2"), REPO, "update", ME, "tester", 1))
     for change, packs in ((FIRST, ()), (SECOND, (INLINE,))):
@@ -114,7 +114,7 @@ def alter(db: sqlite3.Connection, table: str, column: str) -> None:
     assert done.rowcount
 
 
-async def test_a_damaged_record_met_while_serving_a_rejoining_node_is_noted_for_the_scrub(tmp_path: Path) -> None:
+async def test_a_damaged_record_found_while_serving_a_rejoin_is_queued_for_the_scrub(tmp_path: Path) -> None:
     journal = await filled(tmp_path)
     try:
         await within(journal, lambda db: alter(db, "registers", "promised_round"))
@@ -128,7 +128,7 @@ async def test_a_damaged_record_met_while_serving_a_rejoining_node_is_noted_for_
 @pytest.mark.parametrize(
     ("table", "column", "part", "ask"), ALTERATIONS, ids=[f"{t}.{c}-{a.__name__}" for t, c, _, a in ALTERATIONS]
 )
-async def test_a_changed_column_is_damage_and_nothing_is_decided_by_it(
+async def test_a_changed_column_counts_as_damage_and_affects_no_decision(
     tmp_path: Path, table: str, column: str, part: DamagedPart, ask: Ask
 ) -> None:
     journal = await filled(tmp_path)
@@ -175,7 +175,7 @@ async def test_a_row_copied_from_another_repository_is_detected(tmp_path: Path) 
         await journal.close()
 
 
-async def test_a_damaged_row_fails_its_own_write_only(tmp_path: Path) -> None:
+async def test_a_damaged_row_fails_only_the_write_that_uses_it(tmp_path: Path) -> None:
     journal = await filled(tmp_path)
     try:
         await damage(journal, "UPDATE registers SET promised_round = 0 WHERE repository = ?", REPO)
@@ -189,7 +189,7 @@ async def test_a_damaged_row_fails_its_own_write_only(tmp_path: Path) -> None:
         await journal.close()
 
 
-async def test_text_that_is_no_utf8_any_more_is_damage_of_its_row(tmp_path: Path) -> None:
+async def test_invalid_utf8_text_marks_its_row_as_damaged(tmp_path: Path) -> None:
     journal = await filled(tmp_path)
     try:
         await damage(journal, "UPDATE registers SET head = CAST(x'72656673ff' AS TEXT) WHERE repository = ?", REPO)

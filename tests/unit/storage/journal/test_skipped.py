@@ -49,7 +49,7 @@ async def test_a_snapshot_raises_the_committed_version_only(journal: Journal) ->
     assert (await journal.load(REPO, MEMBERS)).register == VALUES[6]
 
 
-async def test_skipped_history_is_refused_and_is_no_damage(journal: Journal) -> None:
+async def test_reading_skipped_history_is_refused_but_is_not_reported_as_damage(journal: Journal) -> None:
     await skip_to(journal, 5)
     await skip_to(journal, 9)
     assert (await journal.skipped(REPO), await journal.with_skipped("", 10)) == (range(3, 9), [REPO])
@@ -61,7 +61,7 @@ async def test_skipped_history_is_refused_and_is_no_damage(journal: Journal) -> 
     assert await journal.integrity.verify(REPO, 0) == ([], None)
 
 
-async def test_history_is_filled_from_the_newest_end_and_does_not_advance_the_sequence(journal: Journal) -> None:
+async def test_history_is_backfilled_newest_first_and_does_not_advance_the_sequence(journal: Journal) -> None:
     await skip_to(journal, 5)
     await skip_to(journal, 9)
     sequence = journal.sequence

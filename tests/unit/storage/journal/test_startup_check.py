@@ -99,7 +99,7 @@ async def test_the_in_use_mark_is_set_again_at_every_start(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("size", [None, 0])
-async def test_an_empty_or_missing_journal_beside_repositories_is_not_new(tmp_path: Path, size: int | None) -> None:
+async def test_an_empty_or_missing_journal_beside_repositories_is_not_treated_as_new(tmp_path: Path, size: int | None) -> None:
     (with_repository(tmp_path) / FILE).parent.mkdir()
     if size is not None:
         (tmp_path / FILE).touch()
@@ -108,7 +108,7 @@ async def test_an_empty_or_missing_journal_beside_repositories_is_not_new(tmp_pa
 
 
 async def test_an_empty_journal_beside_its_log_is_refused_and_the_log_is_kept(killed: Path) -> None:
-    """SQLite would remove the log, and with it the only copy."""
+    """SQLite would remove the log, which holds the only copy of the data."""
     log = (killed / LOG).read_bytes()
     assert log
     (killed / FILE).write_bytes(b"")
@@ -163,7 +163,7 @@ def version_in_file(path: Path) -> int:
     return int.from_bytes(path.read_bytes()[60:64])
 
 
-async def test_the_mark_is_in_the_file_itself_not_only_in_its_log(tmp_path: Path) -> None:
+async def test_the_in_use_mark_is_stored_in_the_database_file_not_only_in_the_log(tmp_path: Path) -> None:
     journal = open_(tmp_path)
     assert version_in_file(tmp_path / FILE) != 0
     await journal.close()
@@ -182,7 +182,7 @@ async def test_a_journal_that_failed_and_was_closed_starts_again(tmp_path: Path)
     assert await promised(tmp_path) == ballot(1)
 
 
-async def test_a_start_whose_checkpoint_fails_leaves_a_journal_that_starts(
+async def test_a_journal_can_be_reopened_after_a_checkpoint_fails_at_startup(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The checkpoint's fsync fails with EIO. The in-use mark is in the file, and closing the connection removes the log."""

@@ -118,7 +118,7 @@ async def test_the_files_of_a_batch_are_looked_up_concurrently():
     assert await in_bucket.missing(SimpleNamespace(has=has), files) == set(files[::2])
 
 
-async def test_without_the_right_to_list_a_lost_file_can_be_sent_again(cluster, server):
+async def test_a_lost_file_can_be_sent_again_without_the_list_permission(cluster, server):
     server.fault, files = "unlisted", cluster[A].service.files
     await upload(cluster, A, b"logo")
     assert not await files.offer(await cluster.read(A), [file_of(b"logo")])
@@ -128,7 +128,7 @@ async def test_without_the_right_to_list_a_lost_file_can_be_sent_again(cluster, 
         await files.unneeded("00", delete=False)
 
 
-async def test_health_reports_rights_that_are_revoked_later_until_they_are_back(server, tmp_path, monkeypatch):
+async def test_health_reports_revoked_permissions_until_they_are_restored(server, tmp_path, monkeypatch):
     for name in ("CHECK_S", "RECHECK_S"):
         monkeypatch.setattr(f"node.service.lfs.files.{name}", 0.02)
     async with InProcessCluster((A,), disks=tmp_path, **server.settings) as cluster:
@@ -142,9 +142,9 @@ async def test_health_reports_rights_that_are_revoked_later_until_they_are_back(
         assert "AccessDenied to s3:PutObject" in cluster[A].service.status.state().lfs_store_problem
 
 
-async def test_only_old_files_that_no_node_names_are_pruned(cluster: InProcessCluster, server: Bucket) -> None:
+async def test_only_old_unreferenced_files_are_pruned(cluster: InProcessCluster, server: Bucket) -> None:
     prefix, files = file_of(b"logo").sha256[:2], cluster[B].service.files
-    for _ in range(3):  # each has a key of its own
+    for _ in range(3):  # each upload gets its own key
         await upload(cluster, A, b"logo")
     await cluster[A].service.forks.fork(NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None)
     await cluster.delete()
@@ -160,7 +160,7 @@ async def test_only_old_files_that_no_node_names_are_pruned(cluster: InProcessCl
     assert await download(cluster, A, b"logo", fork) == b"logo"
 
 
-async def test_a_node_whose_clock_is_ahead_prunes_no_young_file(cluster: InProcessCluster, server: Bucket) -> None:
+async def test_a_node_whose_clock_is_ahead_prunes_no_recent_file(cluster: InProcessCluster, server: Bucket) -> None:
     await upload(cluster, A, b"logo")
     await cluster.delete()
     await cluster.create()

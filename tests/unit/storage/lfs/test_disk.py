@@ -46,7 +46,7 @@ async def test_a_file_is_synced_while_it_arrives_and_before_it_is_renamed(
     assert [path.name for path in synced[3:5]] == [FILE.sha256[:2], ".lfs"]
 
 
-async def test_wrong_bytes_and_a_failed_sync_leave_nothing(
+async def test_wrong_content_or_a_failed_sync_leaves_no_file_behind(
     files: DiskFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(path: Path) -> None:
