@@ -1,4 +1,4 @@
-"""The ASGI application: FastAPI serves REST, and separate applications serve git, peers and the web UI, each in middleware.
+"""The ASGI application. FastAPI serves REST, and separate applications serve git, peers and the web UI. Each has middleware.
 
 Three of FastAPI's features are switched off: its documentation pages (they load scripts from other sites), its redirects for
 trailing slashes (they would change git URLs), and its telemetry (it is not used, and costs time on every request).
@@ -146,7 +146,7 @@ def create_app(
         app.include_router(router, dependencies=authorizer)
     app.state.config = config
     app.sub_path = SubPath.of(config, service) if config else None
-    app.state.routers = routers  # FastAPI wraps them and hides their methods, which a 405 response must list
+    app.state.routers = routers  # FastAPI wraps routers and hides their methods, which a 405 response must list
     app.add_middleware(routed)
     app.add_middleware(RequestMiddleware, request_log, rest=config)
     return app

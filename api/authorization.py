@@ -1,8 +1,8 @@
 """Defines the right that each route and git path requires, and checks the client's credential against it.
 
-``node/access/rules.py`` decides; this file only translates HTTP for it. The decision comes before a body is read or a
-repository is looked up. A route that is not in ``ROUTES`` is refused. Messages between nodes do not pass here: they are signed,
-and ``broker/codec.py`` refuses every other sender.
+``node/access/rules.py`` makes the decision; this file only translates HTTP. The decision comes before a body is read or a
+repository is looked up. A route that is not in ``ROUTES`` is refused. Messages between nodes bypass this check: they are
+signed, and ``broker/codec.py`` refuses every other sender.
 """
 
 from base64 import b64decode
@@ -40,8 +40,6 @@ class On(Enum):
 
 
 class Needs(NamedTuple):
-    """What a route needs."""
-
     right: Right
     on: On
 
@@ -60,7 +58,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/problems/{slug}"): EVERYBODY,
     ("GET", "/-/ssh"): EVERYBODY,
     ("GET", "/whoami"): EVERYBODY,
-    ("GET", "/repos"): EVERYBODY,  # filtered to those that the caller may read
+    ("GET", "/repos"): EVERYBODY,  # filtered to the repositories that the caller may read
     ("POST", "/repos"): ANYBODY,  # the body names the owner, and the parent of a fork
     ("GET", _ONE): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/refs"): Needs(Right.FETCH, On.REPOSITORY),
@@ -78,24 +76,24 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/conflicts"): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/outposts"): Needs(Right.READ, On.REPOSITORY),
     ("PUT", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),
-    ("DELETE", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),  # to accept a loss: an operator
+    ("DELETE", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),  # accepting a loss needs an operator
     ("GET", "/-/outposts"): ADMIN,
     ("PATCH", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("DELETE", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
-    ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),  # and on both owners
-    ("GET", "/-/trash"): ANYBODY,  # filtered to those that the caller may undelete
+    ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),  # also needs admin on the old and the new owner
+    ("GET", "/-/trash"): ANYBODY,  # filtered to the repositories that the caller may undelete
     ("PATCH", "/-/trash"): ADMIN,
-    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,  # the list names its last owner
+    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,  # the list of repositories names the last owner
     ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,
-    ("GET", "/transactions/{transaction_id}"): ANYBODY,  # its record names the repository
+    ("GET", "/transactions/{transaction_id}"): ANYBODY,  # the transaction's record names the repository
     ("GET", "/access"): ANYBODY,  # filtered to the records that the caller may edit
     ("GET", "/access/log"): ANYBODY,  # filtered to changes of those records
     ("PATCH", "/access"): ANYBODY,  # the body names the records
     ("POST", "/tokens"): ANYBODY,  # the body names the holder
     ("GET", "/-/quotas/{owner}"): ANYBODY,  # filtered to what the caller may read
-    ("GET", "/hooks"): ANYBODY,  # filtered to the caller's own
+    ("GET", "/hooks"): ANYBODY,  # filtered to the caller's own hooks
     ("POST", "/hooks"): ANYBODY,  # the body names the repositories
-    ("DELETE", "/hooks/{hook}"): ANYBODY,  # its record names the creator
+    ("DELETE", "/hooks/{hook}"): ANYBODY,  # the hook's record names its creator
     ("POST", "/hooks/{hook}/test"): ANYBODY,
     ("GET", "/-/copies"): ADMIN,
     ("GET", "/-/copies/{owner}/{repo}"): ADMIN,
@@ -135,12 +133,12 @@ GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
 """The right that each git service requires, both for the advertisement and for the requests that follow it."""
 
 NOT_FORWARDED = frozenset({f"{_ONE}/voters", f"{_ONE}/outposts", f"{_ONE}/outposts/{{region}}"})
-"""Routes of a repository that need no copy of it."""
+"""Repository routes that a node can serve without a copy of the repository."""
 ON_VOTERS = frozenset({f"{_ONE}/replicas", f"{_ONE}/sweep"})
 """Reads that a read replica cannot answer."""
 
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
-"""Routes that concern no repository and are requested constantly, including by every command."""
+"""Routes that concern no repository and are requested constantly, for example by every CLI command."""
 
 log = structlog.get_logger(__name__)
 
@@ -170,7 +168,7 @@ class Authorizer:
                 name = request.state.name = nearest(access, found, request.scope) if has_outpost_route(path) else found
             elif path.startswith(("/scrub/", "/repair/")) and access.snapshot.lists.enabled:
                 lists, typed = access.snapshot.lists, named(request)
-                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms name ids, but a present name comes first
+                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms show ids, but a current name wins
                 request.state.name = typed if is_id or "id" in request.query_params else lists.resolve(typed)
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
             self._rate_limiter.count(client_of(access, who, request.scope))
@@ -192,12 +190,12 @@ async def admitted(
     *,
     read: bool = False,
 ) -> Who:
-    """Identifies the caller. A refused request is counted by address, because a wrong token has no name. ``read``: the request
-    changes nothing, although it needs more than the right to read.
+    """Identifies the caller. Refused requests are counted by address, because an invalid token has no name. ``read`` means
+    that the request changes nothing, although it needs more than the right to read.
 
     Raises:
         AccessRefused, Problem.
-        Elsewhere: the caller has the right, and another node stores the repository.
+        Elsewhere: the caller is authorized, but another node stores the repository.
     """
     log_entry = log_entry_of(scope)
     key = on if isinstance(on, str) else on.key
@@ -217,7 +215,7 @@ async def admitted(
 
 
 def note(access: Access, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
-    """Logs every operator request, and reads of non-public repositories, which no history records."""
+    """Logs every operator request and every read of a non-public repository, because history does not record them."""
     if access.open:
         return
     if who.holder == CLUSTER or (reads and repository and not access.snapshot.repository(repository).public):
@@ -247,7 +245,7 @@ async def visitor(access: Access, credential: Credential) -> Who:
 
 
 async def sees_all(access: Access, credential: Credential) -> bool:
-    """Whether to show the cluster's state. A request without a credential never waits: it must work on a cut-off node."""
+    """Whether to show the cluster's state. Anonymous requests never wait for peers, so that they work on an isolated node."""
     if credential == Credential() and not access.open:
         return False
     return (await access.decide(credential, Right.ADMIN)).answer is Ruling.ALLOWED
@@ -265,32 +263,32 @@ def by(request: Request) -> Credential:
 
 
 def named(request: Request) -> RepositoryName:
-    """Returns the repository in the path, resolved if the route requires a right on it. Other routes take IDs."""
+    """Returns the repository in the path. Its name is resolved if the route requires a right on it; other routes take IDs."""
     resolved: RepositoryName | None = getattr(request.state, "name", None)
     return resolved or RepositoryName.parse("{owner}/{repo}".format_map(request.path_params))
 
 
 def client_of(access: Access, who: Who, scope: Scope) -> str:
-    """Returns the key for fair scheduling: an account, a repository's token, or an anonymous client's address. An open cluster
-    uses no address, because all its clients are anonymous and on this machine."""
+    """Returns the key for fair scheduling: an account, a repository's token, or an anonymous client's address. In an open
+    cluster the address is not used, because all clients are anonymous and run on this machine."""
     address = scope.get("client")
     return rules.client_of(who.name) or (address[0] if address and not access.open else "")
 
 
 def authorizations(request: Request) -> list[str]:
-    """The ``Authorization`` headers, or else the token headers that tools written for GitLab send."""
+    """Returns the ``Authorization`` headers. Without any, it returns the token headers that GitLab tools send."""
     tokens = (value for name in ("private-token", "job-token", "deploy-token") for value in request.headers.getlist(name))
     return request.headers.getlist("authorization") or [f"Bearer {token}" for token in tokens if token]
 
 
 def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
-    """The secret in the ``Authorization`` headers of a request, or empty.
+    """Returns the secret in a request's ``Authorization`` headers, or an empty string if there is no such header.
 
-    ``basic`` also accepts it as the password with any user name, or as the user name. REST refuses that from browsers, which
-    attach a stored password to the requests of any site. They send ``Origin`` whenever another site could write or read.
+    With ``basic``, the secret may also be the password or the user name. REST refuses this form from browsers, which attach
+    a stored password to any site's requests. Browsers send ``Origin`` whenever another site could write or read.
 
     Raises:
-        Problem: 400 for anything else.
+        Problem: 400 if the headers have any other form.
     """
     values = list(dict.fromkeys(given))
     if not values:

@@ -1,10 +1,10 @@
 """Parses the two request headers that set a read's freshness, in REST and git alike, and builds the response headers.
 
-    X-Gitquorum-Consistency: linearizable | bounded=10 | local     without it the node's setting applies
+    X-Gitquorum-Consistency: linearizable | bounded=10 | local     the default is the node's setting
     X-Gitquorum-Min-Version: 42                                    "I have seen version 42 already": serve nothing older
 
-An invalid value is refused (400) and never replaced by the default: the client would rely on something that was not
-promised.
+An invalid value is refused (400). It is never replaced by the default, because the client would then rely on a guarantee
+that the node did not give.
 """
 
 import math
@@ -41,7 +41,7 @@ class Freshness:
 
 
 def freshness_of(consistency: Sequence[str], min_version: Sequence[str], config: Config) -> Freshness:
-    """Parses all values of the two headers. Raises ``Problem`` (400) that names the allowed values."""
+    """Parses all values of the two headers. An invalid value raises a ``Problem`` (400) that lists the allowed ones."""
     return Freshness(_consistency(consistency, config), _version(min_version))
 
 
@@ -78,7 +78,7 @@ def consistency_headers(consistency: ReadConsistency) -> dict[str, str]:
 
 
 def position_headers(position: Position | None) -> dict[str, str]:
-    """Returns the headers for the version that a response shows or, in an error response, that this node has."""
+    """Returns the headers for the version that a response shows. An error response shows this node's current version."""
     if position is None:
         return {}
     if (request := current()) and request.outpost:  # an outpost has its own version numbers

@@ -1,4 +1,4 @@
-"""Which requests an outpost may serve. ``node/peers/outpost_view.py`` decides when it does."""
+"""Defines which requests an outpost may serve. ``node/peers/outpost_view.py`` decides whether it actually serves them."""
 
 from starlette.types import Scope
 
@@ -18,7 +18,7 @@ def has_outpost_route(path: str) -> bool:
 
 
 def nearest(access: Access, name: RepositoryName, scope: Scope) -> RepositoryName:
-    """Returns the repository to use. A request for a linearizable or bounded read, or for a minimum version, uses the home."""
+    """Returns the repository to use. Linearizable, bounded and minimum-version reads use the home repository."""
     if not (isinstance(name, Resolved) and name.has_outposts):
         return name
     for header, value in scope["headers"]:

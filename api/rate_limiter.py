@@ -18,7 +18,7 @@ class TokenBuckets:
 
     def __init__(self) -> None:
         self._clients = BoundedDict[str, tuple[float, float]](CLIENTS_MAX)
-        """Each client's remaining tokens, and the time of that count."""
+        """Each client's remaining tokens, and the time at which they were counted."""
 
     def consume(self, client: str, per_s: float, burst: float) -> bool:
         now = time.monotonic()
@@ -50,7 +50,7 @@ class RateLimiter:
             raise problem("too-many-requests", f"{client} sends more than {per_s} requests a second: try again in a second.")
 
     def count_anonymous_archive(self, client: str) -> None:
-        """An archive costs about as much as a clone, and crawlers follow links to them. Raises ``Problem`` (429)."""
+        """An archive costs about as much as a clone, and crawlers follow links to archives. Raises ``Problem`` (429)."""
         if not self._archives.consume(client, 1 / ARCHIVE_INTERVAL_S, ARCHIVES_BURST):
             said = f"Too many archives were requested without a token. Send a token, or retry in {ARCHIVE_INTERVAL_S} seconds."
             raise problem("too-many-requests", said, headers={"Retry-After": str(ARCHIVE_INTERVAL_S)})

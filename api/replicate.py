@@ -1,6 +1,6 @@
 """``POST /replicate/{kind}``: the endpoint for other nodes. ``ports.DirectEndpoint`` validates the content of the envelope.
 
-This module only limits the size of an envelope, and the total of all that are being read at once: any client can send one, and
+This module only limits the size of an envelope, and the total size of the envelopes being read. Any client can send one, and
 its signature can be verified only when it is complete. The endpoint is not public, so the OpenAPI document omits it. It
 bypasses FastAPI for speed, because every linearizable read passes through here.
 """
@@ -19,7 +19,7 @@ from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectEndpoint
 PATH = "/replicate/"
 
 ENVELOPE_BYTES_MAX = 16 * 1024**2
-"""RabbitMQ 4 has the same limit. Packs beyond 64 KiB never travel in envelopes."""
+"""RabbitMQ 4 has the same limit. Packs larger than 64 KiB never travel in envelopes."""
 
 READING_BYTES_MAX = 128 * 1024**2
 """The limit on the total size of all envelopes that are being read. Only bytes that have arrived count."""

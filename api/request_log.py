@@ -36,7 +36,7 @@ log = structlog.get_logger(__name__)
 
 @dataclass(slots=True)
 class RequestLogEntry:
-    """The facts of one request. Only ``route`` and ``result`` become metric labels, as clients cannot choose them (W3)."""
+    """One request's log fields. Only ``route`` and ``result`` become metric labels, as clients cannot choose them (W3)."""
 
     request_id: str
     route: str = "rest"
@@ -58,7 +58,7 @@ class RequestLogEntry:
             self.result, self.reason = result, reason[:DETAIL_LENGTH_MAX]
 
     def refuse(self, problem: Problem) -> None:
-        """Records a problem. An unreached version is a client error: any client can request one, so it must not alert."""
+        """Records a problem. ``version-not-reached`` is a client error: any client can cause it, so it must not alert."""
         kind = problem.kind
         self.transaction = problem.fields.get("transaction_id", self.transaction)
         ours = kind.status >= 500 and kind.slug != "version-not-reached"
@@ -110,7 +110,7 @@ class RequestLog:
                 self._link(log_entry.transaction, given[0].decode("latin-1"))
 
     def unread(self, problem: Problem) -> None:
-        """Records a connection or request that the server rejected before it knew the route."""
+        """Records a connection or request that the server rejected before routing it."""
         log_entry = RequestLogEntry("", "unread", monotonic(), status=problem.kind.status)
         log_entry.refuse(problem)
         self.end(log_entry, {})

@@ -8,7 +8,7 @@ from starlette.types import Receive, Scope, Send
 
 class ByteStream(Response):
     """Streams an iterator and always closes it. Starlette's own class also watches for the client's disconnect, in a second
-    task per answer; here the socket reports it."""
+    task per response. That is not needed here, because the socket reports a disconnect."""
 
     def __init__(self, chunks: AsyncIterator[bytes], status: int, content_type: str) -> None:
         super().__init__(status_code=status, media_type=content_type)

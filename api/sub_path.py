@@ -1,6 +1,6 @@
 """Serves a ``public_url`` with a path, such as ``https://example.org/git``.
 
-Links and redirects always carry the path. Requests may carry it or not: proxies usually strip it, and peers never send it. If
+Links and redirects always carry the path. Requests may omit it: proxies usually strip it, and peers never send it. If
 the path is also the name of an owner or of a REST route, requests are ambiguous: the proxy must strip it, and send
 ``X-Forwarded-Prefix``.
 """
@@ -61,7 +61,7 @@ class SubPath:
         return with_root
 
     def _is_owner(self, scope: Scope, following: str) -> bool:
-        """Whether what looks like the path is the owner of a repository, in a request that a proxy has stripped already."""
+        """Whether the apparent path prefix is really a repository's owner, because a proxy has already stripped the prefix."""
         owner = self._parts[1].lower()
         if following in _ROUTES:
             return False

@@ -42,7 +42,7 @@ AT_MOST = {
     "refused_p99_ms": 100.0,
     "clone_tls_ratio": 1.5,
 }
-"""Ratios and differences are against an open cluster, or one without TLS."""
+"""Ratios and differences are relative to an open cluster, or to a cluster without TLS."""
 
 
 def main() -> int:

@@ -1,14 +1,14 @@
 """Measures the write availability of a three-node cluster that loses one node, including the moment of the failure.
 
 A client knows all three nodes, as a load balancer does. Each push is one attempt: it goes to the node that the client
-prefers; if that cannot be connected to, nothing was sent, and the same attempt goes to the next. Whatever else happens counts
-as it is: acknowledged, or not available (refused, unknown, no answer within 10 s). A node that failed an attempt, or could
-not be connected to, is tried last for the next 30 s. Nothing is pushed twice, no failure is left out.
+prefers. If the connection fails, nothing was sent, and the same attempt goes to the next node. Any other result is counted
+as acknowledged or as unavailable (refused, unknown, or no answer within 10 s). A node that failed an attempt or was
+unreachable is tried last for the next 30 s. Nothing is pushed twice, and no failure is left out.
 
     dead voter         a node that takes no pushes is killed (SIGKILL)
     dead coordinator   the node that takes the pushes is killed, in the middle of one
     frozen voter       SIGSTOP: it still accepts connections, but never answers
-    frozen coordinator the same for the node that takes the pushes
+    frozen coordinator SIGSTOP for the node that takes the pushes
 
 Before the fault, N/10 additional attempts are made and not counted.
 
@@ -78,7 +78,7 @@ def _case(cluster: Lab, case: str, pushes: int) -> dict[str, object]:
     fault_at: list[float] = []
 
     def strike() -> None:
-        time.sleep(0.25)  # pushes continue, so the fault may hit during one or between two
+        time.sleep(0.25)  # pushes continue, so the fault may hit during a push or between two pushes
         fault_at.append(cluster.kill(hit) if case.startswith("dead") else cluster.signal(hit, signal.SIGSTOP))
 
     striking = threading.Thread(target=strike)

@@ -1,8 +1,8 @@
-"""What a broker that is killed, frozen or under a memory alarm costs the clients.
+"""Measures how clients are affected by a broker that is killed, frozen or under a memory alarm.
 
 Two clients at each node push throughout. A round lasts from before the fault until every node's prepare messages show in the
 management UI again. The pause is the longest time that one client went without an acknowledged push. Every fifth freeze lasts
-until the nodes have given up their connections. The exit status is 1 if a push was refused or lost.
+until the nodes have dropped their connections. The exit status is 1 if a push was refused or lost.
 
     .venv/bin/python -m bench.broker_faults [--rounds 10] [--faults kill freeze alarm] [--json]
 """
@@ -29,7 +29,7 @@ from tests.support.waiting import wait
 
 NODES = (1, 2, 3)
 HOLD_S = 1.5
-"""Longer than the goal of 1 s, so that waiting for the broker cannot meet it."""
+"""This exceeds the goal of 1 s, so that a node cannot meet the goal by just waiting for the broker."""
 PATIENCE_S = 120.0
 
 
@@ -89,7 +89,7 @@ def run_round(cluster: Lab, fault: str, number: int) -> dict[str, float]:
 
 
 def _shown(cluster: Lab, versions: dict[str, int]) -> bool:
-    """Whether the management UI has a prepare for each repository beyond that version."""
+    """Whether the management UI shows, for each repository, a prepare that is newer than its entry in ``versions``."""
     password = brokers.passwords(cluster.home, cluster.cluster)[OPERATOR]
     management = Management(str(cluster.cluster.broker.management_url), OPERATOR, password)
     wanted = {"count": 1000, "ackmode": "ack_requeue_true", "encoding": "auto", "truncate": 1}
@@ -137,7 +137,7 @@ def _alarmed(cluster: Lab, number: int) -> Iterator[None]:
     rabbitmqctl(cluster.home.broker_folder, "set_vm_memory_high_watermark", "0.000001")
     try:
         yield
-        # RabbitMQ blocks a connection when it publishes. A node whose peers were all blocked first publishes nothing.
+        # RabbitMQ blocks a connection only when it publishes. A node publishes nothing if all its peers were blocked first.
         _wait_reported(cluster, "low on memory", len(NODES) - 1)
     finally:
         rabbitmqctl(cluster.home.broker_folder, "set_vm_memory_high_watermark", "0.2")

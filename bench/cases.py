@@ -27,7 +27,7 @@ class Server:
     """One column of the table."""
 
     create: Callable[[str], str]
-    """Makes a repository, and returns its URL."""
+    """Creates a repository, and returns its URL."""
     headers: Mapping[str, str]
     folder: Path
     """The working folder of its clients."""
@@ -52,7 +52,7 @@ def push_on_the_wire(server: Server) -> Iterator[Work]:
 
 def push_by_git(server: Server, size_bytes: int) -> Iterator[Work]:
     remote, work = server.repository(), Path(tempfile.mkdtemp(dir=server.folder))
-    # Random bytes: compression and deltas would only cost the client's time.
+    # Use random bytes, because compression and deltas would only cost the client's time.
     run = partial(git, server.folder, work, "-c", "core.compression=0", "-c", "core.bigFileThreshold=1m", *remote.git_options)
     run("init", "--quiet")
     while True:
@@ -76,7 +76,7 @@ def ls_remote(server: Server, tags: int) -> Iterator[Work]:
         names = [f"refs/tags/{number}" for number in range(first, min(first + TAGS_AT_ONCE, tags))]
         remote.push(names, ZERO, *commit(ZERO, str(first)))
     for bare in server.folder.glob(f"backend/bench/{remote.url.rpartition('/')[2]}"):
-        git(server.folder, bare, "pack-refs", "--all")  # as its next gc would
+        git(server.folder, bare, "pack-refs", "--all")  # as the server's next gc would do
     assert remote.count_tags() == tags
     while True:
         branch.next_push()()

@@ -1,5 +1,5 @@
 """Measures what access control costs clients, for ``bench.access``. Each figure is the median over pairs of requests, one to a
-closed cluster and one to an open one. Clients are stock git with ``credential-store``, a typical setup.
+cluster with access control and one to an open cluster. Clients are stock git with ``credential-store``, a typical setup.
 """
 
 import os
@@ -123,8 +123,8 @@ def pairs(sides: Sequence[Side], take: Callable[[Side], float]) -> list[tuple[fl
 
 
 def revocations(closed: Lab, secrets: dict[tuple[str, int], str]) -> list[tuple[float, float]]:
-    """Returns the milliseconds from each revocation's response until the token was last accepted, and until the last node's
-    refusal arrived. A refusal has to consult a majority first."""
+    """Returns two times for each revocation, in milliseconds from its response: until the token was last accepted, and until
+    the last node's refusal arrived. A node has to consult a majority before it refuses."""
 
     def refused(url: str, secret: str) -> tuple[float, float]:
         served_at = 0.0
@@ -153,7 +153,7 @@ def get_as(url: str, secret: str) -> int:
 
 
 def clone_over_tls(folder: Path) -> float:
-    """The time of a large clone over TLS, as a multiple of the time without."""
+    """The time of a large clone over TLS, as a multiple of the time without TLS."""
     certify(folder)
     work = folder / "large"
     git(folder, folder, "init", "--quiet", str(work))

@@ -34,7 +34,7 @@ SERVERS = (
 LEGEND = f"Each figure is a server's time divided by that of {PLAIN}, as the median of the rounds: below 1 is faster."
 
 LATER_S = 1.2
-"""A node syncs a second after a push. After long work the benchmark waits this long, so the next server is not slowed."""
+"""Nodes sync to disk a second after a push. After long work the benchmark waits this long, so the next server is not slowed."""
 LONG_S = 0.3
 QUIET_S = 0.05
 """The pause before each measurement, because voters are still busy with a push when its client gets the response."""

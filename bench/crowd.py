@@ -1,15 +1,15 @@
-"""Many clones at once, as a CI system starts them: from a cluster, and from ``git http-backend`` on the same machine.
+"""Runs many clones at once, as a CI system does, from a cluster and from ``git http-backend`` on the same machine.
 
-Both hold the same repository, and rounds alternate. All clones of a round are started together, at low priority: a build farm
-has processors of its own, and one more client asks for the same and does not read it. In one last round of each side small
-pushes go to another repository there, one after the other. Printed: failed clones, wall times and their ratio, the processor
-time of each side's servers, the time of a small push alone and in a crowd, and how many ``git upload-pack`` the nodes started.
-On a machine that the clients share, most of the wall time is theirs. Everything is on loopback, removed at the end.
+Both serve the same repository, and rounds alternate. All clones of a round start together, at low priority, because a build
+farm has its own processors. One more client requests a clone and never reads it. In each side's last round, small pushes
+go to another repository, one after the other. The output shows failed clones, wall times and their ratio, the processor
+time of each side's servers, the time of a small push with and without clones, and the number of ``git upload-pack`` processes.
+If the clients share the machine, they use most of the wall time. Everything runs on loopback, and is removed at the end.
 
     .venv/bin/python -m bench.crowd --repository FOLDER [--pushes 20] [--clones 48] [--through 3] [--rounds 3] [--json]
 
-A repository that came in one push is one pack, which git sends as it is. One that grew is many packs, and git looks for deltas
-between them, for every clone that it serves.
+A repository that arrived in one push is one pack, which git sends unchanged. A repository that grew over many pushes has many
+packs, and git looks for deltas between them for every clone that it serves.
 """
 
 import argparse
@@ -39,7 +39,7 @@ from tests.support.cluster.stock_git import git
 
 CLONE_S = 900
 PAUSE_S = 0.3
-"""The pause between small pushes, without which they would starve the clones."""
+"""The pause between small pushes. Without it, the pushes would starve the clones."""
 ALONE = 20
 """The number of small pushes before the first round."""
 
@@ -51,8 +51,8 @@ for url; do
 done
 wait
 """
-"""Runs in a session of its own. Linux shares processors between sessions first, and ``nice`` counts only within one. In this
-process's session 200 clones would outweigh the ``git push`` that is timed three to one, whatever the server does."""
+"""Runs in its own session, because Linux divides CPU time among sessions first, and ``nice`` applies only within a session. In
+this process's session, 200 clones would get three times the CPU share of the timed ``git push``, whatever the server does."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class Crowd:
 
 
 class Pusher:
-    """A working copy whose every push is one small commit."""
+    """A working copy that pushes one small commit at a time."""
 
     def __init__(self, folder: Path, name: str, url: str) -> None:
         self._home = folder
@@ -150,7 +150,7 @@ def main() -> int:
 
 
 def fill(folder: Path, repository: Path, url: str, pushes: int) -> None:
-    """Pushes the history in ``pushes`` steps, as it would have grown. The last one adds the other branches and the tags."""
+    """Pushes the history in ``pushes`` steps, as it would have grown. The last step adds the other branches and the tags."""
     commits = subprocess.run(
         ["git", "rev-list", "--first-parent", "--reverse", "HEAD"], cwd=repository, capture_output=True, check=True, text=True
     ).stdout.split()

@@ -1,4 +1,4 @@
-"""What distance and copies cost: a small push and an ``ls-remote`` on the wire, in interleaved rounds. Prints medians.
+"""Measures how latency and the number of copies affect a small push and an ``ls-remote``. Prints medians of interleaved rounds.
 
 All nodes share this machine's processors, so more copies cost more here than on machines of their own.
 
@@ -64,7 +64,7 @@ def by_copies(folder: Path, broker: str, rounds: int) -> Chart:
 
 
 def _at(distance: Distance, round_trip_ms: int, works: Iterator[Work]) -> Iterator[Work]:
-    """Yields each work with the given round-trip time, after the messages of the previous work have arrived."""
+    """Yields each workload with the given round-trip time, after the messages of the previous workload have arrived."""
     for work in works:
         time.sleep(distance.round_trip_s)
         distance.round_trip_s = round_trip_ms / 1000

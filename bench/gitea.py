@@ -1,4 +1,4 @@
-"""One Gitea with SQLite and its default settings, for comparisons. Root starts it as ``nobody``, as Gitea demands."""
+"""Runs Gitea with SQLite and default settings, for comparisons. It refuses to run as root, so root starts it as ``nobody``."""
 
 import os
 import shutil

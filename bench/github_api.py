@@ -1,4 +1,4 @@
-"""GitHub's API on three nodes beside one Gitea, request by request: ``python -m bench.github_api --gitea PATH``.
+"""Compares the GitHub API of three nodes with one Gitea, request by request: ``python -m bench.github_api --gitea PATH``.
 
 Both get the same repository, a token and one connection. No read is repeated, so neither answers from a cache of responses.
 """
@@ -70,7 +70,7 @@ def compare(servers, folder, rounds):
             query = "per_page=30&limit=30&stat=false&files=false&verification=false"  # Gitea's cheapest form
             assert len(server.call("list 30 commits", "GET", f"/repos/bench/app/commits?{query}")) == 30
             server.call("commit a file", "PUT", path, file(f"other = {number}\n" * 150, sha=sha))
-            time.sleep(0.3)  # for what the server does after its answer
+            time.sleep(0.3)  # wait for the work that the server does after responding
     return {what: [round(statistics.median(each.ms[what][WARM_UP:]), 1) for each in servers] for what in servers[0].ms if what}
 
 

@@ -7,9 +7,9 @@ The coordinator is killed in three ways, in turn (the first two are in node/comm
     at-random            SIGKILL at a random moment of a push, while other pushes go through another node
 
 The time runs from when the client's connection breaks until ``GET /transactions/{id}`` on another node reports committed or
-aborted. The client has no ID, so it is read from that node's history. With at-random, some pushes never reach a voter; those
-count until no version is left at which they could commit (``node/command/drill/doubts.py``). In the first two ways nothing else
-is pushed, and the peers settle the change by themselves (R1). A fault that did not fire fails the run.
+aborted. The client never receives the ID, so the ID is read from that node's history. With at-random, some pushes never reach a
+voter; those are timed until no version is left at which they could commit (``node/command/drill/doubts.py``). In the first two
+ways nothing else is pushed, and the peers settle the change by themselves (R1). A fault that did not fire fails the run.
 
     .venv/bin/python -m bench.in_doubt [--kills 100] [--broker direct] [--minutes 30] [--json]
 """

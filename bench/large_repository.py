@@ -1,4 +1,4 @@
-"""A made-up repository for ``bench.pages``: 20,000 commits and 5,000 files, the same each time."""
+"""A synthetic repository for ``bench.pages``: 20,000 commits and 5,000 files, the same each time."""
 
 import random
 from collections.abc import Sequence
@@ -8,7 +8,7 @@ from tests.support.cluster.people import History
 COMMITS, FILES, BRANCHES = 20_000, 5_000, 200
 LONG_FILE, LONG_LINES, LINES = "part-0/long.py", 2_000, 60
 WIDE_EVERY = 50
-"""Every 50th commit changes ten files, and every second one of those includes the long file."""
+"""Every 50th commit changes ten files, and every 100th commit also includes the long file."""
 
 WORDS = [f"{first}_{second}" for first in ("read", "pack", "vote", "next", "old") for second in ("size", "name", "line", "ref")]
 README = "# A large repository\n" + "\n## A part\nIt has `code`, a [link](part-0/long.py) and **some** more words.\n" * 40

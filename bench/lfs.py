@@ -1,4 +1,4 @@
-"""What large files and forks cost, on three real nodes with git-lfs: the figures of ``docs/performance.md``.
+"""Measures the cost of large files and forks on three real nodes with git-lfs, for ``docs/performance.md``.
 
 python -m bench.lfs [--mb 1000] [--files 1000] [--last-mb 4000]
 """
@@ -56,7 +56,7 @@ def last_byte_s(cluster: Lab, mb: int) -> float:
 
 
 def push_more_ms(cluster: Lab, folder: Path, with_files: str) -> float:
-    """Returns how much longer a small push without pointers takes than in a repository that never had large files."""
+    """Returns the extra time of a small push without pointers, compared with a repository that never had large files."""
     cluster.create("ada/plain")
     work, more = Work.init(folder / "small"), []
     for _ in range(ROUNDS):
@@ -77,7 +77,7 @@ def fork(cluster: Lab, folder: Path, mb: int) -> dict[str, float]:
     git("update-ref", "--stdin", cwd=work.path, stdin=b"".join(b"create refs/tags/v%d main\n" % n for n in range(999)))
     work.git("push", "-q", "--tags", url(cluster, "acme/web"))
     wait(lambda: all(cluster.local(node, "/repos/acme/web").get("size", 0) > mb * MB for node in NODES), 120, "all have it")
-    # A pack that is still on the stage from its push would not be read again.
+    # A pack that is still staged after its push would not be read again.
     wait(lambda: not any(any(node.data.glob(".stage/*.pack")) for node in cluster.nodes), 300, "the stages are empty", 1)
     before, body = _used(cluster), {"repo_id": "ada/web", "from": "acme/web"}
     took_s = seconds(lambda: request(cluster.node(1).url, "POST", "/repos", body=body, timeout_s=600).body["parent"])

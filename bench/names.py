@@ -1,7 +1,7 @@
-"""Creating, renaming and starting with a long list of repositories, on three nodes.
+"""Measures creation, renaming and startup with a long list of repositories, on three nodes.
 
 Entries are written straight into the journals of the stopped nodes. They have no journal rows or folders of their own, so this
-measures the list alone; ``bench.growth`` measures those. A start ends when the node has served a repository by its name.
+measures the list alone; ``bench.growth`` measures rows and folders. Startup ends when the node has served a repository by name.
 """
 
 import argparse
@@ -40,7 +40,7 @@ def measure(cluster: Lab, size: int, rounds: int) -> dict[str, float]:
 
 
 def _timed(cluster: Lab, what: str, work: Callable[[int], object], rounds: int) -> dict[str, float]:
-    """The median time, and the mean CPU time of the node that takes the requests."""
+    """The median time, and the mean CPU time of the node that receives the requests."""
     times, before_s = [], _cpu_s(cluster)
     for n in range(rounds):
         began_at = time.monotonic()

@@ -2,8 +2,8 @@
 
     .venv/bin/python -m bench.old_history [--pushes 3000] [--json]
 
-Three real nodes take pushes, each in a change of its own. Then node-1 starts with a tiny ``history_days``, and is killed after
-its first block. It starts again and finishes. Finally a bit of a block is flipped, and the scrub has to repair it.
+Three real nodes receive pushes, each in a change of its own. Then node-1 starts with a tiny ``history_days``, and is killed
+after its first block. It starts again and finishes. Finally a bit of a block is flipped, and the scrub has to repair it.
 """
 
 import argparse
@@ -88,7 +88,7 @@ def push(cluster: Lab, pushes: int) -> None:
 
 def flip_is_repaired(cluster: Lab, file: Path, due: int) -> bool:
     audited = audit(cluster)
-    cluster.signal(1, signal.SIGTERM)  # after a kill this edit would remove the log, and the node would rejoin
+    cluster.signal(1, signal.SIGTERM)  # after a SIGKILL, the edit below would remove the log, and the node would rejoin
     wait(lambda: not cluster.alive(1), TIMEOUT_S, "node-1 has stopped")
     with closing(sqlite3.connect(file)) as db, db, db.blobopen("history_blocks", "packed", 1) as blob:
         blob[1000] ^= 1
@@ -106,7 +106,7 @@ def version(cluster: Lab) -> int:
 
 
 def history(cluster: Lab, changes: int) -> Iterator[bytes]:
-    """Yields all pages but the last, without the current version at their start, which a repack may raise at any time."""
+    """Yields all pages but the last. The current version is stripped from each, because a repack may raise it at any time."""
     for since in range(0, changes - PAGE, PAGE):
         with urlopen(f"{cluster.node(1).url}/repos/{NAME}/history?since={since}&limit={PAGE}", timeout=60) as answer:
             yield re.sub(rb'"version": ?\d+', b"", answer.read(), count=1)
@@ -120,7 +120,7 @@ def audit(cluster: Lab, code: int = 0) -> bytes:
 
 
 def space(file: Path) -> dict[str, int]:
-    """Bytes of the pages that each table has, with its indexes."""
+    """Returns the size in bytes of each table's pages, including its indexes."""
     with closing(connect_reader(file)) as db:
         return dict(db.execute("SELECT tbl_name, SUM(pgsize) FROM dbstat JOIN sqlite_schema USING (name) GROUP BY tbl_name"))
 

@@ -1,7 +1,7 @@
 """Measures page times, the load caused by clients that disconnect early, and the effect of pages on pushes.
 
-Three nodes with access rights hold the repository of ``large_repository.py``. Times are a client's on the same machine, signed
-in, with gzip, from its request to the last byte. An uncached page names another commit, or follows a push.
+Three nodes with access rights hold the repository of ``large_repository.py``. A signed-in client on the same machine measures
+each page, with gzip, from request to last byte. To get an uncached page, it requests another commit, or pushes first.
 
     .venv/bin/python -m bench.pages [--requests 200] [--commits 20000] [--json]
 """
@@ -33,7 +33,7 @@ from tests.support.cluster.people import Person
 from tests.support.waiting import wait
 
 LARGE, SMALL = "ada/large", "ada/small"
-BOUNDS_MS = {  # seen before, for the first time
+BOUNDS_MS = {  # (for a cached page, for an uncached page)
     "repositories": (10, None),
     "cluster": (10, None),
     "front page": (15, 300),
@@ -121,7 +121,7 @@ def table(reader: Reader, pusher: Pusher, tips: list[str], wide: list[str], requ
 
 @contextmanager
 def meanwhile(*works: Callable[[], object]) -> Iterator[None]:
-    """Repeats each work in its own thread while the block runs. Their errors are raised at the end."""
+    """Calls each function repeatedly in its own thread while the block runs. Their errors are raised at the end."""
     over = threading.Event()
 
     def repeat(work: Callable[[], object]) -> None:
@@ -160,7 +160,7 @@ def beside_pages(reader: Reader, pusher: Pusher, paths: Iterator[str], pushes: i
 
 
 def impatient(cluster: Lab, readers: list[Reader], pusher: Pusher, paths: Iterator[str], seconds: float) -> dict[str, Any]:
-    """All readers but the first repeatedly send a request and disconnect after half a second. The first one waits."""
+    """All readers but the first repeatedly send a request and disconnect after half a second. The first reader waits."""
     node = processes.running(cluster.node(1))
     gits, megabytes, pushes, statuses = [0], [0], list[float](), Counter[int]()
 
@@ -199,7 +199,7 @@ def measure(cluster: Lab, folder: Path, commits: int, requests: int) -> dict[str
     tips = git("rev-list", "main", cwd=folder).out.split()
     wide = git("rev-list", "--grep=ten files", "main", cwd=folder).out.split()
     small, large = Pusher(cluster, cluster.create(SMALL)), Pusher(cluster, LARGE)
-    readers[0].ms(f"/{LARGE}")  # starts the process that makes pages
+    readers[0].ms(f"/{LARGE}")  # starts the process that renders pages
     found: dict[str, Any] = {"before": machine(), "p95_ms": table(readers[0], large, tips, wide, requests)}
 
     def each_new(*forms: str) -> Iterator[str]:

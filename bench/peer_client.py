@@ -1,7 +1,7 @@
-"""What users would lose if nodes asked each other with aiohttp instead of ``broker/http_exchange.py``.
+"""Measures the slowdown if nodes queried each other with aiohttp instead of ``broker/http_exchange.py``.
 
-Two clusters differ only in that client, and take turns. Each figure is aiohttp's divided by the present one: the median time of
-an operation, and the processor time of the client and all three nodes. Only the second means much on a busy machine.
+Two clusters differ only in that client, and take turns. Two ratios of aiohttp to the current client are printed: the median
+time of an operation, and the CPU time of the client and all three nodes. On a busy machine, only the second is meaningful.
 
     .venv/bin/python -m bench.peer_client [--rounds 100] [--broker direct] [--json]
 """

@@ -1,9 +1,9 @@
-"""``python -m bench.placement [PART…]``: what more nodes than copies cost. Prints one line of JSON for each result.
+"""``python -m bench.placement [PART…]``: measures a cluster with more nodes than copies. Prints one JSON line per result.
 
     size      messages and disk space for each push, on 3, 6 and 12 nodes
     forward   a push through a node without a copy, and that node's memory while it forwards a large file
-    grow      the share of copies that a new node takes, and pushes meanwhile
-    zones     pushes while one of three zones is off
+    grow      the share of copies that move to a new node, and the pushes made during the move
+    zones     pushes while one of three zones is down
 
 All nodes share this machine's processors, so work on one node also slows the others.
 """

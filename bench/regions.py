@@ -1,4 +1,4 @@
-"""What a second region costs and saves, with 80 ms and 100 Mbit/s to home. Exits 1 if a figure misses its limit.
+"""Measures the costs and savings of a second region, 80 ms and 100 Mbit/s from home. Exits 1 if a figure misses its limit.
 
 Comparisons run in interleaved rounds, and a ratio is the median of the rounds' ratios.
 
@@ -41,7 +41,7 @@ POLL_S = 0.01
 SETTLE_S = 0.5
 """The pause that lets the previous asynchronous push reach home, so that it does not slow the next measurement."""
 IDLE_S = 30.0
-"""An idle cluster sends fewer heartbeats."""
+"""The pause before each measurement on an idle cluster, which sends fewer heartbeats."""
 BRANCHES = 50
 MEET_TIMEOUT_S = 1200.0
 PUSHES = {"on the wire": push_on_the_wire, "by git": partial(push_by_git, size_bytes=40)}
@@ -86,7 +86,7 @@ def clone(cluster: Deployment, options: Options) -> Result:
 
 
 def lag(cluster: Deployment, options: Options) -> Result:
-    """From the acknowledgement of a small push until the read replica has it. ``local`` reads do not make it fetch."""
+    """Times a small push from its acknowledgement until the read replica has it. ``local`` reads do not trigger a fetch."""
     name = cluster.repository("lag")
     replica, branch = cluster.read_replica(name), Branch(_remote(cluster, cluster.at_home[0], name))
 
@@ -142,7 +142,7 @@ def push(cluster: Deployment, options: Options) -> Result:
 
 
 def distance(cluster: Deployment, options: Options) -> Result:
-    """An asynchronous push, with and without a distance to home."""
+    """Times an asynchronous push, with and without latency to the home region."""
 
     def set_round_trip(round_trip_ms: int) -> None:
         link.configure(cluster.home, round_trip_ms, None)
@@ -158,7 +158,7 @@ def distance(cluster: Deployment, options: Options) -> Result:
 
 
 def backlog(cluster: Deployment, options: Options) -> Result:
-    """Pushes to the outpost during a partition. Home gets a tenth as many pushes, to a fifth of the same branches."""
+    """Pushes to the outpost during a partition. Home receives 10 % as many pushes, which go to 20 % of the same branches."""
     ledger = Ledger(cluster.outpost("backlog", "always"), cluster.headers)
     for node in cluster.nodes:
         _proc(node, "clear_refs").write_text("5")  # resets the peak; see proc(5)
@@ -194,7 +194,7 @@ async def _push_at_both_ends(cluster: Deployment, ledger: Ledger, count: int) ->
 
 
 def _compare(works: Mapping[str, Iterator[Work]], rounds: int, limits: Mapping[str, float]) -> Result:
-    """The first of ``works`` is the base of the ratios."""
+    """The first of ``works`` is the baseline for the ratios."""
     times, result = measure(works, rounds), Result({})
     base = next(iter(times.values()))
     for name, seconds in times.items():

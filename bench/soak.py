@@ -1,7 +1,7 @@
-"""Measures memory under sustained load. Periodically prints the use of each node, and the total of its git processes.
+"""Measures memory under sustained load. Periodically prints the memory of each node, and the total for its git processes.
 
-Each second brings pushes to a hundred repositories, a creation, a deletion and a clone, through all nodes in turn. Every tenth
-second brings a push of 1 MB by git. Exits 1 if a node needs more than ``LIMIT_MIB``. No request may fail.
+Every second it makes pushes across a hundred repositories, a creation, a deletion and a clone, through all nodes in turn. Every
+ten seconds git pushes 1 MB. Exits 1 if a node needs more than ``LIMIT_MIB``. No request may fail.
 
     .venv/bin/python -m bench.soak [--minutes 60] [--pushes 15] [--broker local]
 """
@@ -84,7 +84,7 @@ def seconds(cluster: Lab, server: Server, pushes: int) -> Iterator[list[Work]]:
 
 
 def _mib(node: psutil.Process) -> tuple[float, float]:
-    """Returns the resident memory of the node and of its git processes. Children before their exec share the node's memory."""
+    """Returns the resident memory of the node and its git processes. Until it calls exec, a child shares the node's memory."""
     gits = 0
     for child in node.children(recursive=True):
         with suppress(psutil.NoSuchProcess):

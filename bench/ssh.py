@@ -1,5 +1,5 @@
-"""What SSH costs, on three real nodes with OpenSSH and stock git: see ``docs/performance.md``. Comparisons with HTTP are
-made in turns, and are medians of the ratios.
+"""Measures the cost of SSH on three real nodes, with OpenSSH and stock git (``docs/performance.md``). SSH and HTTP runs
+alternate, and each comparison is the median of their ratios.
 
     python -m bench.ssh [--mb 500] [--clones 3]
 """
@@ -94,7 +94,7 @@ class Bench:
         }
 
     def flooded(self) -> dict[str, object]:
-        """Another address opens connections, keeps the last 300, and never signs in."""
+        """A client at another address opens connections, keeps the last 300 open, and never signs in."""
         enough, opened = Event(), deque[socket.socket]()
 
         def flood() -> float:

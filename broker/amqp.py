@@ -1,6 +1,6 @@
 """Implements ``ports.Transport`` over RabbitMQ: ``publisher.py`` sends messages, and ``consumer.py`` receives them.
 
-The broker may lose, duplicate or delay any message, and this module guarantees no more. It buffers nothing: a message that
+The broker may lose, duplicate or delay any message, and this module adds no guarantees. It buffers nothing: a message that
 cannot be sent now is refused, and acknowledgements do not wait for the disk. Messages lost in a crash are resent by the state
 machines that await a reply (``peers/outbox.py``), so no state exists only in a queue.
 """
@@ -35,7 +35,7 @@ class AmqpTransport:
         Connects only in ``start``.
         """
         self.counters: Counter[str] = Counter()
-        """Lost or refused messages: returned, dead lettered, outdated, wrong user."""
+        """Counts lost or refused messages by reason: returned, dead lettered, outdated, wrong user."""
         self._codec = codec
         self._members = members
         self._mailbox: Mailbox | None = None
@@ -104,7 +104,7 @@ class AmqpTransport:
             self.counters[OUTDATED] += 1
             return True
         if self._publisher.link.user == self._codec.me and user != opened.sender:
-            # The broker guarantees user_id. If this node has a broker user of its own name, all other nodes have one too.
+            # The broker guarantees user_id. If this node's broker user is named after the node, the same holds for all nodes.
             return self._refuse("wrong user", f"{opened.sender}'s message came from {user}")
         if self._mailbox is not None:
             self._mailbox.deliver(opened.sender, opened.messages)

@@ -5,15 +5,15 @@
 
 The signature is the last field, and covers every byte before it. Nothing is canonicalised, and no message is parsed before the
 signature is verified. So a message cannot be replayed to another receiver, as another kind, in another cluster or as the answer
-to another request. A replay to the same receiver is harmless: it answers from its record. Clocks need not agree, so no message
-is refused for being late.
+to another request. A replay to the same receiver is harmless: the receiver answers from its own records. Clocks need not agree,
+so no message is refused for being late.
 
 Each message is validated separately: one that cannot be sealed or opened is logged and skipped (M3). Only a bad signature or a
-wrong header rejects all of them. ``life`` and ``incarnations`` identify the sender's journal epoch (R4), and are read when the
-envelope is sealed (M5). ``ports.Origins`` alone decides whether they are current.
+wrong header rejects the whole envelope. ``life`` and ``incarnations`` identify the sender's journal epoch (R4), and are read
+when the envelope is sealed (M5). ``ports.Origins`` alone decides whether they are current.
 
-``v`` gives the cluster level of the content: 3 is level 1, and so on. ``protocol/levels.py`` decides which versions a node
-sends and accepts.
+``v`` gives the cluster level of the content: version 3 means level 1, and so on. ``protocol/levels.py`` decides which versions
+a node sends and accepts.
 
 ``amqp.py`` and ``direct.py`` move the bytes. The signatures of votes are made by the runtime.
 """
@@ -62,7 +62,7 @@ log = structlog.get_logger()
 
 
 class EnvelopeRefused(NodeError):
-    """An envelope or message that is refused, or cannot be made; ``reason`` is a key of ``Codec.refused``."""
+    """An envelope or message that is refused, or cannot be encoded. ``reason`` is a key of ``Codec.refused``."""
 
     def __init__(self, reason: str, detail: str = "") -> None:
         super().__init__(f"{reason}: {detail}" if detail else reason)
@@ -90,7 +90,7 @@ class Sealed:
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """Verified messages from ``sender`` to this node: at least one."""
+    """One or more verified messages from ``sender`` to this node."""
 
     sender: NodeId
     messages: tuple[TaggedMessage, ...]
@@ -119,7 +119,7 @@ class Envelope(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 
 
 class Codec:
-    """Seals this node's envelopes and opens its peers'. ``refused`` counts what was refused by reason."""
+    """Seals this node's envelopes and opens those of its peers. ``refused`` counts the refusals by reason."""
 
     def __init__(
         self,
@@ -154,7 +154,7 @@ class Codec:
         """Sign one message to ``to``.
 
         Raises:
-            EnvelopeRefused: it is larger than its kind may be, or contains invalid Unicode; nothing is counted.
+            EnvelopeRefused: the message exceeds its kind's size limit, or contains invalid Unicode. It is not counted.
         """
         return self._seal(to, [(tagged, self._item(tagged))])
 
@@ -204,7 +204,7 @@ class Codec:
         """Verify and decode an envelope. Messages that are refused are left out.
 
         Raises:
-            EnvelopeRefused: the envelope, or every message in it. Everything that is refused is counted.
+            EnvelopeRefused: the envelope or every message in it was refused. Every refusal is counted.
         """
         try:
             envelope = self._verified(data)
@@ -321,7 +321,7 @@ def _body_decoder(kind: Kind) -> msgspec.json.Decoder[Message]:
 
 
 def _decode(decoder: msgspec.json.Decoder[Any], data: bytes | msgspec.Raw, reason: str) -> Any:
-    """Unifies msgspec's three kinds of failure: wrong shape or bytes, nested too deeply, not UTF-8."""
+    """Turns msgspec's three kinds of failure (malformed data, too much nesting, invalid UTF-8) into ``EnvelopeRefused``."""
     try:
         return decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

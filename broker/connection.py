@@ -3,10 +3,10 @@
 The URL may name several brokers of one RabbitMQ cluster, separated by commas. They are tried in turn with a short pause. The
 pause grows only after all of them have failed.
 
-pika works with callbacks. This file turns them into futures, and is the only one that knows pika's adapter. It handles three of
-pika's properties: a connection that is built outside a running loop never opens and reports nothing (so ``Link`` builds it
-inside its task); an exception in a callback aborts the connection (so every callback is ``guarded``); no deadline covers the
-whole of connecting (so there is one here).
+pika works with callbacks. This file turns them into futures, and is the only one that uses pika's adapter. It handles three of
+pika's quirks. A connection that is built outside a running loop never opens and reports nothing (so ``Link`` builds it
+inside its task). An exception in a callback aborts the connection (so every callback is ``guarded``). No deadline covers the
+whole connection attempt (so this file adds one).
 
 ``Link`` knows nothing about the topology: after each connect, its ``set_up`` callback declares and consumes on a new channel.
 """
@@ -26,16 +26,16 @@ from pika.exceptions import AMQPError, ConnectionOpenAborted, ConnectionWrongSta
 
 CONNECT_TIMEOUT_S = 4.0
 HANDSHAKE_TIMEOUT_S = 3.5
-"""pika's own deadline for TCP and AMQP; it ends before ``CONNECT_TIMEOUT_S``."""
+"""pika's own deadline for TCP and AMQP; it expires before ``CONNECT_TIMEOUT_S``."""
 CALL_TIMEOUT_S = 5.0
 CLOSE_TIMEOUT_S = 2.0
 HEARTBEAT_S = 6
 """A broker that is paused or cut off is noticed within two heartbeats. Requests have their own deadlines meanwhile."""
 PROBE_S = 5.0
 """Interval between probes. Heartbeats come from the connection's own process in the broker, so they continue while a channel or
-a queue hangs, for example on a frozen member of a RabbitMQ cluster. A probe has ``CALL_TIMEOUT_S``."""
+a queue hangs, for example on a frozen member of a RabbitMQ cluster. A probe times out after ``CALL_TIMEOUT_S``."""
 DELIVERY_BYTES_MAX = 512 * 1024**2
-"""RabbitMQ's maximum message size. pika disconnects on a delivery above its limit, which is redelivered, not dead-lettered."""
+"""RabbitMQ's maximum message size. A delivery above pika's limit makes it disconnect, and is redelivered, not dead-lettered."""
 BACKOFF_FIRST_S = 0.1
 BACKOFF_LAST_S = 2.0
 """The longest pause between attempts, chosen so that writes resume within 5 s of a broker's return."""
@@ -63,8 +63,8 @@ def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callabl
 
 
 class _Lookup:
-    """A DNS lookup that never calls back once it is cancelled. pika's own lookup does if it had just finished, and then
-    connects on behalf of a closed connection."""
+    """A DNS lookup that never calls back once it is cancelled. pika's own lookup still calls back if it had just finished, and
+    pika then connects on behalf of a closed connection."""
 
     def __init__(self, addresses: Awaitable[Any], on_done: Callable[[Any], None]) -> None:
         self._on_done = on_done
@@ -90,7 +90,7 @@ class _Services(_AsyncioIOServicesAdapter):
         return _Lookup(coro, on_done)
 
     def create_streaming_connection(self, *arguments: Any, **named: Any) -> Any:
-        """Reports at once a connection that is reset on accept. pika would raise into the loop and wait for its timeout."""
+        """Fails at once if a connection is reset on accept. pika would raise into the event loop and wait for its timeout."""
         try:
             return super().create_streaming_connection(*arguments, **named)
         except ValueError as error:
@@ -135,7 +135,7 @@ class Session:
         await self._first(self._opened, CONNECT_TIMEOUT_S, "connecting")
 
     async def channel(self, *, spare: bool = False) -> Any:
-        """Opens a channel. If it closes, the session is lost, unless it is a ``spare`` one for calls that may fail."""
+        """Opens a channel. If it closes, the session is lost. A ``spare`` channel, for calls that may fail, is exempt."""
         channel = await self.call(
             lambda callback: self._connection.channel(on_open_callback=callback), what="opening a channel"
         )
@@ -146,7 +146,7 @@ class Session:
     async def call(
         self, method: Callable[..., Any], *, what: str, channel: Any = None, timeout_s: float = CALL_TIMEOUT_S
     ) -> Any:
-        """Runs one AMQP method that answers by ``method(callback)``. If a spare ``channel`` closes, it fails."""
+        """Runs one AMQP method, given as ``method(callback)``. The call fails if a spare ``channel`` closes."""
         answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         if channel is not None:
             channel.add_on_close_callback(self.guard(lambda _, reason: _resolve(answer, LinkLost(_describe(reason)))))
@@ -198,7 +198,7 @@ class Link:
         turned: asyncio.Event,
         probe: Callable[[Session], Awaitable[None]] | None = None,
     ) -> None:
-        """``name`` is shown for the connection in RabbitMQ's management UI. ``url``: one broker, or several with commas.
+        """``name`` is shown for the connection in RabbitMQ's management UI. ``url`` is a comma-separated list of brokers.
         ``turned`` is set whenever ``up`` may have changed. ``probe`` makes a call that a working broker answers."""
         self.name = name
         self.reconnects = 0
@@ -229,7 +229,7 @@ class Link:
 
     @property
     def address(self) -> str:
-        """The connected broker, or the one that ``problem`` refers to, even if the link is already trying the next one."""
+        """The connected broker. While the link is down, the broker that ``problem`` refers to, not the one being tried next."""
         return self._address
 
     @property
@@ -257,7 +257,7 @@ class Link:
         while True:
             try:
                 lived_s = await self._live_once()
-            except Exception as error:  # this task must survive: no other one reconnects
+            except Exception as error:  # this task must survive: no other task reconnects
                 _log.exception("%s to %s failed: internal error", self.name, self.address)
                 self._set_state(problem=f"internal error, see this node's log: {error!r}"[:300])
                 lived_s = 0.0
@@ -287,7 +287,7 @@ class Link:
         except LinkLost as error:
             why = str(error)
         except AMQPError as error:
-            # pika's exception for a connection that broke during a call. This task must survive: no other one reconnects.
+            # pika raises this if the connection broke during a call. This task must survive: no other task reconnects.
             why = _describe(error)
         finally:
             self._set_state(problem=why)
@@ -334,7 +334,7 @@ def address_of(url: str) -> str:
 def _parameters(url: str, name: str) -> pika.URLParameters:
     parameters = pika.URLParameters(url)
     parameters.heartbeat = HEARTBEAT_S
-    # An alarm blocks all brokers of a cluster, and a new connection would look healthy until it publishes.
+    # Never time out: an alarm blocks all brokers of a cluster, and a new connection would look healthy until it publishes.
     parameters.blocked_connection_timeout = None
     parameters.max_inbound_message_body_size = DELIVERY_BYTES_MAX
     parameters.connection_attempts = 1
@@ -356,7 +356,7 @@ def _describe(error: BaseException) -> str:
 
 
 def _inner(error: BaseException) -> BaseException | None:
-    """The cause of a pika exception: its workflow's attempts, a phase's exception, or its first argument."""
+    """Returns the cause of a pika exception, found in its workflow's attempts, a phase's exception, or its first argument."""
     attempts = getattr(error, "exceptions", None)
     found = attempts[-1] if attempts else getattr(error, "exception", None) or next(iter(error.args), None)
     return found if isinstance(found, BaseException) else None

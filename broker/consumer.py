@@ -2,7 +2,7 @@
 
 Deliveries are acknowledged in batches, every ``ACKNOWLEDGE_S``, because each acknowledgement costs a write and wakes the
 broker. A delivery that is not a valid envelope is dead-lettered. A delivery may be repeated after a reconnect.
-``redelivered`` is ignored: it is not set on duplicates that a publisher makes.
+``redelivered`` is ignored: it is not set on duplicates that a publisher sends.
 """
 
 import asyncio
@@ -19,14 +19,14 @@ from broker.topology import INSPECT_QUEUE, Exchange, Queue, Topology, inbox, rep
 from node.protocol.model.ids import NodeId
 
 PREFETCH = 256
-"""Deliveries that the broker sends before the first is acknowledged. With 1, throughput halves."""
+"""How many unacknowledged deliveries the broker may send. A value of 1 halves the throughput."""
 ACKNOWLEDGE_S = 0.25
 UNACKNOWLEDGED_MAX = PREFETCH // 4
 
 _log = logging.getLogger(__name__)
 
 Deliver = Callable[[str | None, bytes], bool]
-"""Receives the publisher's broker user and the body, and returns whether it accepts them. If not, they are dead-lettered."""
+"""Receives the publisher's broker user and the body, and returns whether it accepts the message. Others are dead-lettered."""
 
 
 class Consumer:
@@ -132,17 +132,17 @@ class Consumer:
         except LinkLost as error:
             if "PRECONDITION_FAILED" not in str(error):
                 raise
-            # The queue was made with another length, which is a setting. Its content is only for inspection.
+            # The queue was declared with a different length setting. Its content is only for inspection.
             _log.info("making %s again with new bounds", INSPECT_QUEUE)
             await _delete(session, INSPECT_QUEUE)
             await declare(session, await session.channel(spare=True), part, spare=True)
 
 
 async def declare(session: Session, channel: Any, topology: Topology, *, spare: bool = False) -> None:
-    """Creates what is missing. What exists with the same arguments is left as it is. Shared queues are left out.
+    """Creates missing exchanges, queues and bindings, except shared queues. Existing ones with the same arguments are kept.
 
     Raises:
-        LinkLost: refused, for example because a queue exists with other arguments; the message says which.
+        LinkLost: the broker refused, for example because a queue exists with other arguments; the message names the queue.
     """
     watched = channel if spare else None
     shared = {queue.name for queue in topology.queues if queue.shared}
@@ -172,7 +172,7 @@ async def _make_missing(session: Session, act: Callable[[Any, Any, bool], None],
     """Declares an exchange or queue only if it is missing. It uses spare channels, because "not found" closes the channel.
 
     RabbitMQ 4.2.6 and 4.3.0 refuse even the check to a user without ``configure``. Such a user could not declare it either,
-    and the binding that follows fails if it is missing."""
+    and the binding that follows fails if the exchange or queue is missing."""
     try:
         channel = await session.channel(spare=True)
         await session.call(lambda done: act(channel, done, True), what=f"looking for {what}", channel=channel)
@@ -201,7 +201,7 @@ async def _delete(session: Session, queue: str) -> None:
 
 
 def _settle(how: Callable[[], None]) -> None:
-    """Acknowledges or rejects a delivery. After a reconnect, that fails for the old channel, and the broker redelivers it."""
+    """Acknowledges or rejects a delivery. After a reconnect, this fails on the old channel, and the broker redelivers."""
     try:
         how()
     except AMQPError as error:

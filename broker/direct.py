@@ -40,7 +40,7 @@ CHUNK_BYTES = 256 * 1024
 HOLD_S = 1.0
 """How long a response is held open to carry messages in the other direction, usually the reply."""
 HELD_MAX = 8
-"""The limit on responses held open for one peer. More would use up the connections that it needs for queries."""
+"""The limit on responses held open for one peer. More would use up the connections that the peer needs for queries."""
 SEND_TIMEOUT_S = HOLD_S + 2.0
 STOP_S = 0.5
 """How long a stopping node continues to send pending messages, usually its last votes."""
@@ -56,7 +56,7 @@ class HttpPeers:
     def __init__(
         self, codec: Codec, urls: Mapping[NodeId, str], budget: RetryBudget | None = None, mutual: PeerTls | None = None
     ) -> None:
-        """``urls`` maps members to URLs; this node's is ignored. Connects on first use. ``budget`` limits its own retries."""
+        """``urls`` maps members to URLs; this node's URL is ignored. Connects on first use. ``budget`` limits retries."""
         self._budget = budget
         self.codec = codec
         self._mutual, self._by_authorities = mutual, cache(peer_context)
@@ -251,7 +251,7 @@ class DirectTransport:
     """Implements ``ports.Transport`` without a broker.
 
     One request carries messages in both directions: the response is held briefly, to carry the next envelope for the sender.
-    So a vote needs no request of its own, and reaches a peer that this node cannot connect to.
+    So a vote needs no request of its own, and can reach a peer that this node cannot connect to.
 
     Messages in a response are lost if the peer has disconnected, which this node notices only by the peer's silence. Commits
     are never resent, so they are never put in a response."""
@@ -287,7 +287,7 @@ class DirectTransport:
         self._turned.set()
 
     async def stop(self) -> None:
-        """The connections belong to ``HttpPeers``, which outlives its transport."""
+        """Leaves the connections open, because they belong to ``HttpPeers``, which outlives this transport."""
         self._mailbox = None
         self._turned.set()
         for held in self._held.values():

@@ -2,8 +2,8 @@
 transport's messages use ``mail`` as their kind.
 
 It does not depend on a web framework: the front end reads the body (bounded by ``kinds.REQUEST_BYTES_MAX``) and sends the
-answer of ``serve``. Any client can connect. One that is not a member gets a short ``application/problem+json``; the codec
-counts it, and its request has no effect.
+answer of ``serve``. Any client can connect. A client that is not a member gets a short ``application/problem+json``; the codec
+counts the refusal, and the request has no effect.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ SERVED_MAX = 1024
 BATCH_WAIT_S = 0.05
 """How long a batch of queries waits for its slowest answer."""
 RETRY_AFTER_S = 1
-"""Sent with every 503: by then this node may accept the request."""
+"""Sent with every 503. After this delay, the node may be able to accept the request."""
 
 _STATUS = {
     "oversize": HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
@@ -68,7 +68,7 @@ class DirectServer:
             return problem(_STATUS.get(refusal.reason, HTTPStatus.BAD_REQUEST), str(refusal))
         except NodeError as error:
             return problem(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
-        except Exception:  # handlers do not raise; if one does, the peer gets a 500 and the log a traceback
+        except Exception:  # handlers should not raise; if one does, the peer gets a 500 and the traceback is logged
             _log.exception("handler of %s failed", kind)
             return problem(HTTPStatus.INTERNAL_SERVER_ERROR, "the handler failed; the message may have been processed")
         finally:
@@ -101,7 +101,7 @@ class DirectServer:
         return DirectAnswer(HTTPStatus.OK, answer, "application/octet-stream")
 
     async def _answer_all(self, opened: Opened) -> bytes:
-        """Answers a batch of queries, omitting any that fails or is slow (M3). The peer repeats it alone to get the error."""
+        """Answers a batch of queries, omitting failed or slow ones (M3). The peer resends each one alone to get its error."""
         answers = {
             tagged.id: asyncio.create_task(self._respondent.on_question(opened.sender, cast(Query, tagged.message)))
             for tagged in opened.messages

@@ -2,10 +2,10 @@
 
 Every linearizable read makes such an exchange, and with aiohttp a REST read is more than 5 % slower (``bench/peer_client.py``).
 So this module has only what a small exchange needs. aiohttp handles streams (``direct.py``), and llhttp parses (httptools,
-which uvicorn uses too). RFC 9112.
+which uvicorn uses too). Reference: RFC 9112.
 
 A connection carries one exchange at a time. After an interrupted exchange it is never used again, whatever the reason: the rest
-of the old answer would be taken for the next one.
+of the old answer would be mistaken for the next answer.
 """
 
 import asyncio
@@ -22,13 +22,13 @@ from node.crypto.tls import expired_on, peer_context
 
 CONNECT_TIMEOUT_S = 2.0
 IDLE_S = 12.0
-"""How long an idle connection is kept. The front end keeps it for 30 s, so both ends seldom close it at once."""
+"""How long an idle connection is kept. The front end keeps it for 30 s, so the two ends seldom close it at the same time."""
 PIECE_BYTES = 256 * 1024
 """Larger requests are written in pieces of this size, as fast as the peer reads them."""
 OVERHEAD_BYTES_MAX = 64 * 1024
 """The allowance for status line, headers, chunk sizes and trailers, on top of twice the body's size limit."""
 REFUSAL_BYTES_MAX = 4096
-"""How much is read of an answer that is not 200."""
+"""How many bytes of a response are read if its status is not 200."""
 _HAPPY_EYEBALLS_S = 0.25
 """The delay between connection attempts to a host's addresses (RFC 8305)."""
 
@@ -55,7 +55,7 @@ class HttpPeer:
     """The connections to one peer."""
 
     def __init__(self, url: str, connections_max: int, tls: Callable[[], ssl.SSLContext] = peer_context) -> None:
-        """``url`` is already validated by ``node.config``; ``tls`` is for ``https://``. Connects with the first exchange."""
+        """``url`` is already validated by ``node.config``; ``tls`` is for ``https://``. Connects on first use."""
         parts = urlsplit(url)
         self._host = parts.hostname or ""
         self._port = parts.port or (443 if parts.scheme == "https" else 80)
@@ -75,8 +75,8 @@ class HttpPeer:
 
         Raises:
             Unreachable: nothing was sent.
-            Dropped: the peer may have received it.
-            MalformedAnswer: there was an invalid answer.
+            Dropped: the peer may have received the request.
+            MalformedAnswer: the response was invalid.
         """
         head = (
             f"POST {self._path}{path} HTTP/1.1\r\nHost: {self._authority}\r\n"
@@ -193,7 +193,7 @@ class _Connection(asyncio.Protocol):
             raise
 
     def cut(self) -> None:
-        """Closes the connection for good."""
+        """Closes the connection permanently."""
         self.usable = False
         self._transport.abort()
 
@@ -227,7 +227,7 @@ class _Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         if not self._waiting:
-            self.cut()  # data without a request
+            self.cut()  # data arrived although no request was pending
             return
         self._wire_bytes += len(data)
         if self._wire_bytes > OVERHEAD_BYTES_MAX + 2 * self._bytes_max:
@@ -252,7 +252,7 @@ class _Connection(asyncio.Protocol):
         if self._answer is not None and not self._answer.done():
             self._answer.set_result((self._status, b"".join(self._parts)))
             self.usable = reusable and not self._transport.is_closing() and self._writable.is_set()
-            self._writable.set()  # the rest of a request that is already answered need not be read
+            self._writable.set()  # the peer need not read the rest of a request that it has already answered
 
     # ------------------------------------------------------------ the parser's events
 

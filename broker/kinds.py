@@ -1,6 +1,6 @@
-"""Every kind of message between nodes, as data: its class, its name on the wire, its largest size, the kinds that answer it.
+"""A table of all kinds of messages between nodes: each kind's class, wire name, size limit, and the kinds that answer it.
 
-The codec, the AMQP topology and the direct HTTP endpoint read the same table, so all of them know the same kinds. A kind's name
+The codec, the AMQP topology and the direct HTTP endpoint read the same table, so they all support the same kinds. A kind's name
 carries its version: a node that does not know ``gitquorum.prepare.v2`` refuses it by name.
 """
 
@@ -17,7 +17,7 @@ OBJECTS_BYTES_MAX = 12 * _MIB
 PAGE_BYTES_MAX = 48 * _MIB
 """The size limit for a page of history, which never goes through the broker."""
 HEADER_BYTES_MAX = 64 * _KIB
-"""What an envelope adds to its messages."""
+"""The bytes that an envelope may add to its messages."""
 ENVELOPE_BYTES_MAX = max(OBJECTS_BYTES_MAX, PAGE_BYTES_MAX) + HEADER_BYTES_MAX
 """Larger envelopes are refused unread."""
 REQUEST_BYTES_MAX = OBJECTS_BYTES_MAX + HEADER_BYTES_MAX
@@ -27,7 +27,7 @@ REQUESTS = "mail"
 REPLIES = "answers"
 """Used instead of a kind's ``word`` for an envelope with several requests or several replies."""
 MANY = "gitquorum.mail.v1"
-"""The AMQP property ``type`` of such an envelope."""
+"""The AMQP property ``type`` of an envelope with several messages."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -39,7 +39,7 @@ class Kind:
     """The last part of ``/replicate/{word}``, and of a routing key."""
     bytes_max: int
     answers: tuple[str, ...] = ()
-    """Words of the kinds that may answer it; empty for a reply, and for a commit."""
+    """The ``word`` of each kind that may answer this one. It is empty for replies and for commits."""
     from_newest_epoch: bool = False
     """Whether the message reports a repository's state, and so is accepted only from its sender's newest epoch (R4). Heartbeats
     and rejoin messages are used to compare epochs, so they are accepted from any epoch."""

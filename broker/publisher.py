@@ -1,11 +1,11 @@
 """The sending half: a connection that only publishes, so that an alarm that blocks publishers does not stop deliveries.
 
-It does not use publisher confirms. The vote is the confirmation, and a broker's confirm says nothing about the peer (a classic
-queue lost 2,978 of 2,978 unconfirmed messages to a ``kill -9``; a publish to a missing queue is confirmed). For the same reason
-messages are not persistent. It uses ``mandatory`` instead: a message without a queue comes back at once.
+It does not use publisher confirms. The peer's vote serves as the confirmation, and a broker's confirm says nothing about the
+peer (a classic queue lost 2,978 of 2,978 unconfirmed messages to a ``kill -9``; a publish to a missing queue is confirmed). For
+the same reason messages are not persistent. It uses ``mandatory`` instead: an unroutable message is returned at once.
 
-An envelope with one message has that message's kind as AMQP ``type`` and in its routing key. One with several counts the kinds
-in its headers (M6).
+An envelope with one message has that message's kind as AMQP ``type`` and in its routing key. An envelope with several messages
+counts their kinds in its headers (M6).
 """
 
 import asyncio
@@ -25,8 +25,8 @@ from node.protocol.messages import Message, Prepare
 from node.protocol.model.ids import NodeId
 
 EXPIRATION_MS = 24 * 60 * 60 * 1000
-"""Only for cleaning up, and for copies on ``gitquorum.inspect``. Queues that nodes consume have a shorter limit of their own
-(``topology.py``)."""
+"""This expiry only cleans up old messages, such as copies on ``gitquorum.inspect``. Queues that nodes consume have a shorter
+limit (``topology.py``)."""
 
 VERSIONED = ("position", "base", "committed")
 """The fields that may hold a message's position. The first one that is set is used."""
@@ -60,7 +60,7 @@ class Publisher:
         """Hands one envelope to the broker. There is no confirmation.
 
         Raises:
-            LinkLost: it was not sent.
+            LinkLost: the envelope was not sent.
         """
         if not self.link.up:
             raise LinkLost(self.link.problem)

@@ -1,23 +1,23 @@
 """Exchanges, queues, bindings, users and permissions, as data: what nodes declare, and the content of ``definitions.json``.
 
 There is one topic exchange. The key of every message is ``<sender>.<receiver>.<kind>``. So the broker itself can refuse a node
-that publishes in another's name (topic permissions), and a queue is bound only to messages for its node. A key is for routing
-and proves nothing: a node that creates its own inbox again can choose any key for its dead letters, and RabbitMQ checks no
-permission for that. The signature identifies the sender, and so does ``user_id``, which the broker guarantees and
-dead-lettering keeps.
+that publishes in another's name (topic permissions), and a queue is bound only to messages for its node. A key is only for
+routing and proves nothing: a node that recreates its own inbox can choose any key for its dead letters, and RabbitMQ checks no
+permission for that. The signature identifies the sender, and so does ``user_id``, which the broker validates and
+dead-lettering preserves.
 
 Every queue is bounded in length, bytes and age. Every argument is written out, so nothing depends on a server's defaults
-(RabbitMQ 4 may default to quorum queues, and gives those a delivery limit). Queues are classic; quorum queues are for a
-RabbitMQ cluster, where queues should outlive a broker. Users and vhost have limits, so that one broken node cannot exhaust the
-broker.
+(RabbitMQ 4 may default to quorum queues, and gives them a delivery limit). Classic queues are the default; quorum queues are
+for a RabbitMQ cluster, where queues should outlive a broker. Users and vhost have limits, so that one broken node cannot
+exhaust the broker.
 
-``gitquorum.inspect`` gets a copy of the traffic by its own bindings, one per receiver, declared together with that receiver's
-queues. A single binding ``#`` would be simpler. But then every message would have a queue, and ``mandatory`` could never report
-a receiver that has none.
+``gitquorum.inspect`` receives a copy of the traffic through its own bindings, one per receiver, declared together with that
+receiver's queues. A single binding ``#`` would be simpler. But then every message would have a queue, and ``mandatory`` could
+never report a receiver that has no queue.
 
-A node declares its own queues at every reconnect, and its user may configure only these: it cannot delete what others need. The
-inspect queue is the exception, since its length is a node's setting. ``definitions`` creates the exchanges and the dead
-messages. A node creates them only if they are missing and its user may, that is on a broker whose user all nodes share.
+A node declares its own queues at every reconnect, and its user may configure only these, so it cannot delete other nodes'
+queues. The inspect queue is the exception, since its length is a node's setting. ``definitions`` creates the exchanges and the
+dead-letter queue. A node creates them only if they are missing and its user has permission, as when all nodes share one user.
 """
 
 import os
@@ -52,20 +52,20 @@ QueueType = Literal["classic", "quorum"]
 QUORUM_MEMBERS = 3
 """Replicas of a quorum queue. RabbitMQ 3.10 defaults to five, 4.x to three."""
 DELIVERIES_MAX = 20
-"""How often an unacknowledged message is redelivered before it is dead-lettered, in case it crashes its node each time."""
+"""How many times an unacknowledged message is redelivered before it is dead-lettered, in case it always crashes its node."""
 INSPECTIONS_MAX = 1_000_000
 """The delivery limit of the queues that people inspect. It is high, because every inspection requeues all messages."""
 
 NODE_CONNECTIONS_MAX = 16
-"""A node has two. The connections of a node that was cut off stay until the broker misses their heartbeats (about 18 s), and by
-then the node may have come back several times. A node that leaks connections is stopped here, and its peers do not notice."""
+"""A node needs two connections. If it is cut off, they stay open until the broker misses their heartbeats (about 18 s), and by
+then the node may have reconnected several times. A node that leaks connections hits this limit without affecting its peers."""
 NODE_CHANNELS_MAX = 64
-"""A node has two, and three more for a moment while it declares; four for each connection."""
+"""A node needs two channels, and briefly three more while it declares its queues. This limit allows four per connection."""
 OPERATOR_CONNECTIONS_MAX = 16
 OPERATOR_CHANNELS_MAX = 64
 """The management UI opens one connection and one channel for every inspection."""
 SPARE_QUEUES_MAX = 16
-"""Queues that an operator adds by hand, beside those in ``for_cluster``. Nodes may not declare any."""
+"""How many queues an operator may add by hand, besides those in ``for_cluster``. Nodes may not declare extra queues."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ class Queue:
     name: str
     arguments: Mapping[str, Any]
     shared: bool = False
-    """Whether all nodes share it. A node creates a shared queue only if it is missing and its user may."""
+    """Whether all nodes share the queue. A node creates a shared queue only if it is missing and its user has permission."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +131,7 @@ class BrokerLimits:
 
 
 def inbox(node: NodeId) -> str:
-    """The queue for claim, prepare, abort and commit to ``node``."""
+    """The queue for the claim, prepare, abort and commit messages sent to ``node``."""
     return f"gitquorum.{node}.inbox"
 
 
@@ -179,11 +179,11 @@ def permissions(node: NodeId) -> Permissions:
     """Permissions of the broker user with the node's name: no more than ``for_node`` and the traffic need.
 
     To declare a queue with a dead-letter exchange, a user needs write on the exchange. To bind a queue, it needs write on the
-    queue, and read on the exchange and on the topic. So a node cannot bind its queue to another's messages, nor to their dead
-    messages. A user that may configure something may also delete it: of the shared parts that is only the inspect queue.
+    queue, and read on the exchange and on the topic. So a node cannot bind its queue to another node's messages or dead
+    letters. A user that may configure something may also delete it. Of the shared parts, this affects only the inspect queue.
 
-    A node must be able to declare and bind again what was deleted. So it could still give its own queues other arguments,
-    including a dead-letter key in another's name, and use its own word in bindings of the shared queues and exchanges.
+    A node must be able to redeclare and rebind whatever was deleted. So it could still give its own queues other arguments,
+    including a dead-letter key in another node's name, and use its own id in bindings of the shared queues and exchanges.
     """
     own = "|".join(re.escape(queue) for queue in (inbox(node), replies(node)))
     shared = "|".join(re.escape(name) for name in (EXCHANGE, DEAD_EXCHANGE, DEAD_QUEUE, INSPECT_QUEUE))
@@ -223,7 +223,7 @@ def definitions(
 ) -> dict[str, Any]:
     """``definitions.json`` for RabbitMQ 3.10 and 4.x: vhost, users, permissions, limits, policies, and the whole topology.
 
-    ``passwords`` by user: every member's, and ``OPERATOR``'s if that user is wanted. Only salted hashes are written.
+    ``passwords`` has the password of every member, and of ``OPERATOR`` if that user is wanted. Only salted hashes are written.
     """
     if missing := sorted(set(members) - set(passwords)):
         raise ValueError(f"no broker password for {', '.join(missing)}")
@@ -258,14 +258,14 @@ def definitions(
 
 
 def definitions_of_new(node: str, password: str, members: Sequence[NodeId]) -> dict[str, Any]:
-    """What a running broker must import for one more node: its user, and higher limits. The node declares its own queues."""
+    """Returns what a running broker must import for a new node: its user and higher limits. Nodes declare their own queues."""
     alone = definitions([NodeId(node)], {node: password}, 0)
     alone["parameters"][0]["value"] = dict(vhost_limits(members))
     return {part: alone[part] for part in ("users", "permissions", "topic_permissions", "parameters")}
 
 
 def _word(node: NodeId) -> str:
-    """A node id as one word of a routing key: dots separate words, and ids may contain dots but no percent sign."""
+    """Encodes a node id as one word of a routing key. Dots separate words, and ids may contain dots but no percent sign."""
     return node.replace(".", "%2E")
 
 
@@ -285,7 +285,7 @@ def _bounds(length: int, size_bytes: int, age_ms: int) -> dict[str, Any]:
 
 
 def _kind(queue_type: QueueType, deliveries_max: int, *, dead_letters: bool = False) -> dict[str, Any]:
-    """Every argument that RabbitMQ 3.10 and 4.x both know for this kind of queue, but with different defaults."""
+    """Returns the arguments for this kind of queue that RabbitMQ 3.10 and 4.x both support, but with different defaults."""
     dead_lettering = {"x-dead-letter-exchange": DEAD_EXCHANGE} if dead_letters else {}
     if queue_type == "classic":
         return {"x-queue-type": "classic", **dead_lettering}
@@ -302,7 +302,7 @@ def _kind(queue_type: QueueType, deliveries_max: int, *, dead_letters: bool = Fa
 
 
 def _policy() -> dict[str, Any]:
-    """A second limit, for queues that are added by hand: RabbitMQ applies the lower of policy and argument."""
+    """A second limit, for queues that are added by hand. RabbitMQ applies the lower of this and the queue's own limit."""
     return {
         "vhost": VHOST,
         "name": "gitquorum-bounds",

@@ -1,1 +1,1 @@
-"""Forwards requests for repositories that this node does not store to a node that does."""
+"""Forwards a request to a node that stores the repository, if this node has no copy of it."""

@@ -2,7 +2,7 @@
 
 Every request starts on the node that received it. Its handler checks the client's rights, and raises ``Elsewhere`` if the
 repository is not stored here. The original request then goes to a voter, which runs the same handler and checks the same
-credential. It never forwards a second time. The voter counts and logs the request, and this node only a failure to forward.
+credential. The voter never forwards it again. The voter counts and logs the request; this node logs only a failure to forward.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ _END: Message = {"type": "http.request", "body": b"", "more_body": False}
 
 
 class _Context(msgspec.Struct, frozen=True):
-    """The parts of a client's request that the hop changes."""
+    """The parts of a client's request that forwarding changes."""
 
     method: str
     scheme: str
@@ -121,7 +121,7 @@ class HttpForwarding:
 
 
 class _Body:
-    """Keeps a small body, because the handlers that create and fork find their repository in it."""
+    """Buffers a small request body, because the create and fork handlers read the repository's name from it."""
 
     def __init__(self, receive: Receive) -> None:
         self.kept = bytearray()
@@ -154,10 +154,10 @@ class _Relay:
         self._pushes = self._log_entry.route == "push"
         self._started = self._finished = False
         self._sent = asyncio.Event()
-        """Set when the client's body has been read to its end, or the client has gone."""
+        """Set when the client's body has been read to its end, or the client has disconnected."""
 
     async def run(self, to: Elsewhere) -> Problem | ReadUnavailable | None:
-        """Returns the error to report, unless the client has been answered."""
+        """Returns the error to report, or ``None`` if the client has already received a response."""
         self._scope["state"][RELAYED] = True
         relaying = asyncio.create_task(self._relay(self._outgoing(to)))
         watching = asyncio.create_task(self._client_gone())
@@ -248,7 +248,7 @@ class _Relay:
         await self._send({"type": "http.response.start", "status": status, "headers": headers})
 
     async def _finish(self) -> None:
-        """Drains the request, then ends the response. A client still sending, like git with its pack, would see a reset."""
+        """Drains the request, then ends the response. Otherwise a client that is still sending (a pack) would see a reset."""
         in_band = self._pushes and self._log_entry.status == HTTPStatus.OK
         with suppress(TimeoutError):
             async with asyncio.timeout(PUSH_LINGER_S if in_band else LINGER_S):
@@ -267,7 +267,7 @@ class _Relay:
         raise problem("no-answer", f"The node {lost}. The request may or may not have taken effect.")
 
     async def _report_unknown(self, lost: VoterLost) -> None:
-        """Reports an unknown outcome on the error side-band, because git shows only the code of an HTTP error."""
+        """Reports an unknown outcome on the error side-band, because git shows only the status code of an HTTP error."""
         self._log_entry.transaction = lost.txn
         self._log_entry.record("unknown", str(lost))
         if not self._started:

@@ -1,9 +1,9 @@
 """Sends a signed, streaming request to a voter, and fails over to others while that is safe.
 
-The body is sent only after ``100 Continue``. So a voter that is down, frozen, overloaded or replaced never gets it, and the
-next one can be tried. Once a body has been sent, the outcome is the voter's answer, or unknown.
+The body is sent only after ``100 Continue``. So a voter that is down, frozen, overloaded or replaced never gets the body, and
+the next voter can be tried. Once a body has been sent, the outcome is unknown unless the voter answers.
 
-A request is first sent as an offer, which a voter that is cut off from the others declines before reading or doing anything. If
+A request is first sent as an offer. A voter that is cut off from the others declines it before reading or doing anything. If
 no voter accepts, the first one that declined gets the request anyway: it can still serve a local read, or name the nodes
 missing from the quorum. Release 0.3.0 ignores the offer header and never sends it.
 """
@@ -29,11 +29,11 @@ from node.service.routing import NodeRouting, RoutedRequest
 PATH = "/replicate/forward/"
 CONTEXT_HEADER, SIGNATURE_HEADER = "x-gitquorum-forwarded", "x-gitquorum-signature"
 OFFER_HEADER = "x-gitquorum-offer"
-"""``read`` or ``write`` in a request that the voter may decline, and ``declined`` in its answer if it does."""
+"""It is ``read`` or ``write`` in a request that the voter may decline, and ``declined`` in a response that declines it."""
 
 CONNECT_S, IDLE_S = 2.0, 12.0
 SILENT_S = 5.0
-"""How long a voter that has taken a request may be considered down before the request is given up."""
+"""How long a voter that has accepted a request may appear to be down before this node abandons the request."""
 STALL_S = 3600.0
 """How long a live voter may send nothing after the end of the request."""
 PIECE_BYTES = 256 * 1024
@@ -54,27 +54,25 @@ class VoterLost(Exception):
 
 @dataclass(slots=True)
 class Outgoing:
-    """A request to forward."""
-
     repository: RepoId
     method: str
-    """GET or HEAD if it is safe to repeat, otherwise POST: aiohttp retries PUT and DELETE by itself."""
+    """GET or HEAD if the request is safe to repeat, otherwise POST: aiohttp retries PUT and DELETE by itself."""
     target: str
     """Percent-encoded path below ``PATH``, with the query."""
     context: str
-    """What this node vouches for, in ASCII. It is signed together with the target."""
+    """The ASCII data that this node vouches for. It is signed together with the target."""
     write: bool
-    """Whether it needs a voter."""
+    """Whether the request needs a voter rather than a read replica."""
     headers: Sequence[tuple[str, str]] = ()
     body: Callable[[], AsyncIterator[bytes]] | None = None
     buffered: bool = False
-    """Whether ``body`` can be read again, for a voter that says that it has not acted on it."""
+    """Whether ``body`` can be read again, so that another voter can be tried if one reports that it has not acted."""
     node: NodeId | None = None
     """If set, the only node to try."""
 
 
 class Upstream:
-    """This node's connections for forwarding. There is at most one for each client request."""
+    """This node's connections for forwarding. Each client request uses at most one."""
 
     def __init__(self, routing: NodeRouting, tls: Callable[[NodeId], ssl.SSLContext | None]) -> None:
         self.routing = routing
@@ -88,11 +86,11 @@ class Upstream:
 
     @asynccontextmanager
     async def exchange(self, request: Outgoing) -> AsyncIterator[aiohttp.ClientResponse]:
-        """The response of the first voter that takes the request.
+        """Yields the response of the first voter that accepts the request.
 
         Raises:
-            ReadUnavailable: no voter accepted it, and nothing was changed.
-            VoterLost: the voter may have acted on it. Also raised while the response is read.
+            ReadUnavailable: no voter accepted the request, and nothing was changed.
+            VoterLost: the voter may have acted on the request. Also raised while the response is read.
         """
         failures: list[str] = []
         async with aclosing(self._attempts(request)) as attempts:
@@ -145,7 +143,7 @@ class Upstream:
 
     def _connections(self, *, fresh: bool) -> aiohttp.ClientSession:
         """Returns the client session. A stopping voter may close a kept-alive connection just as it is reused. A write without
-        a body would then have an unknown outcome, so it uses a ``fresh`` connection."""
+        a body would then have an unknown outcome, so such a write uses a ``fresh`` connection."""
         self._sessions[fresh] = self._sessions.get(fresh) or aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, force_close=fresh, keepalive_timeout=None if fresh else IDLE_S),
             cookie_jar=aiohttp.DummyCookieJar(),
@@ -159,7 +157,7 @@ class Upstream:
 
 
 class _Request(aiohttp.ClientRequest):
-    """aiohttp leaks a task's exception if the connection closes before ``100 Continue``. The response reports that anyway."""
+    """aiohttp leaks a task's exception if the connection closes before ``100 Continue``. The response reports the error."""
 
     async def write_bytes(self, *args: Any, **kwargs: Any) -> None:
         with suppress(ConnectionError):
@@ -197,7 +195,7 @@ class _Attempt:
             yield piece
 
     def refused(self, response: aiohttp.ClientResponse) -> bool:
-        """Whether another voter should get the request. Only answers of the handler itself echo the signature."""
+        """Whether another voter should get the request. Only a response from the voter's handler echoes the signature."""
         if SIGNATURE_HEADER in response.headers:
             return False
         certain = response.status == HTTPStatus.MISDIRECTED_REQUEST
@@ -215,7 +213,7 @@ class _Attempt:
 
     @asynccontextmanager
     async def watched(self) -> AsyncIterator[None]:
-        """Raises ``TimeoutError`` when the voter's heartbeats fail. A slow request to a live voter has no deadline."""
+        """Raises ``TimeoutError`` when the voter's heartbeats stop. A slow request to a live voter has no deadline."""
 
         async def watch() -> None:
             await self._routing.silence(self.node, 0)

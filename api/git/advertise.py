@@ -1,11 +1,11 @@
 """Builds ref advertisements from the register, without starting a process or reading the disk.
 
-The fetch capabilities match those of ``git upload-pack`` 2.39 with ``allowFilter``, ``allowReachableSHA1InWant`` and
-``allowSidebandAll`` of ``uploadpack`` set, byte for byte except for the agent (a test compares them). ``object-info`` is
-omitted: only some git versions offer it by default, and a node may run another. Large repositories add ``bundle-uri``. The push
-capabilities are those that ``receive_pack.py`` and the node implement. Advertisements are generated in pieces, so that 100,000
-refs never form one string, and without a function call per ref. git orders refs by the bytes of their names, which for UTF-8 is
-the order of ``sorted``.
+The fetch capabilities are byte for byte those of ``git upload-pack`` 2.39, except for the agent (a test compares them). They
+assume that ``uploadpack`` sets ``allowFilter``, ``allowReachableSHA1InWant`` and ``allowSidebandAll``. ``object-info`` is
+omitted: only some git versions offer it by default, and a node may run one that does not. Large repositories add
+``bundle-uri``. The push capabilities are those that ``receive_pack.py`` and the node implement. Advertisements are generated in
+pieces, so that 100,000 refs never form one string. There is no function call per ref. git orders refs by the bytes of their
+names, which for UTF-8 is the order of ``sorted``.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -38,7 +38,7 @@ RECEIVE_PACK = (
 )
 
 PIECE_BYTES = 64 * 1024
-"""A client that does not read holds a few pieces. A piece may be twice as long if all its refs are annotated tags."""
+"""A stalled client ties up a few pieces of memory. A piece may be twice this size if all its refs are annotated tags."""
 _LINE_BYTES = 46
 """The length of a line, excluding the ref name."""
 
@@ -57,7 +57,7 @@ def upload_pack_v0(register: Register, before: bytes = b"") -> Iterator[bytes]:
 
 
 def upload_pack_v2(*, bundles: bool = False) -> bytes:
-    """The capabilities of protocol v2; refs are asked for by ``ls-refs``."""
+    """Advertises the capabilities of protocol v2. The client requests the refs separately, with ``ls-refs``."""
     lines = b"".join(pkt(line + b"\n") for line in (b"version 2", AGENT, *UPLOAD_PACK_V2))
     return lines + (pkt(b"bundle-uri\n") if bundles else b"") + FLUSH_PKT
 

@@ -64,10 +64,10 @@ class RequestBody:
         """Whether the body has ended."""
 
     async def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes, None]:
-        """Yields the decoded body, up to ``bytes_max``. ``what`` names the body in error messages.
+        """Yields the decoded body, which may be at most ``bytes_max`` long. ``what`` names the body in error messages.
 
         Raises:
-            BodyRefused: one of its subclasses.
+            BodyRefused: always raised as one of its subclasses.
         """
         if not self._encoding and self._declared.isdigit() and int(self._declared) > bytes_max:
             raise BodyTooLarge(f"{what} is larger than {bytes_max} bytes")

@@ -1,9 +1,9 @@
 """A memory budget for the parts of requests that must be buffered: lists of wants and haves, and push commands.
 
-Each request has its own limit, but five hundred large ones at once would still use too much. So all share one budget:
+Each request has its own limit, but five hundred large ones at once would still use too much memory. So they share one budget:
 
 - Small requests are not counted. The connection limit bounds them, and large requests cannot starve them.
-- A request that grows large waits, in order of arrival, until it can reserve its maximum size. It never waits a second time,
+- A request that grows large waits, in FIFO order, until it can reserve its maximum size. It never waits a second time,
   so half-read requests cannot deadlock. It releases the unused part when it is complete.
 - Identical requests share one copy. Concurrent clones of a repository with 20,000 tags cost 1 MB in total, not 1 MB each.
 
@@ -21,7 +21,7 @@ SMALL_BYTES = 64 * 1024
 
 BYTES_MAX = 64 * 1024**2
 AT_ONCE_MIN = 4
-"""If the settings allow larger requests, the budget has room for this many of them."""
+"""The budget always has room for this many requests of the maximum size, even if the settings raise that size."""
 
 WAIT_S = 45.0
 """How long a request waits for memory. No keepalive can be sent yet, and proxies disconnect after 60 idle seconds."""
@@ -39,7 +39,7 @@ class Budget:
     """The memory that all large requests share."""
 
     def __init__(self, request_bytes_max: int, waiting_max: int) -> None:
-        """``waiting_max`` bounds the queue. The connection limit does not, because a waiter cannot detect a disconnect."""
+        """``waiting_max`` bounds the queue. The connection limit cannot, because waiting requests do not detect disconnects."""
         self.held = 0
         self._bytes_max = max(BYTES_MAX, AT_ONCE_MIN * request_bytes_max)
         self._queue_slots = waiting_max
@@ -48,7 +48,7 @@ class Budget:
         self._copies: dict[Hashable, _Copy] = {}
 
     async def reserve(self, size: int) -> None:
-        """Reserves ``size`` bytes. Raises ``Busy`` at once if too many requests are waiting, or else after ``WAIT_S``."""
+        """Reserves ``size`` bytes. Raises ``Busy`` at once if the queue is full, or after waiting for ``WAIT_S``."""
         if not self._queue_slots:
             raise Busy(_BUSY)
         self._queue_slots -= 1
@@ -68,7 +68,7 @@ class Budget:
         self._freed.set()
 
     def keep(self, key: Hashable, body: bytes) -> bytes:
-        """Takes over a body and its reservation. Returns the first body with this key, kept until the last ``drop``."""
+        """Takes over a body and its reservation. Returns the first body stored under this key; the last ``drop`` frees it."""
         if key in self._copies:
             self.release(len(body))
         copy = self._copies.setdefault(key, _Copy(body))
@@ -113,7 +113,7 @@ class Share:
         self._hold(self._size)
 
     def one_copy(self, key: Hashable, body: bytes) -> bytes:
-        """Returns the complete request's ``body``, or an earlier one with the same ``key`` to use instead."""
+        """Returns the complete request's ``body``. If an earlier request has the same ``key``, returns its body instead."""
         if not self._held:
             return body
         self._held, self._key = 0, key

@@ -1,8 +1,8 @@
 """One smart HTTP request and its response, as raw ASGI events.
 
 Starlette's StreamingResponse is not used: it calls ``receive()`` and would consume a request body that is still being read,
-and a push is answered while its pack is arriving. A send waits only for earlier output, and for a limited time, so a client
-that stops reading does not tie up a process.
+and a push is answered while its pack is arriving. A send waits only until earlier output is written, with a timeout, so a
+client that stops reading does not tie up a process.
 If a response starts before the request has been read completely, the rest of the request is drained, within limits, before the
 response ends and the connection closes. Otherwise a client that is still sending would see a reset instead of the response.
 
@@ -42,7 +42,7 @@ ERR_BYTES_MAX = 1000
 
 LINGER_BYTES_MAX = 1024**2
 LINGER_S = 2.0
-"""Limits on draining the request after an error response. Git stops sending when it sees one."""
+"""Limits on draining the request after an error response. Git stops sending when it receives an error."""
 
 
 class ClientStalled(Exception):
@@ -62,7 +62,7 @@ class GitExchange:
         self.position: Position | None = None
         """The repository's position, once it has been read. Every response includes it."""
         self.consistency: ReadConsistency | None = None
-        """The consistency of that read, which every response includes too."""
+        """The consistency of the repository read. Every response includes it too."""
         self.client = ""
         """Identifies the client for fair queuing."""
         self.warning = ""
@@ -161,6 +161,6 @@ class GitExchange:
 
 
 def take_txn(scope: Scope) -> TxnId | None:
-    """Returns the ID that a forwarding node chose for this request's push. Only the first call gets it: IDs are unique."""
+    """Returns the ID that a forwarding node chose for this push. Only the first call returns it, to keep IDs unique."""
     txn: TxnId | None = scope.get("state", {}).pop("txn", None)
     return txn

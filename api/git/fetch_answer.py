@@ -17,7 +17,7 @@ from node.service.read.shared_answer import Waiting
 RESULT = b"application/x-git-upload-pack-result"
 ERROR_BYTES_MAX = 1000
 ONCE, OVERWRITTEN = b"\n\n", b"\r"
-"""Line endings. git before 2.44 strips one newline before it looks for any, and does not print a line without one."""
+"""Line endings. git before 2.44 strips one trailing newline first, and then prints only lines that still end in one."""
 
 _ERR = b"ERR "
 
@@ -31,7 +31,7 @@ class FetchAnswer:
         self._left_out = b""
         """The start of git's output that the client has already received."""
         self.waited = False
-        """Whether the client was told to wait. The HTTP status is then sent, and cannot report an error."""
+        """Whether the client was told to wait. If so, the HTTP status has been sent and can no longer report an error."""
         self.begun = False
         """Whether any of git's output has been sent."""
 

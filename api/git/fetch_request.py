@@ -30,7 +30,7 @@ _V2_CAPABILITIES = (b"agent", b"object-format", b"server-option")
 _WHO_ASKS = re.compile(rb"(agent|session-id)=[!-~]*")
 """Matches printable ASCII only: git ignores the capabilities after a NUL, and treats a tab as a separator."""
 _PACK_AT_ONCE = {b"want", b"have", b"done", b"thin-pack", b"no-progress", b"include-tag", b"ofs-delta", b"filter"}
-"""Arguments of a v2 fetch after which the pack is the only section of the answer."""
+"""If a v2 fetch has only these arguments, the pack is the only section of the response."""
 
 
 class BadFetchRequest(ValueError):

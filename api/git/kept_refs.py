@@ -1,8 +1,8 @@
-"""Reads the commands of a push that name a kept ref: a conflict ref, or its copy below ``refs/recovered/``.
+"""Translates the push commands that name a kept ref, which is a conflict ref or its copy below ``refs/recovered/``.
 
 ``git push --mirror`` and ``--prune`` delete every advertised ref that the client lacks, and a kept ref may be the only ref of
-an acknowledged push. So pushes are not told of kept refs (``advertise.py``). git then sends zero as their old value, both when
-it deletes one by name and when it pushes its own copy. The name of a kept ref ends in its value, so no old value is needed.
+an acknowledged push. So kept refs are not advertised to pushes (``advertise.py``). git then sends zero as their old value, both
+when it deletes one by name and when it pushes its own copy. A kept ref's name ends in its value, so no old value is needed.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,11 +15,11 @@ from node.service.write.command import Command
 
 
 class Translated(NamedTuple):
-    """What a client's commands mean in one repository."""
+    """A client's commands, translated for one repository."""
 
     commands: Sequence[Command]
     written_as: Mapping[str, str | None]
-    """The client's refs that are written under another name. ``None``: the repository has that value already."""
+    """Maps a client's ref to the name under which it is written. ``None`` means that the repository already has its value."""
 
 
 def names_kept_refs(commands: Sequence[Command]) -> bool:
@@ -27,7 +27,7 @@ def names_kept_refs(commands: Sequence[Command]) -> bool:
 
 
 def translate(commands: Sequence[Command], refs: Mapping[RefName, Ref]) -> Translated:
-    """Only nodes create conflict refs. One that the repository lacks is stored below ``refs/recovered/``, as by a restore."""
+    """Only nodes create conflict refs. If a pushed one is missing here, it goes below ``refs/recovered/``, as in a restore."""
     translated: list[Command] = []
     written_as: dict[str, str | None] = {}
     created: set[Command] = set()

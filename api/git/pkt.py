@@ -1,4 +1,4 @@
-"""pkt-lines, git's framing: a length of four hexadecimal digits, which counts itself, followed by the payload.
+"""pkt-lines, git's framing: four hexadecimal digits give the length, including themselves, and the payload follows.
 
 The parser is sans-IO: the caller feeds it bytes and takes packets. Leftover bytes, such as a push's pack, belong to the next
 reader. No packet may be longer than git allows, and each parser has a limit on the total size of its packets.
@@ -36,7 +36,7 @@ class TooManyBytes(BadPktLine):
 
 
 def pkt(payload: bytes) -> bytes:
-    """Frame one payload, which must fit."""
+    """Frames one payload, which must fit in a packet."""
     return b"%04x%b" % (len(payload) + 4, payload)
 
 
@@ -46,7 +46,7 @@ def framed(packet: bytes | Special) -> bytes:
 
 
 def pkt_lines(lines: list[str]) -> bytes:
-    """Frame each line, with a line feed."""
+    """Frames each line, and appends a line feed to it."""
     return b"".join([b"%04x%b\n" % (len(line) + 5, line) for line in map(str.encode, lines)])
 
 
@@ -61,7 +61,7 @@ class PktParser:
         self._consumed = 0
 
     def feed(self, data: bytes) -> None:
-        """Adds bytes. The caller takes all complete packets before it feeds again, so less than one packet carries over."""
+        """Adds bytes. The caller must first take all complete packets, so that only a partial packet carries over."""
         self._buffer += data
 
     def next_packet(self) -> bytes | Special | None:

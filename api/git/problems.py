@@ -1,4 +1,4 @@
-"""Maps errors to the problems that git clients receive. Some types are specific to git; the rest are REST's (``KINDS``)."""
+"""Maps errors to the problems that git clients receive. Some types are specific to git; the others come from ``KINDS``."""
 
 from collections.abc import Mapping
 from dataclasses import replace

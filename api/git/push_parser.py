@@ -34,7 +34,7 @@ class PushRequest:
     shallow: tuple[Oid, ...] = ()
     options: tuple[bytes, ...] = ()
     refusal: str = ""
-    """The limit that the request exceeds, if any. It goes in the report, because git shows only an HTTP error's number."""
+    """The limit that the request exceeds, if any. It goes in the report, because git shows only an HTTP error's status."""
 
     @property
     def atomic(self) -> bool:
@@ -54,7 +54,7 @@ class PushRequest:
 
     @property
     def sends_pack(self) -> bool:
-        """git sends a pack, perhaps an empty one, unless every command deletes."""
+        """git sends a pack, perhaps an empty one, unless every command deletes a ref."""
         return not all(command.deletes for command in self.commands)
 
 
@@ -74,7 +74,7 @@ class PushRequestParser:
         """Adds bytes. Returns the request once its last flush packet has arrived.
 
         Raises:
-            BadPktLine: it is not framed as pkt-lines, or is too long.
+            BadPktLine: the input is not framed as pkt-lines, or is too long.
             BadPushRequest: the lines are not a valid push request.
         """
         self._packets.feed(data)

@@ -30,7 +30,7 @@ async def read(service: Service, exchange: GitExchange, name: RepositoryName, fr
 
 async def for_capabilities(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """Reads locally for the v2 capabilities, which only reveal that the repository exists. Refs come in a separate request,
-    which consults the peers. Whatever that request would refuse is refused here already, where git reports errors best."""
+    which consults the peers. That request's errors are already raised here, because git reports errors best at this step."""
     register = await service.reads.require_exists(name, fresh.consistency, client=exchange.client)
     exchange.position, exchange.consistency = register.position, Consistency.LOCAL
     return register
@@ -38,10 +38,10 @@ async def for_capabilities(service: Service, exchange: GitExchange, name: Reposi
 
 async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """Returns the refs that a push is compared with. If no majority is reachable, the local state is enough: the coordinator
-    rechecks the old values and reports, for each ref, which nodes are missing from the quorum. Only absence must be confirmed
-    by the peers, however long that takes, because the repository may be new and not yet known here.
+    rechecks the old values and reports, for each ref, which nodes are missing from the quorum. Only a missing repository must
+    be confirmed by the peers, however long that takes, because it may be new and not yet known here.
 
-    A node that is catching up, as after a restart, waits like any other read: its old refs would get the push refused."""
+    A node that is catching up, as after a restart, waits like any other read, because stale refs would make the push fail."""
     try:
         async with asyncio.timeout(None) as deadline:
             timer = asyncio.get_running_loop().call_later(READ_TO_PUSH_S, _expire_unless_behind, deadline, name)
@@ -64,7 +64,7 @@ def _expire_unless_behind(deadline: asyncio.Timeout, name: RepositoryName) -> No
 
 async def find(service: Service, exchange: GitExchange, name: RepositoryName) -> None:
     """Checks that the repository of a push exists. A local copy is proof enough, because the coordinator rechecks everything
-    else. The peers are consulted only if it is absent here."""
+    else. The peers are consulted only if this node has no copy."""
     try:
         register = await service.reads.read(name, Consistency.LOCAL)
     except RepositoryAbsent:
@@ -73,7 +73,7 @@ async def find(service: Service, exchange: GitExchange, name: RepositoryName) ->
 
 
 def freshness(exchange: GitExchange) -> Freshness:
-    """Parses the freshness headers. ``GitExchange`` joins repeated headers with a comma, which is invalid in both."""
+    """Parses the freshness headers. ``GitExchange`` joins repeated headers with a comma, which neither header allows."""
     consistency, min_version = exchange.headers.get(_FRESHNESS[0]), exchange.headers.get(_FRESHNESS[1])
     return freshness_of(
         [] if consistency is None else [consistency.decode("latin-1")],

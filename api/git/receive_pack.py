@@ -40,7 +40,7 @@ LINGER_S = 600.0
 """How long a larger body is drained after the report: git sends its whole pack before it reads the response."""
 
 _NOTHING_TO_WRITE = Outcome(OutcomeKind.COMMITTED, TxnId(""), sent=False)
-"""The repository has every value of the push already, so there is no transaction."""
+"""The outcome if the repository already has every pushed value. No transaction is needed then."""
 
 _RESULTS: Mapping[OutcomeKind, RequestResult] = {
     OutcomeKind.REJECTED: "refused",
@@ -89,14 +89,14 @@ async def answer_push(
 
 
 async def refuse_oversized(exchange: GitExchange, what: Problem) -> None:
-    """Uses the error side-band, because git shows only the number of a status, and a report would have to name every ref."""
+    """Refuses on the error side-band: git shows only an HTTP error's status, and a report would have to list every ref."""
     exchange.log_entry.refuse(what)
     exchange.linger = (exchange.config.pack_bytes_max, LINGER_S)
     await exchange.answer(HTTPStatus.OK, RESULT, pkt(f"\x03nothing was written: {what.detail}\n".encode()) + FLUSH_PKT)
 
 
 async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Share) -> tuple[PushRequest, bytes]:
-    """The commands, and the first bytes of the pack that came with them."""
+    """Returns the commands, and the first bytes of the pack that arrived with them."""
     parser = PushRequestParser(bytes_max)
     try:
         async for piece in pieces:
@@ -133,8 +133,8 @@ async def _push(
     pack: AsyncIterator[bytes],
     band: SideBand,
 ) -> tuple[Outcome | NodeError, Mapping[str, str | None]]:
-    """Returns the outcome, or the error that prevented the write, and ``Translated.written_as``. Most errors are raised instead
-    if the response has not started, except for stock git, which shows only the code of an HTTP error."""
+    """Returns the outcome (or the error that prevented the write) and ``Translated.written_as``. If the response has not
+    started, most errors are raised instead, unless the client is stock git, which shows only the status of an HTTP error."""
     commands: Sequence[Command] = request.commands
     written_as: Mapping[str, str | None] = {}
     try:
@@ -170,7 +170,7 @@ async def _push(
 
 
 def _renamed(outcome: Outcome | NodeError, written_as: Mapping[str, str | None]) -> str:
-    """A remark for a push that has stored copies of conflict refs, or nothing."""
+    """Returns a message for the user if the push has stored copies of conflict refs, and otherwise an empty string."""
     if not isinstance(outcome, Outcome) or outcome.kind is not OutcomeKind.COMMITTED:
         return ""
     copies = set(filter(None, written_as.values())).difference(ref for ref, _ in outcome.rejections)

@@ -59,7 +59,7 @@ def _reasons(commands: Sequence[Command], outcome: Outcome, *, atomic: bool, url
     rejected: dict[str, str] = dict(outcome.rejections)
     if outcome.kind is OutcomeKind.COMMITTED:
         others = None
-    elif outcome.kind is OutcomeKind.UNKNOWN:  # never "failed" for what may yet be committed
+    elif outcome.kind is OutcomeKind.UNKNOWN:  # never report "failed" for a push that may still be committed
         others = f"outcome unknown, transaction {outcome.txn}; it is being settled, see {url}{transaction_path(outcome)}"
         others += f" ({outcome.reason})" if outcome.reason else ""
     elif outcome.kind is OutcomeKind.REJECTED and atomic and rejected:

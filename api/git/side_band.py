@@ -27,7 +27,7 @@ _COLOR = re.compile(r"(\x1b\[[0-9;]*m)")
 
 
 class SideBand:
-    """The response to one push. If the client did not request side-bands (``enabled``), it gets only the plain report."""
+    """The response to one push. If the client did not request side-bands (``enabled``), it receives only the plain report."""
 
     def __init__(self, exchange: GitExchange, *, enabled: bool, quiet: bool) -> None:
         self._exchange = exchange
@@ -57,7 +57,7 @@ class SideBand:
         """Sends pending output, then ``remark`` as hook output, which git shows even in quiet mode, and then the report.
 
         Raises:
-            ClientStalled: the client does not read it.
+            ClientStalled: the client has stopped reading.
         """
         await self.close()
         self._add(remark)

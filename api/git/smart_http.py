@@ -56,7 +56,7 @@ class SmartHttp:
         self._config = config
         self.rate_limiter = RateLimiter(config)
         self.budget = Budget(max(config.fetch_request_bytes_max, config.push_commands_bytes_max), config.connections_max)
-        """The memory budget for requests. SSH shares it, and the rate limiter too."""
+        """The memory budget for requests. SSH shares both this budget and the rate limiter."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = GitExchange(scope, receive, send, self._config)
@@ -125,8 +125,8 @@ class SmartHttp:
     async def _admit(
         self, exchange: GitExchange, scope: Scope, name: RepositoryName, service: str, *, shows: bool = True
     ) -> tuple[RepositoryName, Credential]:
-        """Authorizes the request, and returns the resolved name and the credential. Raises ``AccessRefused``. If ``shows``,
-        the response reveals refs or objects, and the access is logged. The first response of protocol v2 reveals neither."""
+        """Authorizes the request, and returns the resolved name and the credential. Raises ``AccessRefused``. ``shows`` means
+        that the response reveals refs or objects, so the access is logged. Protocol v2's first response reveals neither."""
         access, by = self._service.access, await self._credential(scope)
         name = nearest(access, await access.resolve(name, by), scope)
         who = await admitted(access, by, GIT[service], name, scope, self.rate_limiter)
@@ -160,7 +160,7 @@ class SmartHttp:
             version = _protocol_version(exchange)
 
             async def read() -> Register:
-                """Access is decided again: the client chooses when its request ends, and may have lost the right by then."""
+                """Checks access again: the client chooses when its request ends, and may have lost its permission by then."""
                 await self._service.access.require(await self._credential(scope), GIT[what], name)
                 return await reads.read(self._service, exchange, name, fresh)
 

@@ -24,10 +24,10 @@ from node.service.read.upload_pack import UploadPackRequest
 from node.services import Service
 
 BundleList = Callable[[Register], Awaitable[bytes]]
-"""Makes the answer to ``bundle-uri``."""
+"""Builds the response to ``bundle-uri``."""
 
 THREAD_ABOVE_BYTES = 256 * 1024
-"""A longer request is checked on a thread: 16 MiB of haves take a quarter of a second."""
+"""A longer request is parsed in a thread, because 16 MiB of haves take a quarter of a second."""
 
 
 async def upload_pack(
@@ -115,7 +115,7 @@ async def _send_all(client: FetchAnswer, log_entry: RequestLogEntry, answer: Asy
         log_entry.record(_result_of(error), f"the answer was cut short: {error}" if client.begun else str(error))
         log_entry.alias = "fetch cut short" if client.begun else ""
         if client.begun:
-            return  # leave the response truncated: one that ended normally would look complete to the client
+            return  # leave the response truncated; if it ended normally, it would look complete to the client
         if isinstance(error, FetchFailed) and error.answer:
             await client.write(error.answer)
         elif client.waited:

@@ -44,7 +44,7 @@ ROUTES = (
     Route("POST", "/orgs/{owner}/repos", ANYBODY, repositories.create),  # the service requires admin on the owner
     Route("GET", _ONE, FETCH, repositories.show),
     Route("DELETE", _ONE, ADMIN, repositories.delete),
-    Route("POST", _ONE + "/forks", Needs(Right.READ, On.REPOSITORY), repositories.fork),  # the service requires more
+    Route("POST", _ONE + "/forks", Needs(Right.READ, On.REPOSITORY), repositories.fork),  # the service checks further rights
     Route("GET", _ONE + "/contents", FETCH, partial(contents.read_file, "contents")),
     Route("GET", _ONE + "/contents/{path:path}", FETCH, partial(contents.read_file, "contents")),
     Route("PUT", _ONE + "/contents/{path:path}", WRITE, partial(contents.write_file, "put_file")),
@@ -123,7 +123,7 @@ class GitHubApi:
             raise problem("no-such-path", NOT_OFFERED)
         request = Request({**scope, "method": method, "route": route, "path_params": found.groupdict()}, receive)
         await self._authorizer(request)
-        if method == "POST" and "origin" in request.headers:  # other sites can send other types without a preflight
+        if method == "POST" and "origin" in request.headers:  # cross-site POSTs of other media types need no preflight
             check_media_type(request)
         if any(map(_CONTROL.search, request.query_params.values())):
             raise problem("invalid-request", "The query has a control character.")

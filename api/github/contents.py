@@ -93,7 +93,7 @@ async def log(req: ApiRequest) -> Response:
 
 async def commit(req: ApiRequest) -> Response:
     paging, rev = req.paging(COMMIT_FILES), req.rev(req.parts["rev"])
-    if not rev.oid and "/" in rev.word and req.rev(rev.word.rpartition("/")[0]).oid:  # its statuses, comments and the like
+    if not rev.oid and "/" in rev.word and req.rev(rev.word.rpartition("/")[0]).oid:  # a subresource, such as statuses
         raise problem("no-such-path", NOT_OFFERED)
     result = await req.run("commit", rev, page=paging.page, per_page=paging.size)
     req.link(paging, result.total)

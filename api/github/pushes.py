@@ -1,4 +1,4 @@
-"""Turns what a worker has built into an ordinary push."""
+"""Turns the objects that a worker has built into an ordinary push."""
 
 import asyncio
 import random
@@ -19,7 +19,7 @@ from node.service.write.command import Command
 from node.workers.objects.calls import CallResult
 
 TRIES, PAUSE_S = 12, 0.01
-"""Writes to one ref are serialized on each node. One that loses a race with another node is rebuilt after a random pause."""
+"""Each node serializes its writes to a ref. A write that loses a race with another node is rebuilt after a random pause."""
 HOOK_OUTPUT_MAX = 300
 CHUNK_BYTES = 256 * 1024
 
@@ -39,7 +39,7 @@ def branch_ref(name: str | None) -> RefName | None:
 async def update_ref(
     req: ApiRequest, ref: RefName | None, build: Build, key: Callable[[], str | None] = lambda: None
 ) -> tuple[CallResult, Outcome | None]:
-    """Updates ``ref``, or the default branch, by compare-and-set. The outcome is ``None`` if it already has the new value."""
+    """Updates ``ref`` (or the default branch) by compare-and-set. The outcome is ``None`` if the ref is already up to date."""
     async with req.backend.turns.turn(RepoId(f"{(await req.target()).key} {ref}"), req.client):
         for attempt in range(1, TRIES + 1):
             await req.read_repository()
@@ -57,7 +57,7 @@ async def update_ref(
 
 
 async def write_ref(req: ApiRequest, ref: RefName | None, build: Build) -> CallResult:
-    """Returns only if the write is committed."""
+    """Updates a ref, and raises unless the write is committed."""
     result, outcome = await update_ref(req, ref, build)
     require_committed(req, outcome)
     return result

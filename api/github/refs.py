@@ -124,7 +124,7 @@ def _short(req: ApiRequest, ref: RefName) -> Json:
 
 
 def _protection(req: ApiRequest) -> Callable[[str], bool]:
-    """Whether a rule covers a branch. The default branch always has one."""
+    """Returns a test for whether a protection rule covers a branch. The default branch is always covered."""
     patterns = set() if req.service.access.open else {req.register.head, *req.settings(req.register).protect}
     prefixes = tuple(pattern[:-1] for pattern in patterns if pattern.endswith("*"))
     return lambda ref: ref in patterns or ref.startswith(prefixes)
@@ -140,5 +140,5 @@ async def _page(req: ApiRequest, paging: Paging, wanted: Callable[[str], bool], 
 
 
 def _version(name: str) -> str:
-    """Sorts v1.10 after v1.9."""
+    """Returns a sort key that puts v1.10 after v1.9."""
     return re.sub("[0-9]+", lambda number: number[0].zfill(20), name) + f" {name}"

@@ -145,12 +145,12 @@ class ApiRequest(PageRequest):
 
     @property
     def media(self) -> str:
-        """The variant that ``Accept`` names; empty for plain JSON."""
+        """The media type variant that ``Accept`` requests, or an empty string for plain JSON."""
         found = _MEDIA.search(self.request.headers.get("accept", ""))
         return found[1] if found else ""
 
     def decode_body(self, shape: type[Body]) -> Body:
-        """Decodes a few fields of the body. Workers decode the large ones."""
+        """Decodes a few fields of the body. Workers decode the large fields."""
         try:
             return decoded(self.body, shape)
         except Refused as refused:
@@ -164,7 +164,7 @@ class ApiRequest(PageRequest):
         return Paging(self.number("page", 1, PAGES_MAX), self.number("per_page", 0, max(100, default)) or default)
 
     async def run(self, operation: str, rev: Rev = NO_REV, path: str = "", base: Rev = NO_REV, **more: Any) -> CallResult:
-        """Runs one of ``node.workers.objects.operations``. Raises ``Problem`` if it refuses."""
+        """Runs one of ``node.workers.objects.operations``. Raises ``Problem`` if the operation is refused."""
         call = partial(Call, operation=operation, api_url=self.api_url, web_url=self.web_url, media=self.media, body=self.body)
         login = "" if self.reads else self.login
         result = await run_job(self, partial(call, base=base.word, base_oid=base.oid, login=login, **more), rev, path)

@@ -38,7 +38,7 @@ class Call:
     by: Credential
 
     async def admit(self, right: Right, what: str = "", *, read: bool = False) -> Who:
-        """Authorizes the request. Call it before reading the body or the repository. ``what`` names it in the log."""
+        """Authorizes the request. Call it before reading the body or the repository. ``what`` names the request in the log."""
         access = self.service.access
         who = await admitted(access, self.by, right, self.name, self.scope, self.rate_limiter, read=read)
         self.exchange.client = client_of(access, who, self.scope)
@@ -82,5 +82,5 @@ class Call:
 
 
 def shown(scope: Scope) -> list[str]:
-    """The first ``Authorization`` header. git-lfs sends two if git has one in ``http.extraHeader``, as in most CI jobs."""
+    """Returns the first ``Authorization`` header. git-lfs sends two if ``http.extraHeader`` sets one, as in most CI jobs."""
     return [value.decode("latin-1") for header, value in scope["headers"] if header == b"authorization"][:1]

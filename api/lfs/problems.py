@@ -1,4 +1,4 @@
-"""Maps errors to the problems that git-lfs receives. It prints their ``message``."""
+"""Maps errors to the problems that git-lfs receives. git-lfs prints each problem's ``message``."""
 
 from collections.abc import Mapping
 from dataclasses import replace

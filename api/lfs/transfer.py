@@ -1,4 +1,4 @@
-"""``PUT`` and ``GET objects/SHA256``: the bytes of one file.
+"""``PUT`` and ``GET objects/SHA256``: uploads and downloads one file.
 
 Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/api/basic-transfers.md
 """

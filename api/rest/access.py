@@ -46,16 +46,14 @@ from node.services import Service
 Account = Annotated[str | None, Query(max_length=64, description="Show only changes made by or to this account.")]
 
 LISTS_MAX = 4
-"""How many lists of records are built at once. A caller with few rights makes the node scan all records."""
+"""How many lists of records are built concurrently. For a caller with few rights, the node has to scan all records."""
 PAGE_BYTES_MAX = 1024**2
 
 DAYS = 365
-"""How long an account's token is valid by default. A repository's never expires: pipelines would stop a year later."""
+"""The default lifetime of an account's token. Repository tokens have no default expiry, which would break pipelines."""
 
 
 class _TokenBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    """Body of ``POST /tokens``."""
-
     holder: str = msgspec.field(name="for")
     name: str
     may: Literal["read", "write", "all"] | msgspec.UnsetType = msgspec.UNSET
@@ -237,7 +235,7 @@ class AccessRoutes:
         return answer(shown, headers=headers)
 
     async def _created_ms(self, name: RecordName) -> float:
-        """Returns when the name began to refer to its current repository. An earlier one may have had another owner."""
+        """Returns when the name began to refer to its current repository. An earlier repository may have had another owner."""
         if "/" not in name:
             return 0
         lists = self._service.access.snapshot.lists

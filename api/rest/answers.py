@@ -1,4 +1,4 @@
-"""Writes REST answers: one JSON body, the version and consistency that a read was served with, links to the next page."""
+"""Builds REST responses: the JSON body, the headers for a read's version and consistency, and links to the next page."""
 
 from collections.abc import Mapping
 from urllib.parse import urlencode

@@ -1,7 +1,7 @@
 """Request bodies of the REST API: their size is checked while they arrive, then they are decoded strictly.
 
 git's streaming bodies are not read here (``smart_http`` reads them), and HTTP framing is already checked (``connection``).
-Strict means: one JSON object, UTF-8, the stated media type, no unknown field, no field twice, no NaN. Deep nesting costs
+Strict means: one JSON object, UTF-8, the stated media type, no unknown or duplicate fields, and no NaN. Deep nesting costs
 nothing, because msgspec decodes straight into the expected shape and stops at the first byte that does not fit.
 """
 
@@ -32,8 +32,8 @@ async def read_body(
     """Reads the whole body. ``arrived`` is called with the size of each chunk, and may raise to stop the read.
 
     Raises:
-        Problem: 413 as soon as it is known to be longer than ``bytes_max``, 408 after ``timeout_s``.
-        ClientDisconnect: the client is gone.
+        Problem: 413 as soon as the body is known to be longer than ``bytes_max``, 408 after ``timeout_s``.
+        ClientDisconnect: the client has disconnected.
     """
     declared = request.headers.get("content-length", "")
     if declared.isdecimal() and int(declared[:20]) > bytes_max:
@@ -81,8 +81,8 @@ def decode_json(body: bytes, shape: type[T]) -> T:
     """
     try:
         decoded = msgspec.json.decode(body, type=shape)
-        # If a field is given twice, msgspec takes the last value and others the first. Such a body is refused, so that the
-        # difference cannot be exploited.
+        # If a field is given twice, msgspec takes the last value, but other parsers take the first. Such a body is refused, so
+        # that the difference cannot be exploited.
         json.loads(body, object_pairs_hook=_refuse_twice)
     except msgspec.ValidationError as error:
         raise problem("invalid-request", f"The JSON body is not valid: {error}.") from error

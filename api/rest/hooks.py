@@ -27,8 +27,6 @@ HookPath = Annotated[str, Path(description="The hook's name.", examples=["ci"])]
 
 
 class _HookBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    """Body of ``POST /hooks``."""
-
     name: str
     url: str
     repos: Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=PATTERNS_MAX)]

@@ -1,4 +1,4 @@
-"""``Idempotency-Key``: the same key and content gets the original answer, the same key with other content is refused.
+"""``Idempotency-Key``: a retry with the same content gets the original response. Reusing a key for other content is refused.
 
 The original answer comes from history: a change stores its request's key, so every node recognizes a retry, indefinitely and
 across restarts (``NameService`` looks it up). History is kept per repository, so it cannot show that a key was
@@ -45,7 +45,7 @@ class KeyMemory:
 
 
 def check_outcome(key: str | None, content: Content, outcome: Outcome) -> None:
-    """Raises ``Problem`` (422) if the change that history has for ``key`` came from a different request."""
+    """Raises ``Problem`` (422) if the change recorded in history under ``key`` came from a different request."""
     if key is None or outcome.change is None:
         return
     asked = [request for request in outcome.change.requests if request.key == key]

@@ -1,4 +1,4 @@
-"""The OpenAPI document: FastAPI's description of the routes, completed, with an example for every answer.
+"""The OpenAPI document: FastAPI's description of the routes, plus the missing parts and an example for every response.
 
 ``docs/generate_openapi.py`` writes it to ``docs/openapi.json``, and a test compares the two.
 """
@@ -159,7 +159,7 @@ def document(app: FastAPI) -> dict[str, Any]:
 
 
 def _restore_examples(made: dict[str, Any]) -> None:
-    """Restores the nulls that FastAPI drops from examples, where they are meaningful."""
+    """Restores the nulls that FastAPI drops from examples, because they are meaningful there."""
     models: list[type[BaseModel]] = [ProblemDocument, *BaseModel.__subclasses__(), *CommittedChange.__subclasses__()]
     examples = {
         model.__name__: model.model_config.get("json_schema_extra")

@@ -101,11 +101,11 @@ class OutpostRoutes:
             )
 
     async def index(self, name: Name) -> Response:
-        """List a repository's outposts as this node knows them. This also works while the node is cut off."""
+        """List a repository's outposts according to this node. This also works while the node is cut off."""
         return self._of(name)
 
     async def configure(self, request: Request, name: Name, region: Region) -> Response:
-        """Add an outpost, or change its settings. Clients use a new one as soon as its state is active."""
+        """Add an outpost, or change its settings. Clients use a new outpost as soon as its state is active."""
         asked = await read_json(request, _Settings, self._config)
         await self._service.outposts.configure(
             name, region, by=by(request), writes=asked.writes or None, policy=asked.policy or None
@@ -113,9 +113,9 @@ class OutpostRoutes:
         return self._of(name)
 
     async def remove(self, request: Request, name: Name, region: Region, accept_loss: AcceptLoss = False) -> Response:
-        """Begin to remove an outpost. It stops accepting pushes, and is removed once it has sent them all home.
+        """Start removing an outpost. It stops accepting pushes, and is removed once its pushes have reached the home region.
 
-        With accept_loss, the outpost's own id may stand for the repository's name."""
+        With accept_loss, the outpost's own id may be given instead of the repository's name."""
         await self._service.outposts.remove(name, region, by=by(request), accept_loss=accept_loss)
         if (home := self._service.access.snapshot.lists.home_id(name.key)) != name.key:
             return answer(OutpostPage(outposts=_shown(self._service.outposts.of(home)), next=None))

@@ -63,8 +63,8 @@ MinVersionHeader = Annotated[
 
 
 async def freshness(request: Request, consistency: ConsistencyHeader = None, min_version: MinVersionHeader = None) -> Freshness:
-    """Parses the headers of a read; ``Problem`` (400) if they are invalid. Both are read from the request itself, where a
-    repeated header is visible. The parameters exist only for the documentation."""
+    """Parses the headers of a read, and raises ``Problem`` (400) if they are invalid. Both are read from the request itself,
+    where a repeated header is visible. The parameters exist only for the documentation."""
     given = request.headers.getlist
     return freshness_of(given(CONSISTENCY_HEADER), given(MIN_VERSION_HEADER), request.app.state.config)
 
@@ -89,7 +89,7 @@ KeyHeader = Annotated[
 
 
 def key_of(request: Request) -> str | None:
-    """The request's ``Idempotency-Key``; raises ``Problem`` (422) for a malformed or second one."""
+    """Returns the request's ``Idempotency-Key``. Raises ``Problem`` (422) if it is malformed or repeated."""
     given = request.headers.getlist("idempotency-key")
     if not given:
         return None
@@ -119,7 +119,7 @@ def write_cursor(text: str) -> str:
 
 
 def read_cursor(cursor: str | None) -> str:
-    """The text that was passed to ``write_cursor``, or the empty string. Raises ``Problem`` (422) for anything else."""
+    """Returns the text that was passed to ``write_cursor``, or an empty string. An invalid cursor raises ``Problem`` (422)."""
     if cursor is None:
         return ""
     try:

@@ -20,7 +20,7 @@ Owner = Annotated[str, Path(description="An account or a group.", examples=["ali
 
 
 class Quota(BaseModel):
-    """How much a repository, or all repositories of an owner, store and may store."""
+    """The storage used and the storage allowed, for one repository or for all repositories of an owner."""
 
     model_config = example({"name": "alice/project", "used_bytes": 48_211, "quota_bytes": 1_073_741_824})
     name: str
@@ -50,7 +50,7 @@ class QuotaRoutes:
         return answer(Quota(name=str(name), used_bytes=used, quota_bytes=limit))
 
     async def of_owner(self, request: Request, owner: Owner) -> Response:
-        """The usage and quota of an account or a group, for that account or the group's members."""
+        """The usage and quota of an account or a group. The account itself or the group's members may read them."""
         name = check_owner(owner)
         await self._service.access.require(by(request), Right.READ, name)
         used, limit = await self._service.quotas.usage(name)

@@ -67,10 +67,10 @@ from node.service.repositories.fork import Forked
 from node.services import Service
 
 LISTS_MAX = 4
-"""How many lists are built at once. A caller with few rights makes the node scan all repositories."""
+"""How many lists are built concurrently. For a caller with few rights, the node has to scan all repositories."""
 
 REFS_INLINE_MAX = 5_000
-"""More refs than this are sorted in a thread."""
+"""If there are more refs than this, they are sorted in a thread."""
 
 Permanent = Annotated[Literal["true", "false"], Query(description="Bypass the trash.")]
 
@@ -199,7 +199,7 @@ class RepositoryRoutes:
     # ------------------------------------------------------------ writes
 
     async def create(self, request: Request, idempotency_key: KeyHeader = None) -> Response:
-        """Create a repository, or with ``from`` a fork. Responds once a quorum of nodes has it on disk."""
+        """Create a repository, or a fork if ``from`` is given. Responds once a quorum of nodes has it on disk."""
         key = key_of(request)
         asked = await read_json(request, CreateRepository, self._config)
         restoring = (key or "").startswith(RESTORE_KEY_PREFIX) and is_admin(self._service.access, request)
@@ -327,13 +327,13 @@ class RepositoryRoutes:
             return await self._readable(who, after, count)
 
     async def _readable(self, who: Who, after: str, count: int) -> list[Register]:
-        """Returns the next repositories that the caller may read. The others are skipped here, because the cursor of a page
-        that ended at one of them would reveal its name."""
+        """Returns the next repositories that the caller may read. The others are skipped here, because if a page ended at one
+        of them, its cursor would reveal that repository's name."""
 
         def readable(repository: RepoId) -> bool:
             access = self._service.access
             if repository == REGISTER.key and access.open and access.snapshot.lists.enabled:
-                return False  # clients of an open cluster expect only what they have created
+                return False  # clients of an open cluster expect only the repositories that they have created
             return right_of(access.snapshot, who, repository) >= Right.FETCH
 
         found: list[Register] = []
@@ -377,7 +377,7 @@ class RepositoryRoutes:
         cursor: Cursor = None,
         limit: Limit = 100,
     ) -> Response:
-        """Refs in the order of their names. Pages of one listing may show different versions; each states its own."""
+        """Refs in the order of their names. Pages of one listing may show different versions; each page states its version."""
         after = read_cursor(cursor)
         register = await self._read(request, name, fresh)
         if len(register.refs) > REFS_INLINE_MAX:
@@ -434,7 +434,7 @@ class RepositoryRoutes:
     ) -> Response:
         """Committed changes with their certificates, oldest first."""
         register = await self._read(request, name, fresh)
-        # The journal may be one change ahead of the applied value. An answer shows its own version and nothing later.
+        # The journal may be one change ahead of the applied state. A response shows no change later than its own version.
         entries = [
             entry
             for entry in await self._service.inspector.history(

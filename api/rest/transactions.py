@@ -57,8 +57,8 @@ class TransactionRoutes:
         )
 
     async def show(self, request: Request, transaction_id: TxnPath, repo: RepoQuery = None, base: BaseQuery = None) -> Response:
-        """Outcome, votes with their reasons, and where the time went. With ``repo`` and ``base``, as in the address that comes
-        with an unknown outcome, any node reports the outcome even if no record is left."""
+        """Show the outcome, the votes with their reasons, and the timings. If ``repo`` and ``base`` are given, as in the URL
+        that comes with an unknown outcome, any node can report the outcome even if no record is left."""
         admin = is_admin(self._service.access, request)
         record = await find(self._service, by(request), check_txn_id(transaction_id), base_of(repo, base), admin=admin)
         if record is None:

@@ -76,7 +76,7 @@ class UndoRoutes:
         )
 
     async def restore(self, request: Request, name: Name) -> Response:
-        """Give a ref a former value. This is a push: protection, pre_receive and webhooks apply."""
+        """Restore a ref to an earlier value. This is a push: protection, pre_receive and webhooks apply."""
         asked = await read_json(request, RestoreRef, self._config)
         update = RefUpdate(RefName(asked.ref), ZERO_OID if asked.expected is None else Oid(asked.expected), Oid(asked.to))
         await self._service.reads.read(name, Consistency.LINEARIZABLE, client=self._client(request))

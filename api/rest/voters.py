@@ -1,4 +1,4 @@
-"""``GET /repos/{owner}/{repo}/voters``: which nodes store a repository. Any node answers it itself."""
+"""``GET /repos/{owner}/{repo}/voters``: which nodes store a repository. Any node can answer without forwarding."""
 
 from fastapi import APIRouter, Depends, Response
 from pydantic import BaseModel, Field
@@ -50,7 +50,7 @@ class VoterRoutes:
         )
 
     async def show(self, name: Name) -> Response:
-        """The nodes that store the repository and vote on it, and those that it is moving to."""
+        """The nodes that store the repository and vote on it, and the nodes that it is moving to."""
         location, target, read_replicas = await self._service.directory.where(name)
         voters = location.voters.nodes
         shown = Voters(

@@ -1,12 +1,12 @@
 """Wraps a client's socket transport, to add a lingering close and deadlines for closing and writing.
 
-asyncio's transport has three behaviors that a public server cannot afford. ``close`` with unread input in the kernel makes TCP
-send a reset, which destroys the response in flight (RFC 9112, 9.6 asks servers to linger). ``close`` with unsent output waits
-for the client forever, and so does a paused write. This wrapper keeps a deadline for each. One periodic scan of all connections
-(``connection.Connections``) calls ``overdue``, so that no timer has to be created or cancelled per request.
+asyncio's transport has three behaviors that a public server cannot afford. If unread input is in the kernel, ``close`` makes
+TCP send a reset, which destroys the response in flight (RFC 9112, 9.6 asks servers to linger). If there is unsent output,
+``close`` waits for the client forever, and so does a paused write. This wrapper keeps a deadline for each. One periodic scan of
+all connections (``connection.Connections``) calls ``overdue``, so that no timer has to be created or cancelled per request.
 
-It also corks output. uvicorn writes a response's head and body separately, which costs two system calls, two packets without
-Nagle's delay, and two wakeups of a waiting client (measured as a quarter of the time of a query between nodes).
+It also corks output. uvicorn writes a response's head and body separately, which costs two system calls, two packets (Nagle's
+algorithm is off), and two wakeups of a waiting client (measured as a quarter of the time of a query between nodes).
 """
 
 import asyncio
@@ -74,7 +74,7 @@ class ClientTransport(asyncio.Transport):
             self._corked = bytes(data)
         else:
             head, self._corked = self._corked, None
-            # Not writelines: seen on Python 3.12.1 and 3.13.0 to leave a dead socket registered with the loop.
+            # Avoid writelines: on Python 3.12.1 and 3.13.0 it was seen to leave a dead socket registered with the loop.
             self._inner.write(b"".join((head, data)))
 
     def drop(self, size: int) -> None:

@@ -36,20 +36,20 @@ from node.common.counts import Load
 from node.common.platform.system import TCP_NOTSENT_LOWAT
 
 PLUG_BYTES = 16 * 1024
-"""How much of a file goes through an ordinary write between sendfile calls, so that asyncio signals when there is room."""
+"""How many bytes of a file are sent by an ordinary write between sendfile calls, so that asyncio signals when there is room."""
 TLS_PLUG_BYTES = 128 * 1024
 """The size of each write over TLS, where the whole file is sent with ordinary writes."""
 
 UNSENT_BYTES = 64 * 1024
 """How much unsent data the kernel may buffer before the socket stops being writable. By default it accepts up to 4 MB, and
-wants more only after a third is sent, so a legitimate reader at 64 KiB/s would appear stalled for 20 s."""
+becomes writable again only after a third is sent, so a legitimate reader at 64 KiB/s would appear stalled for 20 s."""
 
 RELAYED = "relayed"
 """Set in a request's ``state`` when another node serves it, and this one only passes it on."""
 
 _PEERS_PATH = "/replicate/"
 _FOR_CLIENTS = ("/replicate/forward/", "/replicate/delegate")
-"""The requests by which a peer makes this node serve a client."""
+"""The paths on which a peer asks this node to serve a client."""
 
 
 class ConnectionPhase(Enum):
@@ -75,7 +75,7 @@ class Connections:
         self.request_log = request_log or RequestLog()
         self.refused = 0
         self.draining = False
-        """The node is stopping: a client's connection is closed after its next answer."""
+        """Whether the node is stopping. If so, a client's connection is closed after its next response."""
         self.leaving: set[Connection] = set()
         """Connections that are still being sent their refusal. They take up no slot."""
         self.served: set[Any] = set()
@@ -103,13 +103,13 @@ class Connections:
         return len(self.served) > self.limits.connections_max * self.limits.crowded_share
 
     def sweep(self, now: float) -> None:
-        """End the connections that are overdue; called at least once a second."""
+        """Closes the connections that are overdue. It is called at least once a second."""
         crowded = self.crowded
         for connection in (*self.served, *self.leaving):
             connection.check(now, crowded)
 
     def release(self, connection: "Connection") -> bool:
-        """Frees a refused client's slot at once. Returns False if too many are lingering to let it read its refusal."""
+        """Frees a refused client's slot at once. Returns False if it may not linger, because too many others already do."""
         self.served.discard(connection)
         if len(self.leaving) >= self.limits.leaving_max:
             return False
@@ -159,8 +159,8 @@ class Connection(HttpToolsProtocol):
     # ------------------------------------------------------------ the socket's events
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        # asyncio does this only for sockets made with IPPROTO_TCP, which socket.create_server's are not. Without it every
-        # answer of two writes waits 40 ms for the client's delayed acknowledgement.
+        # asyncio sets this option only on sockets created with IPPROTO_TCP, which socket.create_server omits. Without it, every
+        # response that takes two writes waits 40 ms for the client's delayed acknowledgement.
         connected = transport.get_extra_info("socket")
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connected.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
@@ -252,7 +252,7 @@ class Connection(HttpToolsProtocol):
             raise self._refusing("bad-framing", flaw)
         if self._encrypted:
             self.scope["extensions"] = {"mutual_tls": {}} if self.transport.get_extra_info("mutual_tls") else {}
-        # The answer's task starts at the next turn of the loop; by then the phase may be ANSWER already.
+        # The response task starts in the next event loop iteration; by then the phase may already be ANSWER.
         super().on_headers_complete()
         self._enter(ConnectionPhase.BODY)
 
@@ -267,7 +267,7 @@ class Connection(HttpToolsProtocol):
 
     def on_response_complete(self) -> None:
         if self._phase is not ConnectionPhase.ANSWER:
-            # The rest of the body is not wanted. The connection was closed with the answer, and lingers.
+            # The rest of the body is not needed. The connection was closed after the response, and is lingering.
             self._phase = ConnectionPhase.DISCARDING
             self._leave()
         super().on_response_complete()
@@ -308,7 +308,7 @@ class Connection(HttpToolsProtocol):
             task = asyncio.current_task()
             if task is None or not task.cancelling():
                 raise
-            # The server stops, and the task ends here. uvicorn would log a traceback, and answer 500 for an unknown outcome.
+            # The server is stopping, so end the task here. uvicorn would log a traceback, and send 500 for an unknown outcome.
             self.cycle.disconnected = True
             self.transport.abort()
 
@@ -340,7 +340,7 @@ class Connection(HttpToolsProtocol):
             self.transport.write(frame + plug)
             at, frame, begun = at + len(plug), b"", True
         if chunked:
-            self.transport.cork()  # the end of the chunk goes with what follows
+            self.transport.cork()  # send the chunk's terminator together with the next write
             self.transport.write(b"\r\n")
 
     # ------------------------------------------------------------ refusals
@@ -432,7 +432,7 @@ class Connection(HttpToolsProtocol):
 
     @property
     def needs_peers(self) -> bool:
-        """Whether it has a request for which peers may have to connect to this node, to fetch a pack or to vote."""
+        """Whether its current request may need peers to connect to this node, to fetch a pack or to vote."""
         cycle = self.cycle
         if cycle is None or cycle.response_complete:
             return False
@@ -440,7 +440,7 @@ class Connection(HttpToolsProtocol):
 
     @property
     def expects_request(self) -> bool:
-        """Whether a request is on its way. A client retries one that a kept-alive connection drops, but not a first one."""
+        """Whether a request is on its way. Clients retry a dropped request on a reused connection, but not on a new one."""
         waits = self._phase is ConnectionPhase.HEAD or (self._phase is ConnectionPhase.IDLE and self.cycle is None)
         return waits and self.loop.time() - self._since < self._limits.first_request_s
 

@@ -11,12 +11,12 @@ from node.config import Config
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Bounds of one listening socket. Times in seconds."""
+    """The limits of one listening socket. Times are in seconds."""
 
     connections_max: int = 512
     """Connections served at once. Further ones get a 503 and are closed."""
     crowded_share: float = 0.5
-    """Above this share of ``connections_max``, clients get only ``crowded_patience_s`` to send their headers."""
+    """Once this fraction of ``connections_max`` is exceeded, clients get only ``crowded_patience_s`` to send their headers."""
     crowded_patience_s: float = 2.0
     leaving_max: int = 128
     """How many refused connections may linger to receive their error. Further ones are reset."""
@@ -26,7 +26,7 @@ class Limits:
     keep_alive_s: float = 30.0
     """The idle timeout. It exceeds aiohttp's 15 s, so that a peer's pool never reuses a socket that is closing."""
     body_stall_s: float = 30.0
-    """Time spent waiting for a request body in which at least ``body_bytes_min`` must arrive (``Config.body_timeout_s``)."""
+    """The waiting time within which at least ``body_bytes_min`` of a request body must arrive (``Config.body_timeout_s``)."""
     body_bytes_min: int = 1024
     write_stall_s: float = 30.0
     """The time in which a client must read at least ``write_bytes_min`` of the data buffered for it."""
@@ -38,11 +38,11 @@ class Limits:
     header_count_max: int = 100
     target_bytes_max: int = 8 * 1024
     chunk_overhead_max: int = 64 * 1024
-    """Bytes of chunk sizes, extensions and trailers allowed beyond sixteen for each byte of body."""
+    """Chunk sizes, extensions and trailers may take up this many bytes, plus sixteen for each byte of the body."""
     drain_s: int = 10
-    """At SIGTERM: how long requests under way may take to finish. Those that arrive meanwhile get at least as long."""
+    """How long running requests may take to finish after SIGTERM. Requests that arrive meanwhile get at least as long."""
     first_request_s: float = 1.0
-    """At SIGTERM: how long a connection that has just been made may take to send its request."""
+    """How long a newly opened connection may take to send its request after SIGTERM."""
 
     @classmethod
     def of(cls, config: Config) -> "Limits":

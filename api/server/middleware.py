@@ -46,8 +46,8 @@ _HEADER = b"x-request-id"
 
 
 class RequestMiddleware:
-    """Wraps one application. If ``rest``, the node's configuration, is given, the application serves only JSON, and requests
-    are rejected if they do not accept JSON or have an unknown ``Host``."""
+    """Wraps one application. ``rest`` is the node's configuration. If it is given, the application serves only JSON, and
+    requests are rejected if they do not accept JSON or have an unknown ``Host``."""
 
     def __init__(
         self,
@@ -179,7 +179,7 @@ def check_path(scope: Scope) -> None:
 
 
 def check_accept(scope: Scope) -> None:
-    """Raises ``Problem`` (406) if the client wants no JSON at all."""
+    """Raises ``Problem`` (406) if the client does not accept JSON."""
     given = [value.decode("latin-1") for name, value in scope["headers"] if name == b"accept"]
     ranges = [part for value in given for part in value.split(",") if part.strip()]
     if ranges and not any(_accepts_json(part) for part in ranges):

@@ -6,7 +6,7 @@ signals instead, and ``serve`` simply returns.
 
 Clients and peers share one port, and a push cannot finish unless peers can connect to fetch its pack. So draining has two
 steps. First the port stays open until no request needs it. A client that connects meanwhile is served, because a load balancer
-retries only connections that were never made. Then the port closes, and the remaining requests finish.
+retries only connections that were never established. Then the port closes, and the remaining requests finish.
 """
 
 import asyncio
@@ -52,9 +52,9 @@ async def serve(
     stop: asyncio.Event | None = None,
     cut: asyncio.Event | None = None,
 ) -> bool:
-    """Serves until SIGTERM, SIGINT or ``stop``, then drains. Setting ``cut`` stops it without waiting for requests. Returns
-    whether a signal was received at any point. Uses TLS if there is a ``certificate``. ``busy`` returns whether work that came
-    through another port needs this one to stay open.
+    """Serves until SIGTERM, SIGINT or ``stop``, then drains. Setting ``cut`` stops the server without waiting for requests.
+    Returns whether a signal was received at any point. Uses TLS if there is a ``certificate``. ``busy`` returns whether work
+    that arrived through another port needs this port to stay open.
 
     Raises:
         OSError: the address cannot be listened on.
@@ -79,7 +79,7 @@ async def serve(
 
 
 def listen(host: str, port: int) -> socket.socket:
-    """A listening TCP socket; ``port`` 0 takes a free one."""
+    """Returns a listening TCP socket. If ``port`` is 0, a free port is chosen."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     return socket.create_server((host, port), family=family, backlog=BACKLOG)
 
@@ -202,11 +202,11 @@ class FrontServer(uvicorn.Server):
             task.cancel()
 
     async def _close_port(self, listeners: Sequence[socket.socket]) -> None:
-        """Closes the port after accepting its backlog. Closing would reset those connections, which clients consider open."""
+        """Closes the port after accepting its backlog. Otherwise connections that clients consider open would be reset."""
         loop, accepted = asyncio.get_running_loop(), []
         for listener in listeners:
             loop.remove_reader(listener)
-        await asyncio.sleep(IDLE_POLL_S)  # asyncio drops what it has accepted if its server closes before it is set up
+        await asyncio.sleep(IDLE_POLL_S)  # asyncio drops accepted connections if the server closes before they are set up
         for listener in listeners:
             with contextlib.suppress(OSError):
                 for _ in range(BACKLOG):

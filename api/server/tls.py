@@ -1,4 +1,4 @@
-"""A TLS layer between a client's socket and its ``Connection``: a protocol to the socket, and a transport to the connection.
+"""A TLS layer between a client's socket and its ``Connection``. It is the socket's protocol and the connection's transport.
 
 asyncio's own TLS is not used. It reveals a connection only after the handshake, so a client that never finishes one would evade
 the connection limit and all deadlines. It also hides the amount of unsent output, which distinguishes a slow reader from a
@@ -19,7 +19,7 @@ HANDSHAKE_RECORD = 22
 RECORD_BYTES_MAX = 16 * 1024
 """The maximum payload of one TLS record."""
 UNREAD_BYTES_MAX = 1024**2
-"""A client can trigger TLS-level replies (KeyUpdate). One that does so while this much output is unread is disconnected."""
+"""A client that triggers TLS-level replies (KeyUpdate) while this much output is unread is disconnected."""
 
 log = structlog.get_logger(__name__)
 
@@ -41,11 +41,11 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         self._established = False
         """Whether the handshake is complete."""
         self._early = bytearray()
-        """Output that was written before the handshake completed, which is an error response."""
+        """Output that was written before the handshake completed. This can only be an error response."""
         self._ending = False
         """Whether ``write_eof`` was called."""
         self._open_after_eof: bool | None = None
-        """``None`` until the client's input ends; then whether the connection stays open for the response."""
+        """Whether the connection stays open for the response after the client's input has ended. Until then it is ``None``."""
 
     # ------------------------------------------------------------ the socket's events
 
@@ -90,9 +90,9 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
     # ------------------------------------------------------------ TLS
 
     def _choose_context(self, peers: PeerTls, data: bytes) -> bool:
-        """Requires a node's certificate if the first record offers the nodes' protocol. False until that record is complete.
+        """Requires a node certificate if the first record offers the peer protocol. Returns False while it is incomplete.
 
-        ``ssl`` cannot start to require certificates in mid-handshake. A client that is misjudged here gains nothing by it.
+        ``ssl`` cannot start to require certificates in mid-handshake. A client that is misjudged here gains no advantage.
         """
         self._hello += data
         if self._hello[0] == HANDSHAKE_RECORD and len(self._hello) < 5 + int.from_bytes(self._hello[3:5]):

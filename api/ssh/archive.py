@@ -1,4 +1,4 @@
-"""Serves ``git archive --remote``. Git resolves only ref names for it, and options that read local files are rejected."""
+"""Serves ``git archive --remote``. Git accepts only ref names as revisions, and options that read local files are rejected."""
 
 import re
 from contextlib import aclosing

@@ -59,7 +59,7 @@ class Call:
 
     @asynccontextmanager
     async def request(self, route: str, *, pack: bool = False, shows: bool = True) -> AsyncIterator[GitExchange]:
-        """Authorizes and logs each request anew (S2). ``shows`` means that the response has refs or objects, which is audited.
+        """Authorizes and logs each request anew (S2). ``shows`` marks a response with refs or objects, which is audited.
 
         Raises:
             Failed: for every refusal.
@@ -99,7 +99,7 @@ class Call:
             ssh_context.request_log.end(log_entry, scope)
 
     async def read(self, exchange: GitExchange) -> Register:
-        """Rechecks access, then reads. The client decides when its request ends, and may have lost the right by then."""
+        """Rechecks access, then reads. The client decides when its request ends, and may have lost its permission by then."""
         await self.check()
         return await reads.read(self.ssh_context.service, exchange, self.name, self.fresh)
 

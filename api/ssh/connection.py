@@ -20,7 +20,7 @@ IDLE_S = 60.0
 NEXT_COMMAND_S = 1.0
 """How long a stopping node waits for a connection's first command, or for its client to leave after the last one."""
 TRIES = 3
-"""Attempts to reach a majority before disconnecting, which would make the user type the passphrase again."""
+"""How many times to try to reach a majority before disconnecting. A disconnect makes the user retype the passphrase."""
 
 _CROWDED = "this node has too many SSH connections: try again in a moment, or ask another node"
 
@@ -48,7 +48,7 @@ class SshConnection:
 
     @property
     def busy(self) -> bool:
-        """Whether closing it would fail a command. A client that is still packing its push counts."""
+        """Whether closing the connection would fail a command. This includes a push whose client is still building its pack."""
         if self._idle_since is None or len(self._running):
             return True
         return asyncio.get_running_loop().time() - self._idle_since < NEXT_COMMAND_S
@@ -58,7 +58,7 @@ class SshConnection:
         try:
             await self._serve_client(admit)
             self._line.shutdown(socket.SHUT_RDWR)
-            await self._running.finished()  # a push that is complete goes on without its client
+            await self._running.finished()  # a fully received push continues without its client
         finally:
             await self._running.end()
 
@@ -95,8 +95,9 @@ class SshConnection:
                     raise _Ended
 
     async def _known(self, fingerprint: str) -> Known:
-        """Looks up an offered key. An expired one signs in, so that its commands can explain. An unsure node never refuses, or
-        users would create new keys. Agents offer many keys, so only the first unknown one queries a majority."""
+        """Looks up an offered key. An expired key may sign in, so that its commands can report the expiry. A node with
+        unconfirmed records never rejects a key, or users would create new ones. Agents offer many keys, so only the first
+        unknown key triggers a query to a majority."""
         access = self._access
         if not access.known or (fingerprint not in access.snapshot.keys and not self._refreshed):
             self._refreshed = True

@@ -1,4 +1,4 @@
-"""A bounded number of connections, shared fairly: when all slots are taken, the client with the most gives up its oldest."""
+"""Limits connections and shares them fairly. When all slots are taken, the client with the most slots loses its oldest one."""
 
 from ipaddress import IPv6Address, ip_address, ip_network
 from math import inf

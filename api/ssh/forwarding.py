@@ -31,7 +31,7 @@ DATA, END, PADDING = b"\x01", b"\x02", b"\x03"
 """``END`` closes the command's input, or carries its exit status."""
 DATA_BYTES_MAX = 32 * 1024
 PADDING_BYTES, PADDING_S = 1024, 5.0
-"""A client may be silent for hours (S6), but the voter's server drops a request body that stalls."""
+"""Padding is needed because a client may be silent for hours (S6), but the voter's server drops a request body that stalls."""
 _UNLIMITED = 2**62
 """The command limits its own input."""
 
@@ -103,7 +103,7 @@ async def _packets(pieces: AsyncIterator[bytes]) -> AsyncIterator[tuple[bytes, b
 
 
 class ForwardedCommands:
-    """The voter's side, an ASGI application. It takes the place of a connection's process."""
+    """The voter's side, an ASGI application. It takes the place of the process that handles an SSH connection."""
 
     def __init__(self, ssh_context: SshContext, upstream: Upstream, execute: Execute) -> None:
         self._ssh_context = ssh_context
@@ -126,7 +126,7 @@ class ForwardedCommands:
             await send({"type": "http.response.start", "status": HTTPStatus.OK, "headers": headers})
             status = await self._run(context, txn, _chain(first, pieces), send)
             await send({"type": "http.response.body", "body": _frame(END + msgspec.json.encode(status)), "more_body": True})
-            with suppress(TimeoutError):  # let the peer close first: a reset could discard what it has not read yet
+            with suppress(TimeoutError):  # let the peer close first: a reset could discard data that it has not read yet
                 async with asyncio.timeout(DELIVERY_S):
                     while (await receive())["type"] != "http.disconnect":
                         pass

@@ -27,7 +27,7 @@ from node.ssh.fork_server import ForkServer
 SIGNING_IN_MAX = 100
 """High enough for legitimate bursts, such as ``git submodule update --jobs 32``."""
 SIGN_IN_SURE_S = 10.0
-"""After this time, a newer connection from the same address may evict one. Clients behind a balancer share an address."""
+"""A connection that is older than this may be evicted by a new one from the same address, which a load balancer may share."""
 SIGNED_IN_MAX = 128
 
 POLL_S, CLOSED_POLL_S = 1.0, 0.1
@@ -37,7 +37,7 @@ log = structlog.get_logger(__name__)
 
 
 class SshListener:
-    """Runs the SSH port if there are ``host_keys``. ``serves`` says if the node serves reads; ``report`` gets the state."""
+    """Runs the SSH port if ``host_keys`` exist. ``serves`` tests whether reads are served; ``report`` receives the state."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class SshListener:
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[None]:
-        """Raises ``OSError`` if another program has the port."""
+        """Raises ``OSError`` if another program is using the port."""
         if self._host_keys is not None:
             try:
                 listen(*self._address).close()
@@ -92,7 +92,7 @@ class SshListener:
         self._close()
 
     def busy(self) -> bool:
-        """Whether a client is signing in or has a command."""
+        """Whether a client is signing in or running a command."""
         return any(connection.busy for connection in self._open)
 
     # ------------------------------------------------------------ the port
@@ -152,13 +152,13 @@ class SshListener:
                     self._connections.spawn(connection.run(self._admit)).add_done_callback(partial(self._left, connection))
         except (BlockingIOError, ConnectionError):
             self._signing_in.refused += 1
-        except OSError as error:  # no descriptors: the listener would stay readable for ever
+        except OSError as error:  # out of file descriptors: the listener would stay readable forever
             if self._failures.admits():
                 log.warning("ssh connection refused", reason=str(error))
             self._close()
 
     def _admit(self, connection: SshConnection, client: str) -> bool:
-        """Moves a connection that has signed in to the other limiter. Returns False if there is no room."""
+        """Moves a connection that has signed in to the limiter for signed-in clients. Returns False if there is no room."""
         self._signing_in.leave(connection)
         if not self._signed_in.make_room(client):
             return False

@@ -23,10 +23,10 @@ from node.service.read.upload_pack import UploadPackRequest
 
 NAK = pkt(b"NAK\n")
 CHECK_SHARE = 8
-"""git is called once 1/CHECK_SHARE of all haves are new. Clients send 32 per round, and a process per round would cost too much
-if they have 100,000 commits that this node lacks. So a have may be acknowledged in a later round."""
+"""git is called whenever unchecked haves reach 1/CHECK_SHARE of all haves. Clients send 32 per round, and a process per round
+would cost too much if a client has 100,000 commits that this node lacks. So a have may be acknowledged in a later round."""
 HAVES_MAX = 4096
-"""The limit on unchecked haves, and on common ones. Further haves are ignored, which only makes the pack larger."""
+"""The limit on unchecked haves, and also on common haves. Further haves are ignored, which only makes the pack larger."""
 
 _HAVE = re.compile(rb"have [0-9a-f]{40}")
 
@@ -76,7 +76,7 @@ class _Negotiation:
             self._haves += 1
             return
         if not self._wants:
-            words = [word for word in line.split(b" ") if word != b"no-done"]  # with it, git would send the pack too early
+            words = [word for word in line.split(b" ") if word != b"no-done"]  # no-done makes git send the pack too early
             self._acknowledges, line = not {b"multi_ack", b"multi_ack_detailed"}.isdisjoint(words), b" ".join(words)
         self.deepens |= line.startswith((b"deepen ", b"deepen-since ", b"deepen-not "))
         self._wants += pkt(line)

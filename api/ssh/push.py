@@ -32,7 +32,7 @@ async def push(call: Call) -> None:
             return
         if request.sends_pack:
             await channel.more(PACKING_S)
-        channel.when_gone = None  # a truncated pack ends the push; a complete one is still decided, and the outcome logged
+        channel.when_gone = None  # a truncated pack ends the push; with a complete pack it continues, and its outcome is logged
         async with call.request("push", pack=request.sends_pack) as exchange:
             await reads.find(service, exchange, call.name)
             async with aclosing(exchange.body.pieces(config.pack_bytes_max, "the pack")) as pack:

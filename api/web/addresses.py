@@ -1,6 +1,6 @@
 """The web UI's routes, each with its required permission and its handler. Paths that are not in this table are not served.
 
-``Right.READ`` requires sign-in even for a public repository, because crawlers visit every line of every commit that is open.
+``Right.READ`` requires sign-in even for a public repository, because crawlers visit every line of every commit they can see.
 """
 
 import re
@@ -19,7 +19,7 @@ Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
 FETCH, READ, ADMIN = (Needs(right, On.REPOSITORY) for right in (Right.FETCH, Right.READ, Right.ADMIN))
 WRITE = Needs(Right.WRITE, On.REPOSITORY)
 VISITOR = Needs(Right.NONE, On.SELF)
-"""Needs no sign-in, but the node must know the access rights. An ``EVERYBODY`` page is served even if it does not."""
+"""Needs no sign-in, but the node needs up-to-date access records. An ``EVERYBODY`` page is served even without them."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -69,7 +69,7 @@ class Web:
             if req.stale_cookie:
                 answer.set_cookie(
                     sign_in.COOKIE, max_age=0, path=req.root or "/", httponly=True
-                )  # no expiry date, so that all 404s stay identical
+                )  # omit the expiry date, so that all 404s stay identical
         await answer(scope, receive, send)
 
     async def _answer(self, req: PageRequest) -> Page | ASGIApp:
@@ -79,7 +79,7 @@ class Web:
             return static.answer(req.request)
         if name := go_import.repository_of(scope):
             return go_import.answer(req, name)
-        if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # users give git the web URL, and browsers the clone URL
+        if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # users pass web URLs to git, and clone URLs to browsers
             return RedirectResponse(req.root + moved[1] + (f".git/info/refs?{query}" if path.endswith("/refs") else ""), 301)
         address, req.parts = addresses.find(req.request.method, path) or (None, {})
         try:

@@ -85,7 +85,7 @@ async def _identify(req: PageRequest, address: Address | None) -> None:
 
 
 async def _open(req: PageRequest, right: Right) -> None:
-    """Reads the repository. Access is checked first, so that a viewer without it learns nothing about the repository."""
+    """Reads the repository. Access is checked first, so that a viewer without access learns nothing about the repository."""
     access = req.service.access
     try:
         name = await access.resolve(RepositoryName.parse(req.parts["repository"]), req.by)
@@ -108,7 +108,7 @@ async def _open(req: PageRequest, right: Right) -> None:
 
 
 async def require_visible(req: PageRequest, name: RepositoryName) -> None:
-    """Raises ``NotFound``, or ``AccessRefused`` if this node cannot tell."""
+    """Raises ``NotFound``, or ``AccessRefused`` if this node cannot determine the viewer's access."""
     decision = await req.service.access.decide(req.by, Right.FETCH, name.key)
     if decision.answer is Ruling.UNKNOWN:
         raise AccessRefused(decision)

@@ -59,7 +59,7 @@ def _page(req: PageRequest, state: NodeState, **values: Any) -> Page:
 
 
 async def _activity(req: PageRequest) -> tuple[Activity | None, str]:
-    """Returns recent activity, or an error message. It rechecks permissions, which may be revoked while the journal is read."""
+    """Returns recent activity or an error message. It rechecks permissions, which may be revoked while the journal is read."""
     try:
         found = await req.service.overview.activity(
             lambda repository: req.may(Right.READ, repository), SHOWN, earlier=req.may(Right.ADMIN, CLUSTER)
@@ -70,7 +70,7 @@ async def _activity(req: PageRequest) -> tuple[Activity | None, str]:
 
 
 def _absent(activity: Activity) -> set[str]:
-    """The listed repositories that have no page to link to: deleted, or never created."""
+    """Returns the listed repositories that have no page to link to, because they were deleted or never created."""
     latest = {push.repository: push.kind.value for push in reversed(activity.pushes) if push.version}
     failed = {push.repository for push in activity.pushes if push.kind.value == "create"} - latest.keys()
     return {*failed, *(repository for repository, kind in latest.items() if kind == "delete")}

@@ -8,7 +8,7 @@ from hashlib import blake2b
 
 LEVEL = 3
 KEPT_BYTES = range(64 * 1024, 1024**2)
-"""Page bodies in this size range are cached, up to the ``KEPT_MAX`` most recently used."""
+"""Page bodies in this size range are cached. The cache keeps the ``KEPT_MAX`` most recently used bodies."""
 KEPT_MAX = 16
 
 _HEADER = gzip.compress(b"", mtime=0)[:10]

@@ -27,7 +27,7 @@ async def front(req: PageRequest) -> Page | Response:
 
 
 def _default(req: PageRequest) -> Rev:
-    """The default branch, or another one if it was never pushed."""
+    """Returns the default branch. If nothing was ever pushed to it, returns another branch."""
     rev = rev_of(req.register, "HEAD")
     return rev if rev.oid else rev_of(req.register, next(iter(branches(req.register)), "HEAD"))
 
@@ -38,12 +38,12 @@ async def files(req: PageRequest) -> Page | Response:
 
 
 async def of_other_servers(req: PageRequest) -> Response:
-    """Redirects GitHub's and Gitea's addresses of files."""
+    """Redirects file URLs that are in GitHub's or Gitea's format."""
     found = (qualified if req.parts["form"] == "src" else guess)(req.register, req.parts["location"])
     if found is None:
         raise NotFound
     rev, path = found
-    if rev.oid and rev_of(req.register, rev.word) != rev:  # a ref is named like this abbreviated id
+    if rev.oid and rev_of(req.register, rev.word) != rev:  # a ref has the same name as this abbreviated id
         if not (oid := (await run_page(req, "archive", rev)).oid):
             raise NotFound
         rev = Rev(oid, oid)
@@ -105,7 +105,7 @@ async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, pat
 
 
 async def _unless_gone(req: PageRequest, job: Job[R]) -> R:
-    """Runs the job, or dequeues it if the client disconnects. A started job finishes, as replacing its worker costs more."""
+    """Runs the job, or dequeues it if the client disconnects. A running job continues, as replacing its worker costs more."""
 
     async def watch() -> None:
         while (await req.request.receive())["type"] != "http.disconnect":
@@ -143,7 +143,7 @@ async def _with_bar(
 ) -> Page | Response:
     """Renders a page with its navigation bar. The bar is built separately, as its branch menu changes when the body does not.
 
-    The bar does not know whether another branch has the path. Such links carry ``or=top``, and fall back to the top folder.
+    The bar cannot tell whether the path exists on other branches. So links to them carry ``or=top``, to fall back to the root.
     """
     result = await run_page(req, kind, rev, path, **options)
     page = _page(result, "log" if kind == "log" else "files")

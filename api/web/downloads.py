@@ -81,7 +81,7 @@ def _absent(result: PageResult) -> Page:
 
 
 async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str, save_as: str = "") -> ASGIApp:
-    """Returns a response that streams the download. The object id or hash identifies the content, so it is the ``ETag``."""
+    """Returns a response that streams the download. The ``ETag`` is the object id or hash, which identifies the content."""
     name = wanted.oid if isinstance(wanted, Export) else wanted.sha256
     headers = {**GUARDS, "content-security-policy": POLICY, "etag": f'W/"{name}"'}
     if is_cached(req.request, headers["etag"]):

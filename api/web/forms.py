@@ -1,6 +1,6 @@
 """Helpers for all forms. Errors are shown next to the submitted values, irreversible actions need confirmation, and actions
-that can widen access require the token again. The authorizer has already checked the form's origin, and the service decides
-whether the action is allowed.
+that can widen access require re-entering the token. The authorizer has already checked the form's origin, and the service
+decides whether the action is allowed.
 """
 
 from collections.abc import Iterator, Mapping
@@ -38,7 +38,7 @@ class NotDone(Exception):
     at: str = ""
     """The field that is wrong."""
     push: str = ""
-    """Where an unknown outcome can be looked up."""
+    """The URL at which an unknown outcome can be looked up."""
 
     @property
     def unknown(self) -> bool:
@@ -47,7 +47,7 @@ class NotDone(Exception):
 
 @dataclass(frozen=True, slots=True)
 class SubmittedForm:
-    """The form that was sent, for showing it again. Templates never print its field ``token``."""
+    """A submitted form, kept so that it can be shown again. Templates never print its ``token`` field."""
 
     fields: Fields = field(default_factory=dict)
     why: NotDone | None = None
@@ -85,7 +85,7 @@ def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
 
 
 def check_token(req: PageRequest, fields: Fields) -> None:
-    """Requires the token again, so a stolen cookie cannot widen access. It must be the session's: a thief may own another."""
+    """Requires the session's token again, so a stolen cookie cannot widen access. Other tokens fail, as a thief may own one."""
     secret = unquote(fields.get("token", "").rpartition("#")[2].strip())  # an operator may paste the whole address
     shown = req.service.access.signing_in(secret)
     if not (shown.operator if req.by.operator else shown == req.by):

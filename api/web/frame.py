@@ -1,6 +1,6 @@
 """Wraps a page's body in the common layout, and builds the response with its headers, ``ETag`` and compression.
 
-Browsers may cache a page, but must revalidate it. So Back is fast, and a revoked permission takes effect at once.
+Browsers may cache a page, but must revalidate it. So the Back button is fast, and a revoked permission takes effect at once.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Tells the go command which repository holds an import path (``?go-get=1``).
 
 The answer is built from the address alone. It reveals nothing about private repositories, so it needs no credentials; git sends
-them when go fetches the module.
+credentials when go fetches the module.
 """
 
 from markupsafe import Markup

@@ -34,7 +34,7 @@ async def create(req: PageRequest) -> Page | Response:
 
 
 def owners(req: PageRequest) -> list[str]:
-    """Returns the viewer's account and groups in which the viewer may create repositories. Cluster admins may use any owner."""
+    """Returns the owners (own account, groups) under which the viewer may create repositories. Cluster admins may use any."""
     snapshot, me = req.service.access.snapshot, req.who.holder
     own = (me, *snapshot.groups.get(me, ())) if snapshot.user(me) else ()
     return [name for name in own if req.may(Right.ADMIN, OwnerId(name))]
@@ -63,7 +63,7 @@ def _form(req: PageRequest, typed: SubmittedForm) -> Page:
 
 
 async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
-    """Creates the repository. Raises ``NotDone``, and leaves the key in ``fields`` only if retrying with it can succeed."""
+    """Creates the repository, or raises ``NotDone``. The idempotency key stays in ``fields`` only if a retry can succeed."""
     key, about = fields.get("key", ""), forms.about_in(fields)
     if not _KEY.fullmatch(key):
         raise NotDone("Not done: the form was not complete. Send it again.")
@@ -92,7 +92,7 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
 
 
 async def _describe(req: PageRequest, name: RepositoryName, about: str) -> None:
-    """Sets the description only if there is none, so that a form that is resubmitted much later cannot overwrite one."""
+    """Sets the description only if there is none, so that resubmitting the form much later cannot overwrite a newer one."""
     access = req.service.access
     await req.service.reads.require_exists(name, Consistency.LINEARIZABLE, client=req.client)
     if about and not access.open and not access.snapshot.named(name.key).about:

@@ -126,7 +126,7 @@ class PageRequest:
         return min(max(int(text), least), most) if text.isascii() and text.isdigit() and len(text) < 10 else least
 
     async def form(self) -> Mapping[str, str]:
-        """The fields of a POST; the authorizer has checked where it came from. Raises ``Problem``."""
+        """Returns the fields of a POST. The authorizer has already checked its origin. Raises ``Problem``."""
         body = await read_body(self.request, bytes_max=FORM_BYTES_MAX, timeout_s=self.config.body_timeout_s)
         try:
             return dict(parse_qsl(body.decode(), keep_blank_values=True, max_num_fields=FIELDS_MAX))

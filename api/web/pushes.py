@@ -24,7 +24,7 @@ from node.workers.links import Links
 
 CHANGES_SHOWN = 30
 ROWS_MAX = 136
-"""A list ends after the change that reaches this. One change may carry 64 pushes."""
+"""A list ends with the change that brings it to this many rows. One change may carry 64 pushes."""
 REFS_SHOWN = 100
 
 
@@ -40,7 +40,7 @@ async def of_repository(req: PageRequest) -> Page:
             change, older = entry.change, entry.change.base.version
             if change.kind is not ChangeKind.UPLOAD:
                 pushes += (Push.of(str(req.name), change, request) for request in reversed(change.requests))
-            elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:  # one line for all that a push has uploaded
+            elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:  # one row for all uploads of a push
                 pushes.append(Push.of(str(req.name), change, change.requests[-1]))
     copies = await req.service.inspector.replicas(req.name)
     values: dict[str, Any] = {
@@ -54,7 +54,7 @@ async def of_repository(req: PageRequest) -> Page:
 
 
 def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
-    """Returns a link that undoes the update, if the viewer may push and the ref no longer has the replaced value."""
+    """Returns a link that undoes the update, if the viewer may push and the ref is not already back at its old value."""
     register = req.register
     current = register.refs.get(update.ref)
     if update.old in (ZERO_OID, current and current.oid) or (push.version or 0) <= register.deleted_at_version:
@@ -66,7 +66,7 @@ def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
 
 
 async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
-    """Returns the latest entries up to ``until``. Large changes come in smaller batches, and the page then shows fewer."""
+    """Returns the latest entries up to ``until``. Large changes are read in smaller batches, so the page then shows fewer."""
     since = max(0, until - CHANGES_SHOWN)
     entries: Sequence[HistoryEntry] = ()
     while since < until and (found := await req.service.inspector.history(req.name, since, until - since, earlier=admin)):
@@ -126,7 +126,7 @@ async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool)
 
 
 async def _links(req: PageRequest, name: RepositoryName) -> Links | None:
-    """Returns the repository's links, or ``None`` if it has no page now. A record has only the lowercase name."""
+    """Returns the repository's links, or ``None`` if it has no page now. The push's record has only the lowercase name."""
     lists = req.service.access.snapshot.lists
     if lists.complete:
         return Links(lists.name_of(name.key), root=req.root) if lists.is_live(name.key) else None

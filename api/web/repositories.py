@@ -17,7 +17,7 @@ PAGES_MAX = 1000
 
 
 async def index(req: PageRequest) -> Page | Response:
-    """Lists the repositories of one owner or of all. ``q`` filters the list; a transaction ID redirects to that push."""
+    """Lists the repositories of one owner or of all owners. ``q`` filters the list; a transaction ID redirects to that push."""
     owner, wanted, page = req.parts.get("owner", "").lower(), req.query("q").strip(), req.number("page", 1, PAGES_MAX)
     if looks_like_txn(wanted):
         return RedirectResponse(f"{req.root}/-/push/{wanted}", 303)
@@ -48,7 +48,7 @@ async def index(req: PageRequest) -> Page | Response:
 async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -> list[Changed]:
     """Returns the first ``count`` readable matches. Pages are numbered: a cursor would leak activity in hidden repositories.
 
-    Permission is checked first, because the time that ``fits`` takes could leak what hidden names contain."""
+    Permission is checked first, because the time that ``fits`` takes could leak the contents of hidden names."""
     found: list[Changed] = []
     async with aclosing(req.service.contents.latest()) as rows:
         async for row in rows:

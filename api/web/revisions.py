@@ -16,7 +16,7 @@ REF_DEPTH_MAX = 20
 
 _NAMESPACES = {"branch/": "refs/heads/", "tag/": "refs/tags/", "refs/heads/": "refs/heads/", "refs/tags/": "refs/tags/"}
 _SHORT = re.compile("[0-9a-fA-F]{7,39}")
-"""An abbreviated id. Shorter ones could be guessed, which would expose commits that a force push has removed."""
+"""An abbreviated id. Shorter ids could be guessed, which would expose commits that a force push has removed."""
 
 _menus = BoundedDict[tuple[RepoId, Position], list[str]](64)
 
@@ -41,7 +41,7 @@ def rev_of(register: Register, word: str) -> Rev:
 
 
 def rev_and_path(register: Register, text: str) -> tuple[Rev, str]:
-    """The revision and path of ``REV:PATH``, or of the forms that ``guess`` takes."""
+    """Parses the revision and path from ``REV:PATH``, or from one of the forms that ``guess`` accepts."""
     word, colon, path = text.partition(":")
     rev = rev_of(register, word or "HEAD")
     if text and not (colon and rev.oid) and (guessed := guess(register, text))[0].oid:
@@ -50,7 +50,7 @@ def rev_and_path(register: Register, text: str) -> tuple[Rev, str]:
 
 
 def guess(register: Register, text: str) -> tuple[Rev, str]:
-    """The revision and path of ``main/src/pkt.py``, as other servers write it, with or without the kind of revision."""
+    """Parses the revision and path from other servers' URLs, such as ``main/src/pkt.py``. The kind of revision is optional."""
     if found := qualified(register, text):
         return found
     places = [(rev_of(register, word), path) for word, path in _splits(text)]
@@ -83,7 +83,7 @@ def default_branch(register: Register) -> str:
 
 
 def branches(register: Register) -> list[str]:
-    """Returns the default branch, then the first few by name. It is cached, because a repository may have 100,000 refs."""
+    """Returns the default branch, then the first few others by name. The list is cached, as there may be 100,000 refs."""
     key = register.repository, register.position
     if key not in _menus:
         others = (name for name in register.refs if name.startswith("refs/heads/") and name != register.head)

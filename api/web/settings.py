@@ -1,6 +1,6 @@
-"""A repository's settings page. Each form patches only its own setting, so concurrent changes to others are kept.
+"""A repository's settings page. Each form patches only its own setting, so concurrent changes to other settings are kept.
 
-Any change that can remove a protection requires the token again. That includes the default branch: the ``HEAD`` rule moves too.
+Any change that can remove a protection requires the token again. So does a new default branch, as the ``HEAD`` rule follows it.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ HEADS = "refs/heads/"
 
 
 async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
-    """Shows the settings, with the same hooks that REST lists: the viewer's own, or all for a cluster admin."""
+    """Shows the settings, with the same hooks that REST lists: the viewer's own hooks, or all hooks for a cluster admin."""
     access, key, typed = req.service.access, req.name.key, typed or SubmittedForm()
     hooks = await req.service.hooks.states(req.by)  # this asks a majority for the newest records
     await access.require(req.by, Right.ADMIN, key)
@@ -112,7 +112,8 @@ def _trash_days(req: PageRequest) -> int:
 
 
 async def _protect(req: PageRequest, fields: Fields) -> Page | None:
-    """Sets a protection rule. Empty lists cannot widen access, but names need the token: they may replace even a new rule."""
+    """Sets a protection rule. Empty lists cannot widen access. A rule that lists names requires the token again, because it may
+    replace a rule, even one that was just added."""
     typed = fields.get("pattern", "").strip()
     lists = {how: names for how in ("push", "force") if (names := fields.get(how, "").lower().replace(",", " ").split())}
     try:

@@ -48,7 +48,7 @@ def _form(req: PageRequest, back: str, problem: str = "") -> Page:
 def _with_cookie(req: PageRequest, to: str, value: str, for_s: int) -> Response:
     answer = RedirectResponse(req.root + to, 303, {"cache-control": "no-store"})
     secure = req.request.headers["origin"].lower().startswith("https:")
-    if req.root:  # a session from before public_url had a path would outlast this one
+    if req.root:  # a cookie that was set before public_url had a path would outlast this one
         answer.delete_cookie(COOKIE)
     answer.set_cookie(COOKIE, value, max_age=for_s, path=req.root or "/", httponly=True, samesite="lax", secure=secure)
     return answer

@@ -46,7 +46,7 @@ def has(path: str) -> bool:
 
 
 def answer(request: Request) -> Response:
-    """Serves a static file. It is not cacheable under a wrong hash, which a page from another node's release may request."""
+    """Serves a static file. If the URL's hash is wrong, as in a page from another release, the response is not cacheable."""
     path = request.scope["path"]
     file = files().get(AT_THE_ROOT.get(path) or path.rpartition("/")[2])
     if file is None:

@@ -1,4 +1,4 @@
-"""Deleted repositories that the viewer may undelete. Erasing one is left to the command line."""
+"""Deleted repositories that the viewer may undelete. The web UI cannot erase them; the command line can."""
 
 from starlette.responses import Response
 

@@ -1,1 +1,1 @@
-"""What grows with pushes, repositories and refs: the four curves of ``docs/performance.md``. One file measures each curve."""
+"""Measures how costs grow with pushes, repositories and refs. Each file measures one curve of ``docs/performance.md``."""

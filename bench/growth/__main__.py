@@ -3,8 +3,8 @@
     .venv/bin/python -m bench.growth [--only idle] [--sizes 1000,100000] [--json]
     .venv/bin/python -m bench.growth --draw
 
-The cluster is kept in ``TMPDIR``. 100,000 idle repositories are 1.3 million files; ``TMPDIR=/dev/shm`` makes and removes them
-without the disk, in several GB of memory.
+The cluster is kept in ``TMPDIR``. 100,000 idle repositories take 1.3 million files. ``TMPDIR=/dev/shm`` avoids the disk, but
+needs several GB of memory.
 """
 
 import argparse

@@ -16,7 +16,7 @@ from node.command.drill.push import Fate, Pushed
 from tests.support.cluster.lab import Lab
 
 Point = Mapping[str, float]
-"""What was measured at one size, by the figure's key."""
+"""The figures measured at one size, by key."""
 Points = Mapping[int, Point]
 
 LANES = 8
@@ -37,7 +37,7 @@ class Figure:
 
 @dataclass(frozen=True)
 class Curve:
-    """``measure`` gets a new cluster and rising sizes, and yields a point for each."""
+    """``measure`` receives a new cluster and increasing sizes, and yields a point for each size."""
 
     axis: str
     sizes: Sequence[int]

@@ -2,7 +2,7 @@
 
 The repositories are written into the stopped nodes (``idlers.py``). Only node 1 gets their folders. A first start lets the
 nodes read each other's journals; a cluster that grew by pushes has done that long ago. Then node 1 is stopped and started, and
-killed and started. A start ends when the node takes writes. Processor time, bytes and memory are counted until it is quiet.
+killed and started again. A start ends when the node accepts writes. CPU time, bytes and memory are counted until it is quiet.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from tests.support.waiting import wait
 
 TIMEOUT_S = 1800.0
 QUIET_S, QUIET_SHARE = 6.0, 0.1
-"""A node is quiet once it has used less than this share of a core for this long, which exceeds a bookmark's delay."""
+"""A node is quiet once it has used less than ``QUIET_SHARE`` of a core for ``QUIET_S``, which exceeds a bookmark's delay."""
 
 
 def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:

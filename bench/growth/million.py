@@ -2,8 +2,8 @@
 
     .venv/bin/python -m bench.growth.million [--repositories 1000000] [--minutes 60]
 
-A million take 10 million files and folders, and 45 GB in ``TMPDIR``. Each push goes to a random repository, so almost none is
-in memory. The scrub's first pass runs meanwhile. Finally the node is killed, and must still have every push.
+A million repositories take 10 million files and folders, and 45 GB in ``TMPDIR``. Each push goes to a random repository, so
+almost none is in memory. The scrub's first pass runs meanwhile. Finally the node is killed, and must still have every push.
 """
 
 import argparse

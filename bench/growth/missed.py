@@ -1,6 +1,6 @@
 """Measures how long a node takes from its start until it has caught up, as the number of missed pushes grows.
 
-Then it starts with an empty disk. That is compared with ``cp -a`` of a peer's data, synced. A client pushes meanwhile.
+Then the node starts with an empty disk. This is compared with ``cp -a`` and ``sync`` of a peer's data. Pushes run meanwhile.
 """
 
 import shutil
@@ -31,7 +31,7 @@ def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
         changes, level_s = _version(cluster, 1, repository) - 1, _back_s(cluster, repository)
         cluster.kill(AWAY)
         data = cluster.node(AWAY).data
-        data.rename(f"{data}-lost-{size}")  # a git may have outlived the node, and write while the folder is removed
+        data.rename(f"{data}-lost-{size}")  # a leftover git process may still write while the folder is removed
         yield {"level_s": level_s, "changes": changes, "empty_s": _back_s(cluster, repository), "copy_s": _copy_s(cluster)}
 
 
@@ -63,7 +63,7 @@ def _back_s(cluster: Lab, repository: str) -> float:
 def _copy_s(cluster: Lab) -> float:
     data = cluster.node(1).data
     copy, began = Path(f"{data}-copy"), time.monotonic()
-    subprocess.run(["cp", "-a", data, copy], check=False, capture_output=True)  # replaced packs go meanwhile
+    subprocess.run(["cp", "-a", data, copy], check=False, capture_output=True)  # replaced packs may vanish meanwhile
     subprocess.run(["sync", "--file-system", copy], check=True)
     took_s = time.monotonic() - began
     shutil.rmtree(copy)

@@ -1,4 +1,4 @@
-"""Draws a curve as SVG, one chart for each charted figure. Sizes are on a logarithmic axis, figures on a linear one."""
+"""Draws a curve as SVG, with one chart per charted figure. The size axis is logarithmic, and the value axis is linear."""
 
 import math
 from collections.abc import Iterator

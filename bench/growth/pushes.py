@@ -1,6 +1,6 @@
 """Measures a repository's size, clone time and push time, as the number of pushes to it grows.
 
-The clone is compared with that of a second repository in the same cluster, which got the same objects after ``git repack -a``.
+For comparison, it clones a second repository in the same cluster, which received the same objects after ``git repack -a``.
 """
 
 import subprocess

@@ -1,1 +1,1 @@
-"""Stock git and a real history, against gitquorum and other servers."""
+"""Benchmarks gitquorum and other servers with stock git and a real history."""

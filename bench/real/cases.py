@@ -16,7 +16,7 @@ from bench.real.servers import Server
 from tests.support.cluster.lab import peak_mib, spread
 
 BLOCK = 10
-"""Commits that one server gets before the next has its turn."""
+"""How many commits one server receives before it is the next server's turn."""
 PUSHERS, PUSHES_EACH = 16, 3
 FLEET_COMMITS = 5
 

@@ -45,14 +45,14 @@ class History:
         return Path(tempfile.mkdtemp(dir=self.folder))
 
     def borrower(self) -> Path:
-        """A repository without refs that sees the objects of the source."""
+        """A repository without refs that borrows the objects of the source."""
         made = self.new_folder()
         self.git(made, "init", "--quiet", "--bare", "--template=")
         (made / "objects/info/alternates").write_text(f"{self.source}/objects\n")
         return made
 
     def recommit(self, client: Path, parent: str, originals: Sequence[str]) -> list[str]:
-        """The same changes as commits that no other client has."""
+        """Recreates the same changes as new commits, which no other client has."""
         made = [parent]
         for original in originals:
             message = os.urandom(8).hex()
@@ -69,7 +69,7 @@ class History:
 
 
 def edits(files: dict[bytes, bytes], parent: str, seed: str, commits: int) -> bytes:
-    """For ``git fast-import``: commits on the branch ``work``, each of which adds a line to 1 to 10 files."""
+    """Builds ``git fast-import`` input with commits on the branch ``work``, each of which adds a line to 1 to 10 files."""
     random, files, stream = Random(seed), dict(files), []
     for number in range(commits):
         stream.append(b"commit refs/heads/work\ncommitter bench <bench@example.org> 1700000000 +0000\ndata 5\nWork\n")

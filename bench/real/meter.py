@@ -1,7 +1,7 @@
 """Times work, and splits the machine's processor time between clients and servers.
 
-Clients are this process and the programs that it waits for. The rest is the server's, including the broker and the kernel's
-writes, less what the machine uses while idle. So nothing else may run.
+Clients are this process and the programs that it waits for. All other CPU time counts for the server, including the broker and
+the kernel's writes, minus the machine's idle load. So nothing else may run.
 """
 
 import os
@@ -18,7 +18,7 @@ IDLE_S = 4.0
 QUIET_S = 0.03
 """The pause after each measurement, because voters are still busy with a push when its client gets the response."""
 SETTLE_S, SETTLE_S_MAX = 1.2, 300.0
-"""A node syncs a second after a push."""
+"""A node syncs to disk a second after a push."""
 SETTLED_CORES = 0.25
 
 
@@ -43,7 +43,7 @@ class Meter:
             time.sleep(QUIET_S)
 
     def settle(self, row: str, column: str) -> None:
-        """Waits for what a server does after its answers. That counts as its processor time, and delays no other server."""
+        """Waits for a server's background work, so that it counts as this server's CPU time and delays no other server."""
         with self._counting(self.cells[row][column]):
             self.wait_idle()
 

@@ -57,7 +57,7 @@ def of_gitea(gitea: Gitea, public_key: str) -> Server:
 
 @contextmanager
 def cluster(broker: str, public_key: str, checkout: Path | None = None) -> Iterator[Callable[[int], Server]]:
-    """Three nodes, with the code of ``checkout`` if it is given. Yields the column for a number of nodes in use."""
+    """Runs three nodes, from ``checkout`` if given. Yields a function that builds the column for clients that use N nodes."""
     with patch.dict(os.environ, {"PYTHONPATH": str(checkout)} if checkout else {}), lab(broker, access="tokens") as made:
         os.environ.pop("PYTHONPATH", None)
         url, record = made.node(1).url, {"kind": "user", "keys": {"desk": {"key": public_key}}}

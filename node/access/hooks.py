@@ -38,7 +38,7 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     repos: tuple[str, ...]
     """``acme/web``, ``acme/*`` or ``*``."""
     by: str
-    """The account that created it, or ``OPERATOR``. The hook gets a repository's events only while its creator may read it."""
+    """The account that created the hook, or ``OPERATOR``. It gets events only from repositories that its creator may read."""
     since: Annotated[int, msgspec.Meta(ge=0, lt=10**14)]
     """The creation time, in milliseconds since 1970. It distinguishes this hook from an earlier one with the same name."""
     format: Format | None = None
@@ -54,7 +54,7 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
 
     @property
     def target(self) -> str:
-        """The scheme, host and port. ``hook_targets`` lists these, and only this part of the URL may be shown."""
+        """The scheme, host and port. ``hook_targets`` lists the allowed targets, and only this part of the URL may be shown."""
         return split_url(self.url)[0]
 
 
@@ -78,7 +78,7 @@ def split_url(url: str) -> tuple[str, str]:
 
 
 def check_pattern(pattern: str) -> str:
-    """Returns what the pattern requires ``admin`` on: a repository, an owner, or ``*`` (cluster). Raises ``NameRefused``."""
+    """Returns the repository, owner or cluster (``*``) on which the pattern requires ``admin``. Raises ``NameRefused``."""
     try:
         if pattern == ALL:
             return pattern

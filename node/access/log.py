@@ -1,6 +1,6 @@
 """Describes a change of ``gitquorum/access`` as the state of each record before and after.
 
-The changes are the register's history, and old records stay in its packs. The caller has read them.
+The changes are the register's history, and old records stay in its packs. The caller reads them from there.
 """
 
 from collections.abc import Iterator, Mapping
@@ -28,7 +28,7 @@ class RecordChange(NamedTuple):
     """The previous record, or ``None`` if there was none."""
     after: Record | None
     problem: str = ""
-    """Why ``before`` or ``after`` cannot be read on this node, or empty."""
+    """Why ``before`` or ``after`` cannot be read on this node. It is empty if both can be read."""
 
 
 def updates_of(change: Change) -> Iterator[RefUpdate]:
@@ -46,7 +46,7 @@ def changes_of(change: Change, blobs: Mapping[Oid, bytes]) -> Iterator[RecordCha
             try:
                 name = name_of(update.ref)
             except NameRefused:
-                continue  # the tag of all SSH keys, or the lists
+                continue  # not a record, but the tag of all SSH keys or a tag of the lists
             (before, one), (after, other) = (_read(name, oid, blobs) for oid in (update.old, update.new))
             yield RecordChange(
                 change.position.version, request.at_ms, request.actor, request.node, name, before, after, one or other
@@ -59,7 +59,7 @@ def holder_of(actor: str) -> str:
 
 
 def concerns(change: RecordChange, account: str) -> bool:
-    """Whether the account made this change or is affected by it: in its own record, or in what another record gives it."""
+    """Whether the account made this change or is affected by it, through its own record or a grant in another record."""
     if change.name == account or holder_of(change.actor) == account:
         return True
     return _given(change.before, account) != _given(change.after, account)

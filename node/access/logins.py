@@ -1,6 +1,6 @@
 """Company logins and CI jobs: JWTs that an issuer has signed for this cluster (RFC 7519), checked as RFC 8725 advises.
 
-The caller supplies the issuer's keys and the time. Apart from its key id, a JWT has no influence on how it is checked.
+The caller supplies the issuer's keys and the time. Apart from its key id, nothing in a JWT influences how it is checked.
 """
 
 import json
@@ -15,8 +15,8 @@ from node.access.rules import Credential, Login
 ALGORITHMS = frozenset(["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"])
 """Only asymmetric algorithms are allowed, so the keys that an issuer publishes cannot be used to sign."""
 LIFETIME_S_MAX = 24 * 3600 + 600
-"""A JWT cannot be revoked, so a user who leaves the company stays signed in for up to this long. A day and ten minutes:
-Entra backdates the 24-hour tokens of managed identities by five minutes."""
+"""A JWT cannot be revoked, so a user who leaves the company stays signed in for up to this long. The ten extra minutes
+are needed because Entra backdates the 24-hour tokens of managed identities by five minutes."""
 CLOCKS_S = 60
 """The tolerated clock skew."""
 
@@ -91,7 +91,7 @@ def credential(secret: str, name: str, url: str, audience: str, key: jwt.PyJWK, 
 
 
 def _out_of_time(claims: Mapping[str, Any], now_s: int) -> str:
-    """Returns why the JWT's times are invalid, or empty. The comparisons are written so that NaN is refused."""
+    """Returns why the JWT's times are invalid, or an empty string. The comparisons are written so that NaN is refused."""
     made, ends, begins = claims["iat"], claims["exp"], claims.get("nbf", claims["iat"])
     if not all(type(time) in (int, float) for time in (made, ends, begins)):
         return "has timestamps that are not numbers: sign in again"

@@ -2,8 +2,8 @@
 before the first account exists and after the last token is lost.
 
 The key signs a secret that is valid for some minutes, on one node or on all. Commands send each node its own secret, so a
-process that listens on the port of a stopped node gets nothing that works elsewhere. The secret grants nothing new: the key's
-holder can already vote.
+process that listens on the port of a stopped node cannot capture a secret that works elsewhere. The secret grants nothing new:
+the key's holder can already vote.
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -25,7 +25,7 @@ PAGE_VALID_S = 60
 
 
 def secret(cluster: str, node: NodeId, now_s: int, sign: Callable[[bytes], bytes], to: str = "") -> str:
-    """Creates a secret. ``sign`` uses the key of ``node``; ``to`` is the only node that accepts it, or empty for all."""
+    """Creates a secret. ``sign`` uses the key of ``node``. If ``to`` is not empty, only that node accepts the secret."""
     signature = sign(_statement(cluster, node, now_s, to))
     return PREFIX + urlsafe_b64encode(b"%b %d %b %b" % (node.encode(), now_s, to.encode(), signature)).decode()
 

@@ -11,7 +11,7 @@ from node.protocol.model.ids import Oid
 
 
 def packed(contents: Collection[bytes]) -> tuple[bytes, Mapping[bytes, Oid]]:
-    """Returns the pack, and the object id of each content."""
+    """Returns the pack, and the object id of each blob."""
     blobs = {content: Blob.from_string(content) for content in contents}
     pack = BytesIO()
     write_pack_objects(pack, list(blobs.values()), DEFAULT_OBJECT_FORMAT, deltify=False)

@@ -1,7 +1,7 @@
 """Protected refs: who may push to a branch, rewind it, delete it or move a tag.
 
 All rules that match a ref must allow its update, so adding a rule never grants anything. Rules cannot be bypassed: an admin
-must change the rule first, which history records. A token or key that is limited to some refs acts as another rule.
+must change the rule first, and history records that change. A token or key that is limited to some refs acts as another rule.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -40,7 +40,7 @@ def refused(
     rules, has = {**ALWAYS, **access.repository(repository).protect}, right_of(access, who, repository)
 
     def barred(how: str, allowed: Mapping[str, Sequence[str]]) -> Callable[[RefName], str]:
-        """Returns a function that gives the reason why a rule refuses this client a ref, or an empty string."""
+        """Returns a function that explains why a rule bars this client from a ref. It returns an empty string if none does."""
         return _by_pattern(
             {
                 covered: _needs(how, names, who)
@@ -60,9 +60,9 @@ def refused(
         return protected(ref)
 
     def hides(update: RefUpdate) -> str:
-        """Taking over the short name of a protected ref is like moving it. Admins may, so that restore and import work.
+        """Shadowing the short name of a protected ref counts as moving it. Admins are exempt, so that restore and import work.
 
-        Anyone may tag the tip of a branch with its name, as release scripts do: that adds no content under the name.
+        Anyone may tag the tip of a branch with the branch's name, as release scripts do, because the name keeps its content.
         """
         for hidden in () if update.deletes or has >= Right.ADMIN else _hidden_by(update.ref):
             if hidden not in refs or refs[hidden].oid == (update.peeled or update.new):
@@ -87,7 +87,7 @@ def full_pattern(pattern: str) -> str:
 
 
 def _with_shadow(pattern: str) -> tuple[str, ...]:
-    """Git resolves ``release/1`` to ``refs/release/1`` before it tries a tag or a branch, so their rules cover that ref too."""
+    """Git resolves ``release/1`` to ``refs/release/1`` before it tries tags or branches, so their rules cover that ref too."""
     namespace, _, short = pattern.removeprefix("refs/").partition("/")
     shadow = f"refs/{short}"
     shadowed = namespace in ("heads", "tags") and "/" in short and not shadow.startswith(STANDARD_NAMESPACES)

@@ -30,7 +30,7 @@ Role = Literal["read", "write", "admin"]
 ROLES = ("read", "write", "admin")
 
 Quota = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
-"""The most bytes that a repository, or all repositories of an owner, may store (``service/write/quotas.py``)."""
+"""The maximum number of bytes that a repository, or all repositories of an owner, may store (``service/write/quotas.py``)."""
 
 SYSTEM = "gitquorum"
 """Repositories below this name belong to the program: only operators write them."""
@@ -46,7 +46,7 @@ RESERVED = frozenset(
 """No account or group has these names: they mean something else in records, in history or in addresses."""
 
 KEYS_TAG = RefName("refs/tags/keys")
-"""A tag that is not a record. Every change that adds an SSH key moves it, so that no key gets two holders (S3)."""
+"""A tag that is not a record. Every change that adds an SSH key moves this tag, so that no key gets two holders (S3)."""
 
 
 RULES_MAX = 100
@@ -101,7 +101,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     tokens: Mapping[str, Token] = {}
     keys: Mapping[str, Key] = {}
     links: Mapping[str, str] = {}
-    """Company logins: the subject (``sub``) by issuer. A name or an e-mail address could pass to another person."""
+    """Company logins: maps each issuer to a subject (``sub``). A name or e-mail address could be reassigned to someone else."""
     quota_bytes: Quota | None = None
 
     def __post_init__(self) -> None:
@@ -121,7 +121,7 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
 
 
 class Removed(_Strict, frozen=True, tag_field="kind", tag="removed"):
-    """The permanent tombstone of an account or group. It keeps old grants to this name from passing to a new holder."""
+    """The permanent tombstone of an account or group. It prevents a new holder of the name from inheriting old grants."""
 
 
 class RepositoryRecord(_Strict, frozen=True):
@@ -189,7 +189,7 @@ def check_name(text: str) -> Name:
 
 
 def check_level(record: Record | None, level: int) -> None:
-    """Raises ``NameRefused`` or ``RecordRefused`` if the programs of this cluster level could not read the record."""
+    """Raises ``NameRefused`` or ``RecordRefused`` if nodes at this cluster level could not read the record."""
     if level < 2 and (feature := _feature_of_level_2(record)):
         raise RecordRefused(too_low(feature, 2, level))
     match record:
@@ -218,7 +218,7 @@ _HOOK = msgspec.json.Decoder(Hook)
 
 
 def decode(name: str, blob: bytes) -> Record:
-    """Raises ``RecordRefused`` for everything that is not exactly a record of this name's kind."""
+    """Raises ``RecordRefused`` unless the blob is a valid record of the kind that its name implies."""
     try:
         if name.startswith(PREFIX):
             return _HOOK.decode(blob)
@@ -232,7 +232,7 @@ def encode(record: Record) -> bytes:
 
 
 def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
-    """Returns the record as JSON without secrets: the path of a hook's URL and, unless requested, the token hashes."""
+    """Returns the record as JSON without secrets. It omits a hook's URL path, and the token hashes unless ``hashes`` is set."""
     shown = as_json(record, hashes=hashes)
     return {**shown, "url": record.target} if isinstance(record, Hook) else shown
 

@@ -21,5 +21,5 @@ def check_limit(patterns: Sequence[str], may: str) -> None:
 
 
 def check_pattern(pattern: str) -> None:
-    """Raises ``NameRefused`` if it matches no writable ref."""
+    """Raises ``NameRefused`` if the pattern matches no writable ref."""
     check_writable_ref(pattern[:-1] + "x" if pattern.endswith("*") else pattern)

@@ -1,7 +1,7 @@
 """Decides who may do what. Every entry point calls ``decide`` before it reads or looks up anything.
 
 A client has the highest right that ``rights`` finds, but never more than its credential allows. Nothing else grants access, so
-anything without a record, or with one that this node cannot read, is denied. ``protect.py`` and ``edit.py`` only add
+access is denied if a record is missing or this node cannot read it. ``protect.py`` and ``edit.py`` only add
 restrictions, on ref updates and on record changes.
 """
 
@@ -28,25 +28,26 @@ SELF = OwnerId("-")
 """Stands for the caller. Every valid credential has all rights on it."""
 
 Target = Name | RepositoryName
-"""What a right is needed on. A repository is given by its id, or as ``Access.resolve`` has returned it."""
+"""The object on which a right is required. A repository is given by its id, or as a name returned by ``Access.resolve``."""
 
 WARNING_DAYS = 14
 """During a token's last days, each push warns that it will expire."""
 
 
 class Right(IntEnum):
-    """What a client has, and what a request needs. Each right includes those before it."""
+    """A level of access that a client holds or a request requires. Each right includes all lower ones."""
 
     NONE = 0
     """Open to all: liveness and the caller's own identity."""
     FETCH = 1
-    """Clone, fetch and list refs: what a public repository allows anonymous clients."""
+    """Clone, fetch and list refs. A public repository grants this right to anonymous clients."""
     READ = 2
     """Also read the history, which names people and machines."""
     WRITE = 3
     """Push."""
     ADMIN = 4
-    """Manage settings, grants and tokens, and delete. On an owner, also create repositories; on the cluster, everything."""
+    """Manage settings, grants and tokens, and delete. An owner's admin may also create repositories, and a cluster admin may do
+    everything."""
     OPERATOR = 5
     """Operations that require a node's private key."""
 
@@ -59,8 +60,8 @@ RIGHTS = {"read": Right.READ, "write": Right.WRITE, "admin": Right.ADMIN, "all":
 
 
 def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
-    """Every right of an account on a repository, an account, a group, a hook or the cluster, and why. A ``holder`` can also be
-    a repository, which its tokens act for, or the cluster, which operators act for."""
+    """Yields each right of an account on a repository, an account, a group, a hook or the cluster, with its reason. ``holder``
+    can also be a repository (for its tokens) or the cluster (for operators)."""
     owner, user, settings = on.partition("/")[0], access.user(holder), access.named(on)
     if on == SELF:
         yield (Right.ADMIN if holder else Right.NONE), "yourself"
@@ -83,7 +84,7 @@ def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str
 
 
 def _closed(access: Snapshot, holder: str, right: Right, on: Name) -> str:
-    """Why this is refused regardless of the client's rights, or empty."""
+    """Returns why the request is refused regardless of the client's rights, or an empty string."""
     if right > Right.READ and (on == REGISTER.key or (holder != CLUSTER and (on in RESERVED or on.startswith(f"{SYSTEM}/")))):
         return f"the name {on} is reserved: choose another one"
     if right is Right.WRITE and access.named(on).archived:
@@ -113,11 +114,11 @@ class Credential:
     operator: NodeId | None = None
     """The node whose key has signed the request."""
     login: Login | None = None
-    """A company login, or that of a CI job."""
+    """A company login, or a CI job's login."""
     flaw: str = ""
     """Why the presented value is not a valid credential, and what to do."""
     unsure: str = ""
-    """Why this node cannot verify it at the moment."""
+    """Why this node cannot verify the credential at the moment."""
     maker: str = ""
     """The creator of a webhook, on whose behalf the hook reads. A client cannot set this."""
     actor: str = ""
@@ -125,7 +126,7 @@ class Credential:
     expired: Token | Key | None = None
     """The token or key of ``actor``'s push, if it has expired and was removed or replaced afterwards."""
     key: str = ""
-    """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP only a ticket leads to one."""
+    """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP, only a ticket can set it."""
     only: tuple[RepoId, Right] | None = None
     """The repository and the highest right to which a ticket is limited (``tickets.py``)."""
 
@@ -141,14 +142,14 @@ class Who:
     name: str
     """The name in history and logs, such as ``ada/laptop``, ``acme/web/ci`` or ``operator/node-1``."""
     may: Right
-    """The most that the credential allows."""
+    """The highest right that the credential allows."""
     holder: str = ""
-    """The account or the repository that has the token; for an operator, ``CLUSTER``."""
+    """The account or repository that owns the token. For an operator it is ``CLUSTER``."""
     ends: date | None = None
     problem: str = ""
     """Why the credential is not valid, and what to do."""
     noun: str = "token"
-    """What messages call the credential."""
+    """The word that messages use for the credential."""
     refs: tuple[str, ...] = ()
     """The only refs that the credential may write (``protect.py``). If empty, it may write any."""
     expires_at: datetime | None = None
@@ -156,7 +157,7 @@ class Who:
 
 def client_of(name: str) -> str:
     """Returns the key for fair scheduling, given a ``Who.name``. All tokens of an account count as one client, and each token
-    of a repository as a separate one. The key is empty for an anonymous caller."""
+    of a repository as a separate client. The key is empty for an anonymous caller."""
     holder = name.rpartition("/")[0]
     return name if "/" in holder or holder == "operator" else holder
 
@@ -212,7 +213,7 @@ def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
 
 
 def _actor(access: Snapshot, actor: str, expired: Token | Key | None) -> Who:
-    """Identifies the author of an outpost's push. The credential must exist or have expired: the outpost checked it then."""
+    """Identifies the author of an outpost's push. The credential must exist, or have expired after the outpost checked it."""
     holder, _, name = actor.rpartition("/")
     if holder == "operator":
         return Who(actor, Right.OPERATOR, CLUSTER)
@@ -245,7 +246,7 @@ def _hook_of(access: Snapshot, maker: str) -> Who:
 
 
 def _signed_in(access: Snapshot, login: Login, on: Name, shown: str) -> Who:
-    """Identifies a login as the account linked to it, or else as a job that a repository admits."""
+    """Identifies a login as the account linked to it. If there is none, it looks for a CI job that a repository admits."""
     issuer, subject = login.issuer, login.subject
     records = sorted(access.subjects.get((issuer, subject), ()))
     for name in records:
@@ -277,7 +278,7 @@ class Ruling(Enum):
     """The client is answered exactly as if the repository did not exist."""
     FORBIDDEN = "forbidden"
     UNKNOWN = "unknown"
-    """This node cannot read every record, or lacks an issuer's keys, so it cannot refuse. Other nodes may be able to decide."""
+    """This node cannot read every record, or lacks an issuer's keys, so a refusal could be wrong. Another node may decide."""
 
 
 class Decision(NamedTuple):
@@ -290,7 +291,7 @@ class Decision(NamedTuple):
 def decide(access: Snapshot, credential: Credential, now: datetime, right: Right, on: Target = CLUSTER) -> Decision:
     """Whether a client has ``right`` on a repository, an account, a group or the cluster.
 
-    To create a repository takes ``ADMIN`` on its owner, not on its name: an account may still have a grant on an earlier one.
+    Creating a repository requires ``ADMIN`` on its owner, not on its name, which may still have grants from an earlier one.
     """
     key, shown = (on, on) if isinstance(on, str) else (on.key, requested_name(on).key)
     on = access.lists.subject(key) if access.lists.enabled else key
@@ -321,7 +322,7 @@ def decide(access: Snapshot, credential: Credential, now: datetime, right: Right
 
 
 def warning(who: Who, now: datetime) -> str:
-    """Returns a warning if the credential expires soon, or an empty string. Tokens that last only minutes get none."""
+    """Returns a warning if the credential expires soon, or an empty string. Tokens that last only minutes get no warning."""
     if who.ends is None or who.expires_at or (who.ends - now.date()).days >= WARNING_DAYS:
         return ""
     command = "key add" if who.noun == "key" else "token rotate"
@@ -329,7 +330,7 @@ def warning(who: Who, now: datetime) -> str:
 
 
 def hidden(who: Who, repository: Name) -> Decision:
-    """Returns the decision for a repository that the client may not read, which is also that for one that does not exist."""
+    """Returns the decision for a repository that the client may not read. A nonexistent repository gets the same decision."""
     return Decision(Ruling.HIDDEN, who, f"no {repository} here, or {who.holder or who.name} may not read it")
 
 
@@ -339,7 +340,7 @@ def right_of(access: Snapshot, who: Who, on: Name) -> Right:
 
 
 def right_to_record(access: Snapshot, who: Who, name: Name) -> Right:
-    """Like ``right_of``, by the name of a record."""
+    """Like ``right_of``, but takes the name of a record."""
     return min(who.may, _highest(access, who.holder, name))
 
 

@@ -31,7 +31,7 @@ Entry = TypeVar("Entry")
 
 _NOTHING_SET = RepositoryRecord()
 _UNREADABLE = RepositoryRecord(archived=True)
-"""The settings used for an unreadable record: private and closed to pushes, because it may have protected something."""
+"""The settings used for an unreadable record: private and closed to pushes, because the record may have held protections."""
 
 
 class HeldToken(NamedTuple):
@@ -56,16 +56,16 @@ class Snapshot:
     groups: Mapping[str, Sequence[str]] = field(default_factory=dict, repr=False)
     """The groups that each account is a member of."""
     unreadable: Mapping[RefName, str] = field(default_factory=dict)
-    """Tags whose records are damaged or come from a newer version, and why. They grant no rights."""
+    """Maps the tags of records that are damaged or come from a newer version to the reason. These records grant no rights."""
     hooks: Mapping[str, Hook] = field(default_factory=dict, repr=False)
-    """Those of ``records`` that are webhooks."""
+    """The subset of ``records`` that are webhooks."""
     keys: Mapping[str, frozenset[str]] = field(default_factory=dict, repr=False)
     """The records that contain each SSH key, by fingerprint. A valid key is in exactly one (S3)."""
     lists: Lists = field(default_factory=Lists, repr=False)
     """The lists at the same version, so that names and rights are consistent (N4)."""
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Snapshot":
-        """Returns a copy with the changed tags applied; ``None`` deletes. At startup, all tags go into an empty snapshot.
+        """Returns a copy with the changed tags applied. ``None`` deletes a tag. Startup applies all tags to an empty snapshot.
 
         Raises:
             ValueError: an entry of the lists cannot be read.

@@ -19,8 +19,6 @@ from node.peers.partition import ISOLATION_S_MAX, Isolation
 
 
 class _IsolationBody(msgspec.Struct, forbid_unknown_fields=True):
-    """The body of ``PUT``."""
-
     seconds: Annotated[float, msgspec.Meta(gt=0, le=ISOLATION_S_MAX)]
 
 

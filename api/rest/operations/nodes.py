@@ -35,7 +35,7 @@ NodeName = Annotated[str, Path(description="The node's id.", examples=["node-4"]
 
 
 class InviteNode(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """A new node. Copies are spread over zones, and in proportion to weight. A third region needs new_region."""
+    """A new node. Copies are spread across zones, in proportion to node weights. Adding a third region needs new_region."""
 
     node_id: str
     url: str
@@ -64,7 +64,7 @@ class UpdateNode(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class SetPlacement(msgspec.Struct, forbid_unknown_fields=True):
-    """Omitted values are kept. Setting home moves the home to that region, or renames the region if there is only one."""
+    """Omitted values are kept. Setting home makes that region the home region. If there is only one region, it is renamed."""
 
     replicas: int | Literal["all"] | None = None
     read_replicas: int | None = None
@@ -134,7 +134,7 @@ class NodeRoutes:
         return await self._listed(202)
 
     async def invite(self, request: Request) -> Response:
-        """Make an invitation for gitquorum node join. It replaces an earlier one for that name."""
+        """Create an invitation for gitquorum node join. It replaces any earlier invitation for the same name."""
         body = await self._node_body(request, InviteNode)
         record = NodeRecord(body.url, zone=body.zone, weight=body.weight, region=body.region)
         with _refusals():
@@ -148,7 +148,7 @@ class NodeRoutes:
             return answer(NodeWelcome(sealed=b64encode(await self._service.nodes.join(body)).decode()))
 
     async def update(self, request: Request, node: NodeName) -> Response:
-        """Change a node, or start or stop draining it. It must answer at a new address, and with a new key."""
+        """Change a node, or start or stop draining it. If its address or key changes, the node must already respond with it."""
         body = await self._node_body(request, UpdateNode)
         update = NodeUpdate(body.url, body.public_key, body.zone, body.weight, body.draining, body.region)
         with _refusals():
@@ -162,7 +162,7 @@ class NodeRoutes:
         return await self._listed()
 
     async def set_placement(self, request: Request) -> Response:
-        """Set how many nodes vote on each repository, how many keep a copy in each other region, and the home region."""
+        """Set how many nodes vote on each repository, how many keep a copy in every other region, and which region is home."""
         update = PlacementUpdate(**msgspec.structs.asdict(await self._body(request, SetPlacement)))
         with _refusals():
             await self._service.nodes.set_placement(request.state.who.name, update)

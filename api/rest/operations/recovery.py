@@ -1,7 +1,7 @@
-"""``POST /-/recover``: an operator recovers a repository from the copy on the node that takes the request.
+"""``POST /-/recover``: an operator recovers a repository from the copy on the node that receives the request.
 
-``GET /-/stranded`` lists the repositories that need it, and ``GET /-/stored/{id}`` shows one repository in any state. These two
-serve the command line, and are not part of the public API.
+``GET /-/stranded`` lists the repositories that need recovery, and ``GET /-/stored/{id}`` shows one repository in any state.
+These two serve the command line, and are not part of the public API.
 """
 
 from dataclasses import asdict
@@ -28,7 +28,7 @@ BODY_BYTES_MAX = 1024
 
 
 class Recover(msgspec.Struct, forbid_unknown_fields=True):
-    """Without accept_loss, nothing is changed. With by_id, repo_id is an ID in any state, and not a name."""
+    """Without accept_loss, nothing is changed. With by_id, repo_id is an ID rather than a name, and may be in any state."""
 
     repo_id: str
     accept_loss: bool = False
@@ -36,7 +36,7 @@ class Recover(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Recovered(BaseModel):
-    """What a recovery keeps and gives up."""
+    """What a recovery keeps and loses."""
 
     model_config = example(
         {
@@ -92,7 +92,7 @@ class RecoveryRoutes:
             self.router.add_api_route(path, endpoint, dependencies=[Depends(only(*parameters))], include_in_schema=False)
 
     async def stranded(self, after: str = "", voter: str = "") -> Response:
-        """A page of the repositories that have no majority, and of those that ``voter`` votes on."""
+        """Returns a page of the repositories that lack a majority, together with the repositories that ``voter`` votes on."""
         return _json(await self._service.recovery.stranded(after, voter=NodeId(voter) or None))
 
     async def stored(self, name: Name) -> Response:
@@ -100,7 +100,7 @@ class RecoveryRoutes:
         return _json(await self._service.recovery.stored(name.key))
 
     async def recover(self, request: Request) -> Response:
-        """Continue a repository from this node's copy, after a majority of its voters is lost for good. Repeat the request
+        """Recover a repository from this node's copy, after a majority of its voters is permanently lost. Repeat the request
         while the state is copying."""
         body = await read_json(request, Recover, self._config, BODY_BYTES_MAX)
         name = RepositoryName.parse(body.repo_id)

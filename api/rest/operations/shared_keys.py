@@ -1,6 +1,6 @@
 """``/-/keys``: how ``gitquorum ca | hook | ssh rotate`` reaches the nodes on other machines.
 
-The request's signature takes the place of a token. The path is not part of the public API, so it is not in its document.
+The request's signature takes the place of a token. The path is not part of the public API, so the OpenAPI document omits it.
 """
 
 from base64 import b64encode
@@ -29,7 +29,7 @@ class SharedKeyRoutes:
         self.router.add_api_route(PATH, self.exchange, methods=["POST"])
 
     async def exchange(self, request: Request) -> Response:
-        """The answer has the same form as that of ``/-/join``."""
+        """The response has the same format as the response of ``/-/join``."""
         try:
             sealed = await self._exchange(await read_json(request, KeyRequest, self._config, BODY_BYTES_MAX))
         except KeyRefused as error:

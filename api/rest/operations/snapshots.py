@@ -28,7 +28,7 @@ LINES = "application/x-ndjson"
 
 
 async def _route(request: Request, name: Name) -> bool:
-    """Whether the request is for this node's own copy. If not, it goes to a voter."""
+    """Whether the request is for this node's own copy. If not, the request is forwarded to a voter."""
     if not (local := request.headers.get(CONSISTENCY_HEADER) == Consistency.LOCAL.value):
         await require_local(name.key)
     return local
@@ -61,7 +61,7 @@ class SnapshotRoutes:
         )
 
     async def copies(self, after: str = "", name: str = "", fresh: bool = False) -> Response:
-        """A page of the list of repositories, with what this node stores of each."""
+        """Returns a page of the list of repositories, with the state of this node's copy of each."""
         if (page := await self._service.snapshots.copies(after, name=name, fresh=fresh)) is None:
             raise problem("no-such-path", "This cluster has no list of repositories: every node stores all of them.")
         return _json(page)
@@ -72,13 +72,13 @@ class SnapshotRoutes:
         return await asyncio.to_thread(lambda: _json({ref: value.oid for ref, value in refs.items()}))
 
     async def known(self, member: str, since: Since = 0) -> Response:
-        """Returns a page of all repository ids or, if the cluster has no list of them, of those that this member knows."""
+        """Returns a page of all repository ids. In a cluster without a repository list, they come from ``member``'s journal."""
         if member not in self._service.snapshots.signers.keys:
             raise problem("no-such-path")
         return _json(await self._service.snapshots.known(NodeId(member), since))
 
     async def snapshot(self, name: Name, local: Local, unless: str = "") -> Response:
-        """Streams the current state, one page per line; 204 if its digest equals ``unless``. The name is case-insensitive."""
+        """Streams the current state, one page per line. Answers 204 if the digest equals ``unless``. Names ignore case."""
         snapshots = self._service.snapshots
         register = await snapshots.present(name.key, local=local)
         if register.position.digest == unless:

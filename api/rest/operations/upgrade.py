@@ -64,8 +64,8 @@ class UpgradeRoutes:
         return answer(_status(await self._service.upgrade.survey()))
 
     async def finalize(self, request: Request) -> Response:
-        """Raise the cluster level. Older programs cannot run in the cluster afterwards. Safe to repeat. 202: the nodes have
-        begun, and finish by themselves."""
+        """Raise the cluster level. Older programs cannot run in the cluster afterwards. Safe to repeat. A 202 means that the
+        nodes have begun the upgrade, and will finish it by themselves."""
         try:
             state = await self._service.upgrade.finalize((await read_json(request, _FinalizeBody, self._config)).level)
         except UpgradeRefused as refusal:

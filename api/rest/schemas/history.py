@@ -89,7 +89,7 @@ class VoterSetState(BaseModel):
 
 
 class HandoverState(BaseModel):
-    """The old voters have decided this change, and the new ones decide the following changes."""
+    """A change of voters. The old voters decided this change, and the new voters decide the changes that follow."""
 
     model_config = example({"old": _VOTERS, "new": {"nodes": ["node-1", "node-2", "node-4"], "number": 1, "listed": 3}})
     old: VoterSetState

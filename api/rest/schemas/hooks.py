@@ -43,7 +43,7 @@ class HookList(BaseModel):
 
 
 class HookTested(BaseModel):
-    """What the receiver did with a test event."""
+    """The receiver's response to a test event."""
 
     model_config = example({"name": "ci", "ok": True, "status": 204, "detail": "the receiver answered 204"})
     name: str

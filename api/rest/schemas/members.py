@@ -28,7 +28,7 @@ _NODE = {
 
 
 class ListedNode(BaseModel):
-    """One member. The fields that it reports itself are null while it is unreachable or still counting."""
+    """One member. The fields that it reports itself are null while it is unreachable or has not finished counting."""
 
     model_config = example(_NODE)
     node_id: str

@@ -35,7 +35,7 @@ class Broker(BaseModel):
 
 
 class Health(BaseModel):
-    """A node's health. Cluster admins see all fields, and other callers only status, ready, write_ready and timestamp."""
+    """A node's health. Cluster admins see all fields, and other callers see only status, ready, write_ready and timestamp."""
 
     model_config = example(
         {

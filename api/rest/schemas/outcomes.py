@@ -122,7 +122,7 @@ class NodeVote(BaseModel):
 
 
 class TimedVote(NodeVote):
-    """One voter's part in a transaction, and where its time went. A time is null if it is not known."""
+    """One voter's part in a transaction, with the time that each step took. A time is null if it is not known."""
 
     model_config = example(TIMED_VOTE)
     after_ms: float | None = Field(description="The time from the first request to the voter until its answer.")

@@ -56,7 +56,7 @@ class OutpostPage(BaseModel):
 
 
 class Conflict(BaseModel):
-    """A value that has lost a conflict, or that home has refused. Deleting its ref resolves it."""
+    """A value that has lost a conflict, or that the home region has refused. Deleting its ref resolves it."""
 
     model_config = example({**_CONFLICT, "held": False, "ref_exists": True})
     name: str

@@ -19,7 +19,7 @@ class Listed(BaseModel):
 
 
 class RepositoryPage(BaseModel):
-    """Existing repositories in the order of their names, as this node knows them."""
+    """Existing repositories in the order of their names, according to this node."""
 
     model_config = example({"repositories": [Listed.model_config["json_schema_extra"]["example"]], "next": None})  # type: ignore[index]
     repositories: list[Listed]
@@ -109,7 +109,7 @@ class ReplicaState(BaseModel):
 
 
 class Replicas(BaseModel):
-    """A repository on every node."""
+    """The state of a repository on every node."""
 
     model_config = example(
         {
@@ -137,8 +137,6 @@ class SweepState(BaseModel):
 
 
 class CreateRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    """Body of ``POST /repos``."""
-
     repo_id: str
     head: str | None = None
     parent: str | None = msgspec.field(default=None, name="from")
@@ -146,12 +144,8 @@ class CreateRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 
 
 class EditRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    """Body of ``PATCH /repos/…``."""
-
     head: str
 
 
 class SweepRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    """Body of ``POST /repos/…/sweep``."""
-
     now: bool = False
