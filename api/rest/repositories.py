@@ -214,12 +214,12 @@ class RepositoryRoutes:
             except RecordRefused as error:
                 raise problem("invalid-request", str(error)) from error
         elif asked.home is not None:
-            raise problem("invalid-request", "A fork has the home region of its parent: leave home out.")
+            raise problem("invalid-request", "A fork has the home region of its parent: omit the home field.")
         elif head is None:
             forked = await self._service.forks.fork(RepositoryName.parse(asked.parent), name, by=by(request), key=key)
             outcome = forked.outcome
         else:
-            raise problem("invalid-request", "A fork has the default branch of its parent: leave head out.")
+            raise problem("invalid-request", "A fork has the default branch of its parent: omit the head field.")
         note(request, outcome)
         check_outcome(None if forked else key, content, outcome)
         match outcome.kind:

@@ -48,7 +48,7 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
         split_url(self.url)
         check_owner(self.by)
         if not 1 <= len(self.repos) <= PATTERNS_MAX:
-            raise ValueError(f"a hook names 1 to {PATTERNS_MAX} repositories or patterns, such as acme/*")
+            raise ValueError(f"a hook must list 1 to {PATTERNS_MAX} repositories or patterns, such as acme/*")
         for pattern in self.repos:
             check_pattern(pattern)
 
