@@ -1,7 +1,7 @@
 """Configures the whole suite: options, logging, test order, parallelism and the final summary.
 
-``make test`` runs tests in several processes (pytest-xdist). Each worker collects all tests, but the process that prints
-collects none, so the workers send it their notes about the collection.
+``make test`` runs tests in several processes (pytest-xdist). Each worker collects all tests. The main process prints the
+summary but collects no tests, so the workers send it their notes about the collection.
 """
 
 import fcntl
@@ -20,7 +20,7 @@ settings.register_profile("any speed", deadline=None, suppress_health_check=[Hea
 settings.load_profile("any speed")
 
 _notes: dict[str, None] = {}
-"""Lines about the collection, the same from every process."""
+"""Notes about test collection for the summary. Every process produces the same notes."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -46,7 +46,7 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Iterator[None]:
-    """Exempts modules and tests from garbage collection. They live until the end, and scanning them costs 10 % of CPU time."""
+    """Exempts modules and tests from garbage collection. They are never freed, and scanning them costs 10 % of CPU time."""
     gc.disable()
     try:
         return (yield)
@@ -96,7 +96,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
 
 
 def pytest_deselected(items: Sequence[pytest.Item]) -> None:
-    """``make test`` leaves out the slow tests, and says which command runs them."""
+    """Notes which command runs the slow tests that ``make test`` has deselected."""
     slow = [item for item in items if item.get_closest_marker("slow")]
     if slow and slow[0].config.getoption("markexpr") == "not slow":
         for folder, number in sorted(Counter(folder_of(item.nodeid)[0] for item in slow).items()):

@@ -15,9 +15,9 @@ from tests.support.waiting import wait
 
 ARCHIVE_BYTES_MAX = 500_000
 MISSED_CHANGES = 270
-"""A node that has missed more than 256 asks for a snapshot."""
+"""A node that has missed more than 256 changes requests a snapshot."""
 TRASH_DAYS = 3650
-"""The longest retention. The fixtures' trash is erased when it ends."""
+"""The longest possible retention, because the trash in the fixtures is erased when the retention expires."""
 
 
 def record(cluster, target):
@@ -128,7 +128,7 @@ def _repositories(cluster):
 def _accounts(cluster):
     run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "laptop", "-f", "laptop"], os.environ, cluster.folder)
     cluster.cli("user", "add", "bob")
-    cluster.cli("token", "revoke", "--all", "--user", "bob", "--yes")  # the first one would expire
+    cluster.cli("token", "revoke", "--all", "--user", "bob", "--yes")  # the initial token would expire
     for line in (
         "group add acme",
         "group set acme bob write",
@@ -257,7 +257,7 @@ def _leave_node_behind(cluster, work):
 
 
 def _kill_in_a_push(cluster, work):
-    """Kills node-1 right after it has decided. node-2 has voted, and cannot learn the outcome alone."""
+    """Kills node-1 right after it has decided a push. node-2 has voted, and cannot learn the outcome alone."""
     cluster.kill(1)
     cluster.cli("start", "1", env={"GITQUORUM_FAULT_POINTS": '["before-commit-sent"]'})
     for node in (1, 2):

@@ -5,7 +5,7 @@
     grown.tar.xz    if the release could grow: another cluster, which node-1 founded alone. node-2 and node-3 were added, node-4
                     was added and removed, and node-5 is in a second region, with an outpost that has a push to send home
 
-Each archive has ``.gitquorum/``, and ``expected.json`` with what the release itself said about the data. The keys and tokens
+Each archive has ``.gitquorum/``, and ``expected.json`` with the release's own description of the data. The keys and tokens
 in them were generated for these archives and protect nothing.
 """
 
@@ -32,7 +32,7 @@ STATES = ("clean", "killed")
 NODES = (1, 2, 3)
 FAR_NODE = 5
 GROWN_BASE_PORT = 10940
-"""Signed history holds the addresses of a grown cluster, so its ports are fixed. Run it only within ``receiver.receiving``."""
+"""A grown cluster's addresses are in its signed history, so its ports are fixed. Run it only within ``receiver.receiving``."""
 TIMEOUT_S = 180
 
 Response = namedtuple("Response", "status headers body")
@@ -40,12 +40,12 @@ Response = namedtuple("Response", "status headers body")
 
 @dataclass
 class Installation(Cluster):
-    """A cluster with only the settings of its own files, run by the gitquorum that ``python`` has installed."""
+    """A cluster that takes its settings only from its own files. It runs the gitquorum that is installed for ``python``."""
 
     broker: str = "direct"
     python: str = sys.executable
     token: str = ""
-    """An admin's token; empty if the cluster has no accounts."""
+    """An admin's token. It is empty if the cluster has no accounts."""
     expected: dict = field(default_factory=dict, repr=False)
 
     @property
@@ -106,7 +106,7 @@ class Installation(Cluster):
 
 
 def richest(release):
-    """The state in which the release used the most features, and made a backup if it could."""
+    """Returns the name of the release's fixture that uses the most features. It has a backup if the release had backups."""
     return "grown" if (FOLDER / release / "grown.tar.xz").exists() else "clean"
 
 

@@ -64,7 +64,7 @@ def _manual(checkout):
 
 
 def observed(cluster, release, calls):
-    """Starts the release's fixture, and makes the calls. Those that the program does not know yield no facts."""
+    """Starts the release's fixture, and makes the calls. Calls that the program does not support yield no facts."""
     known = recorded(release, "declared")
     drills = {"GITQUORUM_DRILLS": "true"} if "setting drills" in known else {"GITQUORUM_DRILL_TOKEN": DRILL_TOKEN}
     cluster.settings = receiver.SETTINGS | drills
@@ -163,7 +163,7 @@ def _fields(value, path="$"):
 
 
 def missing(earlier, present):
-    """Returns the earlier facts that no longer hold. A field may be null at one time only, so null matches any type."""
+    """Returns the earlier facts that no longer hold. A field may be null in just one of the runs, so null matches any type."""
     fields = {fact.rpartition(": ")[0] for fact in present}
 
     def holds(fact):

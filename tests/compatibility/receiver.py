@@ -1,4 +1,4 @@
-"""The receiver of the fixtures' webhook. Its URL is part of signed history, so its port is fixed and its users take turns."""
+"""Receives the fixtures' webhooks. The URL is part of signed history, so the port is fixed and tests must use it in turn."""
 
 import json
 import threading
@@ -15,7 +15,7 @@ SETTINGS = {"GITQUORUM_HOOK_TARGETS": json.dumps([ORIGIN])}
 
 @contextmanager
 def receiving():
-    """Yields a list that grows by (hook, headers, body) with each delivery. The hook is the URL's path."""
+    """Yields a list that collects (hook, headers, body) for each delivery. The hook is the URL's path."""
     deliveries = []
 
     class Handler(BaseHTTPRequestHandler):
@@ -43,7 +43,7 @@ def receiving():
 
 
 def announcement(deliveries, hook, commit):
-    """Waits until the hook has announced the commit, and returns (headers, body). Slack's format abbreviates it."""
+    """Waits until the hook has announced the commit, and returns (headers, body). Slack's format abbreviates the commit ID."""
 
     def found():
         return [(headers, body) for path, headers, body in deliveries if path == hook and commit[:7].encode() in body]

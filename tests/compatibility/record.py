@@ -2,8 +2,8 @@
 
     python -m tests.compatibility.record NAME CHECKOUT
 
-CHECKOUT has the release's source, and the .venv that `make setup` creates there. Needs git-lfs and ssh-keygen.
-Data that is already recorded is kept, so the command can be repeated after adding to calls.txt.
+CHECKOUT has the release's source, and the .venv that `make setup` creates there. The script needs git-lfs and ssh-keygen.
+Data that is already recorded is kept, so the command can be repeated after adding calls to calls.txt.
 """
 
 import argparse

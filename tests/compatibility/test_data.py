@@ -116,7 +116,7 @@ def start(cluster):
 
 
 def check_no_data_was_given_up(cluster):
-    """A node that joined a running cluster began with its second incarnation."""
+    """Checks that no node has rejoined. A node that was added to a running cluster starts at incarnation 2."""
     for node in cluster.nodes:
         incarnation = 2 if "node_list" in cluster.expected and node != 1 else 1
         assert cluster.read(node, "/health")["incarnation"] == incarnation, f"node-{node} gave up its data and rejoined"
@@ -189,7 +189,7 @@ def check_job_token(cluster, node):
 
 
 def check_regions(cluster, branch):
-    """The list of nodes is unchanged, and the outpost keeps its conflict and sends a new push home."""
+    """Checks that the list of nodes is unchanged, and that the outpost keeps its conflict and sends a new push home."""
     check_no_data_was_given_up(cluster)
     listed, expected = cluster.read(2, "/-/nodes"), cluster.expected["node_list"]
     assert all(listed[key] == expected[key] for key in ("home", "replicas", "read_replicas"))

@@ -51,7 +51,7 @@ def test_a_configuration_that_spells_out_every_old_default_is_accepted(release, 
 
 
 def test_the_name_of_every_log_event_is_still_in_the_source():
-    """Most events need a rare fault, so this reads the source."""
+    """Most events need a rare fault, so this test searches the source instead of triggering them."""
     strings = {
         re.sub(r"%(\.\d+)?[a-z]", "…", node.value)
         for package in ("node", "api", "broker")

@@ -1,7 +1,7 @@
-"""Three node containers and a RabbitMQ container on one network, started by testcontainers; stock git through published ports.
+"""Runs three nodes and RabbitMQ on one network with testcontainers. Stock git reaches them through published ports.
 
-The secrets are those of ``gitquorum init --compose``, so that what is tested here is what ``compose.yaml`` mounts. Published
-ports are on 127.0.0.1 and chosen by the engine, again at every start of a container.
+The secrets come from ``gitquorum init --compose``, so the tests use the same files that ``compose.yaml`` mounts. Published
+ports are on 127.0.0.1, and the engine chooses new ones whenever a container starts.
 """
 
 import json
@@ -51,7 +51,7 @@ def settings(folder: Path) -> dict[str, str]:
 
 
 class Operator:
-    """An operator's credentials: reading the node keys in ``folder`` grants all rights. See ``client.acting_with``."""
+    """An operator's credentials: whoever can read the node keys in ``folder`` has all rights. See ``client.acting_with``."""
 
     def __init__(self, folder: Path) -> None:
         self._wallet = CredentialStore(Home(folder / ".gitquorum-compose" / "node-1"))
@@ -88,7 +88,7 @@ class Containers:
             stack.enter_context(acting_with(self.operator))
             network = Network()
             network.name = f"{self._engine.token}-network"
-            stack.callback(network._docker.client.close)  # it leaves its client's sockets open
+            stack.callback(network._docker.client.close)  # testcontainers leaves its client's sockets open
             stack.enter_context(network)
             secrets = self._folder / ".gitquorum-compose"
             self._rabbitmq = stack.enter_context(self._make_rabbitmq(secrets, network))
@@ -102,7 +102,7 @@ class Containers:
         self._stack.close()
 
     def _make_rabbitmq(self, secrets: Path, network: Network) -> RabbitMqContainer:
-        """Creates the broker's container. testcontainers waits until ``node-1`` can log in, so the definitions are loaded."""
+        """Creates the broker's container. testcontainers waits until ``node-1`` can log in, which requires the definitions."""
         password = read_passwords(secrets)["node-1"]
         made = RabbitMqContainer(self._engine.rabbitmq_image, username="node-1", password=password, vhost="gitquorum")
         made.ports["5672"] = ("127.0.0.1", None)  # type: ignore[assignment]

@@ -42,7 +42,7 @@ class Engine:
 
     @property
     def stage(self) -> str:
-        """The tag of the build stage. Without a tag it would be left behind as ``<none>``."""
+        """The tag of the build stage. Without a tag its image would be left behind as ``<none>``."""
         return f"{self.token}:application"
 
     def build(self) -> Ran:
@@ -85,7 +85,7 @@ def find() -> Engine | str:
 
 
 def _image(variable: str, usual: tuple[str, ...]) -> str | None:
-    """Returns the image named in the environment, else the first one present, else the public one if it can be pulled."""
+    """Returns the image named in the environment. Falls back to the first local image, and then to pulling the public one."""
     if named := os.environ.get(variable):
         return named
     for name in usual:

@@ -70,7 +70,7 @@ def test_every_profile_is_valid(compose: str, engine: Engine, tmp_path: Path) ->
 
 @pytest.mark.parametrize("command", [("build",), ("up", "--no-start")])
 def test_a_missing_image_is_built(compose: str, engine: Engine, image: str, tmp_path: Path, command: tuple[str, ...]) -> None:
-    """One service builds the image for all three, from the cache of the image that the other tests use."""
+    """One service builds the image for all three nodes, reusing the build cache of the other tests' image."""
     copy_build_context(tmp_path)
     built = f"{engine.token}-{command[0]}:latest"
     with Composed(engine, built, compose, tmp_path) as project:
@@ -154,7 +154,7 @@ def test_a_broker_cluster_survives_the_loss_of_a_broker_and_a_restart(
 
 
 @pytest.mark.long
-def test_a_second_init_changes_nothing_and_completes_what_was_removed(tmp_path: Path) -> None:
+def test_a_second_init_keeps_existing_files_and_recreates_missing_ones(tmp_path: Path) -> None:
     """Needs no Docker engine, but belongs with the Compose tests."""
     init_compose(tmp_path)
     before = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}

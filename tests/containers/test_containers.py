@@ -1,4 +1,4 @@
-"""The image in a cluster: pushes through published ports, containers killed, stopped and started again."""
+"""Tests the image in a cluster: pushes go through published ports, and containers are killed, stopped and restarted."""
 
 import http.client
 import re
@@ -115,7 +115,7 @@ def test_a_push_under_way_at_sigterm_is_finished_and_kept(containers: Containers
     assert containers.refs(3, name)[MAIN] == tip
 
 
-def test_a_push_that_never_ends_does_not_outlast_the_deadline(containers: Containers, work: Work) -> None:
+def test_a_push_that_never_ends_does_not_delay_shutdown_beyond_the_deadline(containers: Containers, work: Work) -> None:
     name = containers.create()
     tip = work.commit("never sent whole", size=20_000)
     body = push_body([(ZERO, tip, MAIN)], b"PACK")
@@ -160,13 +160,13 @@ def test_pushes_while_a_node_is_stopped_are_kept_or_refused(containers: Containe
     assert there == acknowledged[-1] or "unknown" in pushed.err
 
 
-def test_process_1_reaps_orphans_and_there_is_one_node_in_a_container(containers: Containers) -> None:
+def test_pid_1_reaps_orphans_and_a_container_runs_one_node_process(containers: Containers) -> None:
     node = containers.node(1)
     assert node.exec_run(["sh", "-c", "(sleep 0.2 &) ; exit 0"]).exit_code == 0
     rows: list[str] = []
 
     def reaped() -> bool:
-        """Is polled, because every child is briefly a zombie, and the node's children share its command line until exec."""
+        """Must be polled: every child is briefly a zombie, and the node's children share its command line until exec."""
         rows[:] = [" ".join(row) for row in node.top()["Processes"]]
         nodes = sum("gitquorum serve" in row and "tini" not in row for row in rows)
         return nodes == 1 and not any("sleep" in row or "defunct" in row for row in rows)
@@ -179,7 +179,7 @@ def test_process_1_reaps_orphans_and_there_is_one_node_in_a_container(containers
 
 
 def wait_until_read(address: str) -> None:
-    """Waits until the node has begun to read an earlier request, which is so once it answers later ones."""
+    """Waits until the node has begun to read an earlier request. That is certain once the node answers later requests."""
     for _ in range(3):
         assert request(f"http://{address}", "GET", "/livez", timeout_s=30).ok
         time.sleep(0.15)

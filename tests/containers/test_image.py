@@ -94,7 +94,7 @@ def test_an_ordinary_user_needs_nothing_but_docker(engine: Engine, image: str, t
 
 
 def test_the_build_context_contains_no_secrets_and_no_git_history() -> None:
-    """``.dockerignore`` names what may be sent; the rest never reaches the engine."""
+    """``.dockerignore`` is an allowlist, so other files never reach the engine."""
     lines = [line for line in (ROOT / ".dockerignore").read_text().splitlines() if line and not line.startswith("#")]
     assert lines[0] == "*"
     sent = {line[1:] for line in lines if line.startswith("!")}

@@ -22,7 +22,7 @@ from yarl import URL
 BODY_BYTES_MAX = 16 * 1024**2
 ARCHIVES_MAX = 5
 ALIVE = {200, 301, 302, 303, 422}
-"""422 is a page that is too large to show, and names the git command to use."""
+"""Status 422 means that a page is too large to show. The response names the git command to use."""
 
 _LINK = re.compile(r'<\w+ [^<>]*?\b(?:href|src|action)="([^"]*)"')
 _ID = re.compile(r'<\w+ [^<>]*?\bid="([^"]*)"')
@@ -75,7 +75,7 @@ def _kind(address):
 
 
 async def _get(session, page):
-    """The status, links and ids of a page."""
+    """Returns the status, links and ids of a page."""
     async with session.get(URL(page, encoded=True), allow_redirects=False, timeout=aiohttp.ClientTimeout(60)) as answer:
         body = bytearray()
         while len(body) < BODY_BYTES_MAX and (piece := await answer.content.readany()):

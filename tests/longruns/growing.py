@@ -157,7 +157,7 @@ class Scene:
                     worker.result()
 
     def progress(self, stage):
-        """Waits for one more push of each client."""
+        """Waits until each client has pushed once more."""
         for client, worker, before in zip(self.clients, self.workers, [len(c.acknowledged) for c in self.clients], strict=True):
             wait(lambda c=client, w=worker, n=before: len(c.acknowledged) > n or w.done(), PATIENCE_S, "pushes continue")
         self.report(stage)

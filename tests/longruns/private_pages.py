@@ -4,7 +4,7 @@
 
 An account that may read one public repository, and an anonymous visitor, repeatedly request every page from three real nodes.
 They also try the real names of the private repositories and the IDs of their pushes. No response may contain such a name, and
-the response to a correct guess must equal the response to a wrong one. The times of both are printed.
+the response to a correct guess must equal the response to a wrong one. The response times of both are printed.
 """
 
 import argparse
@@ -35,7 +35,7 @@ PER_S = 55
 """The pushers never exceed this rate, so it is set above the target of 50."""
 PRIVATE = 6
 PUSHERS = 4 * PRIVATE
-"""Each pusher waits for its response. With this many, the rate holds while a push takes up to 0.4 s."""
+"""Each pusher waits for its response. This many pushers sustain the rate as long as a push takes at most 0.4 s."""
 REFUSED_EVERY = 10
 PUBLIC = "town/square"
 OWN = "viewer/own"
@@ -104,12 +104,12 @@ def _edit(cluster: Lab, patch: Mapping[str, object]) -> None:
 
 @dataclass
 class Tally:
-    """``mark`` is part of every private name: of owner, repositories, descriptions, branches, files' content."""
+    """``mark`` appears in everything private: the owner, repository names, descriptions, branches and file contents."""
 
     mark: str = field(default_factory=lambda: f"x{secrets.token_hex(6)}")
     committed: list[str] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
-    """The IDs of refused pushes. git does not receive these, so only one is known."""
+    """The IDs of refused pushes. git is not told these IDs, so the test knows only one."""
     refusals: int = 0
     pushed_s: float = 0.0
     answers: int = 0

@@ -1,9 +1,9 @@
 """``python -m tests.longruns.rolling_upgrade RELEASE``: a rolling upgrade from an older release, while ten clients push.
 
 ``RELEASE`` is a checkout of bc91165 or a later release, with its own ``.venv``. That release creates the cluster. Node by node,
-the cluster is upgraded, taken back, and upgraded again; then it is finalized, which may skip a level. Disks are lost and rolled
+the cluster is upgraded, downgraded, and upgraded again; then it is finalized, which may skip a level. Disks are lost and rolled
 back on the way. After every stage, each node must have every acknowledged push, and upgraded nodes must agree on the cluster's
-ID. It needs the older release, so no test runs it.
+ID. No test runs this script, because it needs the older release.
 """
 
 import argparse
@@ -71,7 +71,7 @@ class Load:
             tip = pushed.new if pushed.fate is Fate.ACKNOWLEDGED else ZERO
 
     def wait_for_progress(self):
-        """Until every node that is up has acknowledged ten more pushes."""
+        """Waits until every node that is up has acknowledged ten more pushes."""
         start = len(self.pushes)
 
         def progressed():
@@ -121,7 +121,7 @@ class RollingUpgrade:
             yield {"stage": stage.__name__, **fates, "refusals": reasons.most_common(3), "cluster_id": self.agreed_id()}
 
     def empty_disk(self):
-        """The new program with an empty disk joins old peers, and leaves the level alone."""
+        """Checks that the new release can join old peers with an empty disk, without changing the cluster's level."""
         with self.restarted(3, NEW) as node:
             shutil.rmtree(node.data)
         assert f"does not support level {HIGHEST}" in gitquorum(NEW, self.home, "upgrade", "finalize", code=1)
@@ -156,7 +156,7 @@ class RollingUpgrade:
         gitquorum(NEW, self.home, "backup", "verify", self.backups)
 
     def old_program(self):
-        """It refuses the journal, and changes no row."""
+        """Checks that the old release refuses the journal and changes no row."""
         with self.restarted(1, NEW) as node:
             before = rows(node.data)
             assert f"has format {max(FORMATS)}" in gitquorum(self.old, self.home, "serve", "--config", node.config, code=1)
@@ -164,7 +164,7 @@ class RollingUpgrade:
         assert self.incarnations() == self.first_incarnations
 
     def rollback(self):
-        """On a disk from before finalizing, the old program cannot take part, and the new one rejoins."""
+        """Restores a disk from before finalizing. The old release must fail to take part, and the new one must rejoin."""
         with self.restarted(3, NEW) as node:
             shutil.rmtree(node.data)
             self.old_disk.rename(node.data)
@@ -184,7 +184,7 @@ class RollingUpgrade:
 
     @contextmanager
     def restarted(self, number, python):
-        """Kills the node in the middle of its pushes, and starts it with that program afterwards."""
+        """Kills the node while it receives pushes, and restarts it with ``python`` when the ``with`` block ends."""
         self.load.up = tuple(each for each in NODES if each != number)
         self.cluster.kill(number)
         yield self.cluster.node(number)
@@ -203,11 +203,11 @@ class RollingUpgrade:
         return {self.cluster.local(number, "/health")["level"] for number in NODES}
 
     def incarnations(self):
-        """Those of the two nodes that keep their disks."""
+        """Returns the incarnations of the two nodes that keep their disks."""
         return [self.cluster.local(number, "/health")["incarnation"] for number in (1, 2)]
 
     def agreed_id(self):
-        """Once all nodes are upgraded, they have one ID, which stays the same."""
+        """Checks that, once all nodes are upgraded, they share one cluster ID that never changes."""
 
         def agree():
             reports = [self.cluster.local(number, "/health") for number in self.upgraded]
@@ -241,7 +241,7 @@ class RollingUpgrade:
 
 
 def rows(data):
-    """Read from a copy, because opening a journal changes its files."""
+    """Reads the journal's rows from a copy, because opening a journal changes its files."""
     with tempfile.TemporaryDirectory() as folder:
         copy = shutil.copytree(data / ".journal", Path(folder, "journal"))
         with closing(sqlite3.connect(copy / "journal.sqlite")) as db:
@@ -249,7 +249,7 @@ def rows(data):
 
 
 def logged_errors(cluster):
-    """All but those of a node that is starting or has lost its disk, and so refuses the messages in its queue."""
+    """Returns the logged errors, except for messages that a node refused because it was starting or had lost its disk."""
     lines = (line for node in cluster.nodes for line in node.log.read_text().splitlines() if line.startswith("{"))
     errors = (f"{entry['event']}: {entry.get('error', '')}" for entry in map(json.loads, lines) if entry["level"] == "error")
     return Counter(error for error in errors if not error.startswith(EXPECTED_ERRORS))

@@ -1,8 +1,8 @@
-"""``python -m tests.longruns.slow_pushes --pushes 20``: does ``tx show`` name the voter and the cause? Pushes go to node-1.
+"""``python -m tests.longruns.slow_pushes --pushes 20``: pushes to node-1. ``tx show`` must name the voter and the cause.
 
-slow disk   the kernel holds each fsync of node-3 for 50 ms
+slow disk   the kernel delays each fsync of node-3 by 50 ms
 slow line   a proxy between node-1 and node-2 takes 25 ms each way
-full disk   node-3 has less room than its ``free_bytes_min``
+full disk   node-3 has less free space than its ``free_bytes_min``
 """
 
 import argparse
@@ -74,7 +74,7 @@ TROUBLES: Mapping[str, tuple[Callable[[Lab], AbstractContextManager[None]], str]
 
 
 def told(cluster: Lab, pushes: int, words: str, name: str) -> dict[str, object]:
-    """Pushes, and counts how often the diagnosis has ``words``. Also returns the diagnoses that do not begin with them."""
+    """Pushes, and counts how often the diagnosis contains ``words``. Also returns the diagnoses that do not begin with them."""
     txns = []
     with closing(cluster.client(1, cluster.create(name))) as client:
         for number in range(pushes):

@@ -1,4 +1,4 @@
-"""The real Prometheus and Alertmanager, started with the files that the command has written."""
+"""The real Prometheus and Alertmanager, started with the files that ``gitquorum`` has generated."""
 
 import json
 import os
@@ -53,7 +53,7 @@ def fetch(url: str) -> bytes:
         with build_opener(ProxyHandler({})).open(url, timeout=30) as answer:
             return bytes(answer.read())
     except HTTPError as error:
-        error.close()  # it holds the response, and Python 3.14 warns if that stays open
+        error.close()  # the error holds the response, and Python 3.14 warns if that stays open
         raise
 
 

@@ -1,4 +1,4 @@
-"""What Prometheus would store of a healthy cluster of three, and ways to change it. Times are seconds from 0."""
+"""The series that Prometheus would store for a healthy three-node cluster, and ways to modify them. Times are in seconds."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -106,11 +106,11 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         "doubt_seconds": 0,
         "alarms": 0,
         "broker_up": 1,
-        "fault_timestamp_seconds": -FOREVER,  # a node says 0, which is long ago; but promtool's clock begins at 0
+        "fault_timestamp_seconds": -FOREVER,  # real nodes report 0 for "never", but promtool's clock starts at 0
         "looked_timestamp_seconds": 0,
         "look_interval_seconds": 6 * HOUR,
         "certificate_end_timestamp_seconds": 60 * DAY,
-        "clock_seconds": lambda time: time - 1,  # a node keeps its answer for a second
+        "clock_seconds": lambda time: time - 1,  # a node caches its metrics for a second
         "clock_skew_seconds": 0,
         "history_whole": 1,
         "under_replicated": 0,

@@ -1,4 +1,4 @@
-"""What may happen to a cluster, and exactly which alerts fire then. ``promtool test rules`` judges each situation.
+"""Lists situations of a cluster, and exactly which alerts must fire in each. ``promtool test rules`` checks them.
 
 Every situation starts from a healthy cluster with all series that the rules read, so an alert that fires where it should not
 is found too. ``python -m tests.observability.situations`` prints them as promtool's ``rules_test.yml`` (JSON is YAML).
@@ -19,7 +19,7 @@ class Situation:
     minutes: int
     busy: bool
     fires: tuple[str, ...]
-    """``ALERT``, or ``ALERT NODE``. Watchdog always fires."""
+    """The expected alerts, each as ``ALERT`` or ``ALERT NODE``. Watchdog always fires."""
     happen: Callable[[Scraped], Scraped | None]
     """Applies the situation to the series. It may return a second cluster that the same Prometheus scrapes."""
 
@@ -74,7 +74,7 @@ def a_night_has_one_push_and_it_fails(main: Scraped) -> None:
 
 @situation(90)
 def a_node_starts_with_5_tb(main: Scraped) -> None:
-    """It catches up for five minutes. Its scrub needs a week, and twenty minutes for one repository."""
+    """The node catches up for five minutes. Its scrub takes a week in total, and twenty minutes per repository."""
     main.set("disk_size_bytes", 8000 * GB)
     main.set("disk_free_bytes", 3000 * GB)
     main.down("node-3", 0, 90)

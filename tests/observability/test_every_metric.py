@@ -57,7 +57,7 @@ def total(watch: Watched, selector: str) -> float:
 
 
 def expect(watch: Watched, wanted: dict[str, float]) -> None:
-    """Waits until the sum of each selector has its value."""
+    """Waits until the sum of each selector has the expected value."""
     found: dict[str, float] = {}
 
     def equal() -> bool:
@@ -86,7 +86,7 @@ def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_pa
         names = [cluster.create() for _ in range(CLIENTS)]
         created_at = time.time()
         wait(lambda: total(watch, f"clock_seconds > bool {created_at + 1}") == 3, 60, "all nodes were scraped again")
-        # Founding and creating also write the list of repositories, with as many retries as the nodes' races take.
+        # Founding and creating also write the list of repositories. The number of retries depends on races between nodes.
         earlier = {each: total(watch, each) for each in (COMMITTED, TIMED, JUDGED, DECIDED)}
         works = [Work.init(tmp_path / f"work-{number}") for number in range(CLIENTS)]
         with ThreadPoolExecutor(CLIENTS) as pool:

@@ -1,4 +1,4 @@
-"""Debian's Prometheus and Alertmanager on real nodes. Only the durations differ from what an operator gets."""
+"""Runs Debian's Prometheus and Alertmanager against real nodes. Only the durations differ from an operator's setup."""
 
 import json
 import math
@@ -46,7 +46,7 @@ def test_four_faults_and_their_resolution_reach_the_receiver(tmp_path: Path) -> 
 
 
 def test_every_graph_and_every_rule_finds_its_series(cluster: Cluster, tmp_path: Path) -> None:
-    tool("promtool", "check", "config", cluster.home / "prometheus.yml")  # up has written it
+    tool("promtool", "check", "config", cluster.home / "prometheus.yml")  # written by ``gitquorum up``
     name, work = cluster.create(), Work.init(tmp_path / "work")
     with watched(cluster, tmp_path, TIMES) as watch:
 
@@ -58,7 +58,7 @@ def test_every_graph_and_every_rule_finds_its_series(cluster: Cluster, tmp_path:
             return not empty
 
         def all_have_series() -> bool:
-            """After a late scrape a node has no series until the next one."""
+            """After a late scrape a node has no series until the next scrape."""
             missing.difference_update([each for each in missing if watch.prometheus.query(each)])
             return missing <= {NEEDS_TLS}
 

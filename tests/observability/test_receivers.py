@@ -19,7 +19,7 @@ def written(tmp_path: Path, to: str, smtp: str | None = None) -> Path:
     return tmp_path / "home"
 
 
-def test_a_mail_arrives_with_the_users_password(tmp_path: Path) -> None:
+def test_a_mail_is_sent_with_the_configured_user_and_password(tmp_path: Path) -> None:
     with mail_server() as (address, heard):
         home = written(tmp_path, "ops@example.org", f"git@example.org@{address}")
         with alertmanager(home, tmp_path, times=60) as url:
@@ -30,7 +30,7 @@ def test_a_mail_arrives_with_the_users_password(tmp_path: Path) -> None:
     assert any(line.startswith("Subject: [FIRING:1]") and "Test" in line for line in heard)
 
 
-def test_a_lost_quorum_silences_its_effects_in_that_cluster_only(tmp_path: Path) -> None:
+def test_a_lost_quorum_silences_the_alerts_that_it_causes_in_that_cluster_only(tmp_path: Path) -> None:
     sent = ["NoWriteQuorum a", "Failing a", "NodeCutOff a", "Watchdog a", "NodeDown a", "Failing b"]
     with webhook() as (to, heard), alertmanager(written(tmp_path, to), tmp_path, times=30) as url:
         for name, cluster in map(str.split, sent):

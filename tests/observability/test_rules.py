@@ -1,4 +1,4 @@
-"""The alerts, judged by promtool on made-up series; and their entries in docs/alerts.md."""
+"""Tests the alerts with promtool on synthetic series, and checks their entries in docs/alerts.md."""
 
 import re
 from pathlib import Path

@@ -3,8 +3,8 @@
     python -m tests.observability.wake                # the real durations: about 20 minutes, nearly all of it waiting
     python -m tests.observability.wake --times 15     # every duration divided by 15, as the test runs it
 
-A node is down; there is no quorum; a disk is 90 % full; one push in ``--one-in`` fails. Then everything is repaired, and the
-receiver must hear that too. The disk is a small tmpfs, so this needs root.
+The faults are: a node is down, there is no quorum, a disk is 90 % full, and one push in ``--one-in`` fails. Then everything is
+repaired, and the receiver must be told that the alerts are resolved. The disk is a small tmpfs, so this needs root.
 """
 
 import argparse
@@ -67,8 +67,8 @@ class AlertRun:
         return time.time()
 
     def _push_round(self) -> None:
-        """Pushes one round, the last push to the node with the full disk. It avoids git, which starts so slowly on a busy
-        machine that too few pushes would fail within the rule's window."""
+        """Sends one round of pushes, of which the last goes to the node with the full disk. It does not use git, which starts
+        so slowly on a busy machine that too few pushes would fail within the rule's window."""
         for node in (*[2] * (self._one_in - 1), 1):
             branch = f"b{next(self._numbers)}"
             tip, pack = commit(ZERO, branch)

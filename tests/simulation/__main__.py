@@ -36,7 +36,7 @@ def main() -> int:
 
 
 class Progress:
-    """One line that is updated on a terminal, and printed every ten seconds elsewhere. Failures are printed at once."""
+    """A progress line, updated in place on a terminal and otherwise printed every ten seconds. Failures are printed at once."""
 
     def __init__(self, wanted: int) -> None:
         self._wanted = wanted

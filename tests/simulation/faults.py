@@ -1,9 +1,9 @@
-"""Every kind of fault that the simulation makes, and the profiles from which schedules are drawn.
+"""Every kind of fault that the simulation injects, and the profiles from which schedules are drawn.
 
-A fault is counted when it had an effect: a message that was lost, a write that a power cut removed. A kind that never fired
-fails the run. ``Profile`` says how often each kind happens. A schedule draws a profile, and then its own amounts, so that no
-two are alike. Biased profiles reach states that random schedules seldom reach: many take-overs at once, aborts that are
-overtaken by late messages, a change that one voter accepted before its coordinator died.
+A fault is counted only if it had an effect, such as a lost message or a write that a power cut removed. A kind that never fired
+fails the run. ``Profile`` sets how often each kind happens. A schedule draws a profile and then its own rates, so that no two
+schedules are alike. Biased profiles reach states that random schedules seldom reach: many take-overs at once, aborts that are
+overtaken by late messages, or a change that one voter accepted before its coordinator died.
 """
 
 from dataclasses import dataclass
@@ -22,15 +22,15 @@ class Fault(Enum):
     TORN = "torn record"
     """Like a power cut, but the first lost record is half written. It fails its checksum and is dropped with the rest."""
     FSYNC = "fsync error"
-    """A write may be on the disk or not. Every later one is refused until the node is restarted."""
+    """A write may or may not have reached the disk. Every later write is refused until the node restarts."""
     FULL = "disk full"
     """For some time nothing can be written. Then there is space again."""
     SLOW = "slow journal"
-    """Writes take up to half a second until they are fsynced."""
+    """Writes take up to half a second to be fsynced."""
     WIPE = "wipe"
     """The whole disk is lost. The node comes back with a new journal, and must rejoin (R4)."""
     SNAPSHOT = "old snapshot restored"
-    """The disk is set back to an earlier state."""
+    """The disk is rolled back to an earlier state."""
     FLIP = "bit flip"
     """A row of the journal no longer matches its checksum. The next start notices, and treats it as amnesia."""
     PAUSE = "pause"
@@ -48,17 +48,17 @@ class Fault(Enum):
     GATHERED = "several messages in one envelope"
     """Several messages share an envelope, and are lost, delayed or duplicated together (M2)."""
     REORDER = "reorder"
-    """A message overtakes an earlier one of the same pair."""
+    """A message overtakes an earlier message between the same two nodes."""
     CUT = "partition both ways"
     ONE_WAY = "partition one way"
     BROKER = "broker restart"
     """Messages in the broker are lost, unless it had confirmed them. Publishing waits until it is back."""
     REDELIVERY = "redelivery"
-    """Messages are delivered again, acknowledged or not."""
+    """Messages are delivered again, whether or not they were acknowledged."""
     PURGE = "queue purge"
     """Everything on its way to one node is lost."""
     STALL = "stalled publish"
-    """A node's messages leave seconds later, all at once (a memory alarm, TCP back-pressure)."""
+    """A node's messages are sent seconds late and all at once, as after a memory alarm or TCP back-pressure."""
     RIVALS = "concurrent coordinators"
     """Several nodes receive a write for the same repository at the same moment."""
     SUSPICION = "wrong suspicion"
@@ -69,11 +69,11 @@ class Fault(Enum):
     REPLAYED = "replayed message"
     """A genuine message, repeated at any later time."""
     TARGETED = "targeted loss or delay"
-    """One kind of message between certain nodes is nearly always lost or late, so that take-overs find the rarest states."""
+    """One kind of message between certain nodes is nearly always lost or late, so that take-overs reach rare states."""
     AIMED = "aimed crash"
-    """A node dies just before a certain effect: before its decision is written, before its commit is sent …"""
+    """A node dies just before a certain effect, such as writing its decision or sending its commit."""
     HANDOVER_PUSH = "push during a handover"
-    """This and the following ones happen within 0.4 s after a handover was submitted."""
+    """This fault and the following ones happen within 0.4 s after a handover was submitted."""
     HANDOVER_READ = "read during a handover"
     HANDOVER_LOSS = "disk lost during a handover"
     OWNER_DIES = "crash aimed at a handover's coordinator"
@@ -87,7 +87,7 @@ class Fault(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """The choices for a schedule. Of each rate, one value is drawn evenly for the whole schedule."""
+    """The choices for a schedule. From each tuple, one value is drawn uniformly and used for the whole schedule."""
 
     name: str
     weight: int
@@ -113,15 +113,15 @@ class Profile:
     amnesia: tuple[int, ...] = (0,)
     """How many disks are lost. Their nodes are always a minority."""
     intruders: tuple[int, ...] = (0, 0, 0, 1)
-    """Forged and replayed messages."""
+    """How many messages are forged or replayed, in units of four."""
     targeted: tuple[int, ...] = (0, 0, 1)
     targeted_kinds: tuple[str, ...] = ("Claim", "Promise", "Prepare", "Vote", "Vote", "Commit", "Abort")
     """The kinds of messages that targeted losses and delays may affect."""
     unstaged: tuple[float, ...] = (0.0, 0.0, 0.2)
     withheld: tuple[int, ...] = (0, 0, 0, 1)
-    """Nodes that get no objects from others for some time."""
+    """How often a node is temporarily unable to fetch objects from the others."""
     aimed_at: str = ""
-    """The effect before which aimed crashes happen; any if empty."""
+    """The effect before which aimed crashes happen. If it is empty, they happen before any effect."""
     down_s: float = 2.0
     """The longest time until a crashed node comes back."""
     sizes: tuple[int, ...] = (3, 3, 3, 3, 5)
@@ -136,13 +136,13 @@ class Profile:
     far: tuple[int, ...] = (FAR, FAR, 1)
     """A node that is more than this many versions behind takes a snapshot (K9)."""
     lies: tuple[float, ...] = (0.0, 0.0, 0.3)
-    """The share of false snapshots, and of false pages of skipped history."""
+    """The share of snapshots, and of pages of skipped history, that are falsified."""
     voters: tuple[int, ...] = ()
-    """How many of the nodes vote at first. If empty, all do, for good."""
+    """How many of the nodes vote initially. If it is empty, all nodes always vote."""
     handovers: tuple[int, ...] = ()
     labels: tuple[int, ...] = ()
     bounded: int = 0
-    """How often a node, mostly one without a vote, gets a series of bounded reads while one of its two clocks may fail."""
+    """How often a node (usually a non-voter) receives a series of bounded reads while one of its two clocks may fail."""
 
 
 PROFILES = (

@@ -12,7 +12,7 @@ from tests.simulation.scenarios.simulator import Simulator
 
 
 class Moves:
-    """``begin`` registers a request at a node. ``faults`` are the faults that may meet a handover, each at one node."""
+    """``begin`` registers a request at a node. ``faults`` are the faults that may strike one node during a handover."""
 
     def __init__(
         self,
@@ -36,7 +36,7 @@ class Moves:
             return
         old = node.register.voters
         others = [name for name in sim.nodes if name not in old.nodes]
-        least = len(sim.voters.nodes) if sim.amnesia else 1  # a lost disk must stay a minority
+        least = len(sim.voters.nodes) if sim.amnesia else 1  # a lost disk must affect only a minority
         draw = rng.random()
         shrinks = len(old.nodes) > least and (draw < 0.15 or not others)
         grows = not shrinks and draw > (0.85 if len(old.nodes) > 2 else 0.3)
@@ -65,7 +65,7 @@ class Moves:
             self._faults[Fault.HANDOVER_PUSH](self._rng.choice(node.register.voters.nodes))
 
     def may_stay_dead(self) -> list[NodeId]:
-        """Returns all nodes that have left and will not return, plus one voter unless some set is too small (P8)."""
+        """Returns all nodes that have left for good, plus one voter if every proposed set has at least three voters (P8)."""
         sim = self._sim
         number = sim.invariants.reference.voters.number
         needed = {name for voters in self._proposed if voters.number >= number for name in voters.nodes}

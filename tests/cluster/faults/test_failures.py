@@ -1,8 +1,8 @@
-"""Nodes and broker that die, at the worst moments (docs/rules.md C3–C8, R1, V6).
+"""Kills nodes and the broker at the worst moments (docs/rules.md C3–C8, R1, V6).
 
-A push that is in doubt is made with git's ``pre-push`` hook: it runs when git has read the refs and has sent nothing yet. The
-coordinator's death between votes and decision is a fault point of the node (node/common/fault_points.py); its log line is
-counted, so that a fault which never fired fails the test.
+To leave a push in doubt, the tests use git's ``pre-push`` hook, which runs after git has read the refs and before it sends
+anything. A fault point (node/common/fault_points.py) kills the coordinator between the votes and the decision. The tests count
+its log lines, so that a fault that never fired fails the test.
 """
 
 import re
@@ -25,7 +25,7 @@ from tests.support.wire import ZERO, push
 pytestmark = pytest.mark.cluster
 
 GIT_S = 1.0
-"""What git itself and a busy machine may add to a wait."""
+"""The extra time that git itself and a busy machine may add to a wait."""
 
 
 def clear(ran: Ran) -> str:
@@ -38,8 +38,8 @@ def clear(ran: Ran) -> str:
 
 
 def refused_push(work: Work, url: str) -> tuple[Ran, float]:
-    """A push that may fail, and the seconds that git waited for the node: from each request to the end of its answer, by git's
-    own trace. What git does before and between them takes seconds on a busy machine, and is not the node's time."""
+    """Runs a push that may fail. Also returns how many seconds git waited for the node's responses, according to git's trace.
+    Git's own work before and between the requests is excluded, because it takes seconds on a busy machine."""
     trace = work.path / ".git" / "curl-trace"
     trace.unlink(missing_ok=True)
     ran = work.git("push", url, "HEAD:main", ok=False, GIT_TRACE_CURL=str(trace))
@@ -55,7 +55,7 @@ def refused_push(work: Work, url: str) -> tuple[Ran, float]:
 
 
 def where(cluster: Cluster, name: str, oid: str) -> set[int]:
-    """Nodes whose history made ``oid`` the value of some ref."""
+    """Returns the nodes whose history contains a change that set a ref to ``oid``."""
     return {
         node
         for node in NODES
@@ -142,7 +142,7 @@ def test_push_through_a_resumed_lagging_node_is_accepted(cluster: Cluster, work:
     work.git("push", cluster.url(1, name), "HEAD:main")
     cluster.agree(name)
     rounds = behind = 0
-    while not behind and rounds < 60:  # the push races with what node 2 has missed
+    while not behind and rounds < 60:  # the push races with node 2's catch-up
         number, rounds = rounds, rounds + 1
         cluster.pause(2)
         seen = work.commit(f"seen on node 1, {number}")
@@ -164,8 +164,8 @@ def test_push_through_a_resumed_lagging_node_is_accepted(cluster: Cluster, work:
 
 @pytest.mark.slow
 @over("rabbitmq")
-def test_a_push_that_loses_its_quorum_on_the_way_is_answered_in_time_and_settled(cluster: Cluster, work: Work) -> None:
-    """Node 2 dies when git has read the refs: the coordinator may have sent a prepare before it learned of it."""
+def test_a_push_that_loses_its_quorum_midway_is_answered_in_time_and_settled(cluster: Cluster, work: Work) -> None:
+    """Node 2 dies after git has read the refs. The coordinator may send a prepare before it notices the failure."""
     name = cluster.create()
     url = cluster.url(1, name)
     first = work.commit()
@@ -203,8 +203,8 @@ def settled(cluster: Cluster, txn: str, node: int) -> dict[str, object]:
 
 @pytest.mark.parametrize(("cluster", "fate"), [("direct", "goes on"), ("rabbitmq", "restarts")], indirect=["cluster"])
 @pytest.mark.slow
-def test_unanswered_push_is_unknown_until_settled_and_tx_show_reports_how(cluster: Cluster, work: Work, fate: str) -> None:
-    """Both peers are frozen when the prepare is sent; then they thaw, or die and start again."""
+def test_unanswered_push_is_unknown_until_tx_show_reports_its_outcome(cluster: Cluster, work: Work, fate: str) -> None:
+    """Both peers are frozen when the prepare is sent; afterwards they either resume, or are killed and restarted."""
     name = cluster.create()
     url = cluster.url(1, name)
     first = work.commit()
@@ -215,7 +215,7 @@ def test_unanswered_push_is_unknown_until_settled_and_tx_show_reports_how(cluste
     for _ in range(3):
         if "nothing was sent" not in clear(refused):
             break
-        # Git took so long after its hook that node 1 suspected both already. That is not the case which this test is about.
+        # Git was so slow after its hook that node 1 already suspected both peers. This test is about a different case.
         cluster.resume(2)
         cluster.resume(3)
         cluster.wait_ready()
@@ -238,7 +238,7 @@ def test_unanswered_push_is_unknown_until_settled_and_tx_show_reports_how(cluste
     cluster.agree(name)
     shown = settled(cluster, refused.transaction, 1)
     cluster.agree(name)
-    settled_s = datetime.fromisoformat(str(shown["settled_at"])).timestamp() - back_at  # the command's own start does not count
+    settled_s = datetime.fromisoformat(str(shown["settled_at"])).timestamp() - back_at  # excludes the command's startup time
     print(f"\n{cluster.broker}, {fate}: unknown after {waited_s:.2f} s, {shown['outcome']} after {settled_s:.2f} s")  # noqa: T201
     assert settled_s < 12
     assert shown["settled_by"], shown
@@ -297,7 +297,7 @@ def test_push_in_doubt_after_both_voters_die_is_settled_when_they_return(rabbitm
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(1, name), "HEAD:main")
-    cluster.agree(name)  # else the prepare of that push may set off the fault
+    cluster.agree(name)  # otherwise the earlier push's prepare may trigger the fault
     cluster.arm("after-accept", 2, 3)
     doubtful = work.commit()
     refused = work.git("push", cluster.url(1, name), "HEAD:main", ok=False)
@@ -332,7 +332,7 @@ def test_push_commits_when_one_voter_dies_after_accepting(direct: Cluster, work:
 
 
 class Pusher(threading.Thread):
-    """Pushes one commit after another to its own branch until told to stop; remembers what became of each."""
+    """Pushes one commit after another to its own branch until it is stopped, and records the outcome of each push."""
 
     def __init__(self, cluster: Cluster, node: int, name: str, work: Work) -> None:
         super().__init__(name=f"pusher to node-{node}")
@@ -352,7 +352,7 @@ class Pusher(threading.Thread):
                 self.acknowledged.append((time.monotonic(), oid))
             else:
                 self.refused.append((time.monotonic(), pushed))
-                self._ended.wait(0.5)  # a broker that starts needs the processors
+                self._ended.wait(0.5)  # leave CPU time for the starting broker
 
     def stop(self) -> None:
         self._ended.set()
@@ -415,7 +415,7 @@ def test_acknowledged_pushes_survive_killing_all_nodes_at_once(cluster: Cluster,
     cluster.wait_ready()
     for name in names:
         for node in NODES:
-            assert cluster.ls_remote(node, name) == expected[name]  # first: it waits until the last push is settled (J1)
+            assert cluster.ls_remote(node, name) == expected[name]  # this read waits until the last push is settled (J1)
             assert cluster.refs(node, name) == expected[name]
             assert cluster.disk_refs(node, name) == expected[name]
             git("fsck", "--strict", cwd=cluster.bare(node, name))
@@ -429,7 +429,7 @@ def synced_version(cluster: Cluster, node: int, name: str, copy: Path) -> int:
 
 
 def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster, work: Work, tmp_path: Path) -> None:
-    """As after a power cut: the node is killed before it synced the repository, and the repository's files are lost."""
+    """Simulates a power cut: the node is killed before it synced the repository, and the repository's files are lost."""
     name = direct.create()
     first = work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")
@@ -459,7 +459,7 @@ def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster
 
 
 @pytest.mark.slow
-def test_a_node_killed_right_after_it_answered_shows_the_push_on_its_disk(rabbitmq: Cluster, work: Work) -> None:
+def test_a_node_killed_right_after_acknowledging_a_push_has_it_on_disk_after_a_restart(rabbitmq: Cluster, work: Work) -> None:
     cluster = rabbitmq
     name = cluster.create()
     for _ in range(2):

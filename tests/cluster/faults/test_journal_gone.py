@@ -1,6 +1,6 @@
-"""Removes or renames ``data/`` or ``data/.journal``, or replaces it with an old copy, under a running node during pushes. The
+"""Removes or renames ``data/`` or ``data/.journal``, or replaces it with an old copy, while a node is receiving pushes. The
 node's later writes could never be read back, so it must stop voting and rejoin by itself, whether or not it is killed first.
-The nodes are hit in turn, so that data which one node only appeared to hold would be lost with the next.
+The nodes are damaged in turn, so a push that one node failed to store would be lost when the next node is damaged.
 """
 
 import shutil
@@ -29,7 +29,7 @@ def renamed(place: Path, _: Path) -> None:
 
 def replaced(place: Path, old: Path) -> None:
     renamed(place, old)
-    shutil.copytree(old, place, symlinks=True, dirs_exist_ok=True)  # the node may have made the folder again
+    shutil.copytree(old, place, symlinks=True, dirs_exist_ok=True)  # the node may have recreated the folder
 
 
 Strike = Callable[[Path, Path], None]
@@ -115,7 +115,7 @@ def test_a_node_without_its_journal_stops_voting_and_rejoins_by_itself(work: Wor
         pushes = Pushes(cluster, work, cluster.create())
         nodes, places = cycle(NODES), cycle(("", ".journal"))
         for kill in (False, True):
-            for strike in STRIKES:  # an odd number, so each hits both places
+            for strike in STRIKES:  # their number is odd, so each strike is applied to both places
                 struck(cluster, pushes, next(nodes), next(places), strike, tmp_path / "old", kill=kill)
 
 

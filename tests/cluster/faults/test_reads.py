@@ -77,7 +77,7 @@ def test_strong_reads_during_a_takeover_never_go_back_and_end_at_the_new_value(
     assert {served(cluster, node, name) for node in (1, 2, 3)} == {doubtful}
 
 
-def test_a_node_that_wakes_up_behind_shows_strong_readers_what_it_missed(cluster: Cluster, work: Work) -> None:
+def test_strong_reads_on_a_resumed_node_include_the_pushes_that_it_missed(cluster: Cluster, work: Work) -> None:
     """The node is frozen during five pushes, and receives the reads at the moment it resumes."""
     name = cluster.create()
     work.commit()

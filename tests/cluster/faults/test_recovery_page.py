@@ -1,4 +1,4 @@
-"""The commands of docs/recovery.md work as they are printed, after the accident that their section describes."""
+"""Runs the commands in docs/recovery.md verbatim, each after the accident that its section describes."""
 
 import json
 import os

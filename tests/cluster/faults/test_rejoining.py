@@ -1,5 +1,5 @@
-"""Loses, rolls back and clones the disks of real nodes. They must detect and repair this without an operator, unless a majority
-is gone (R4). Tests assert each fault's effect (a new incarnation), so that an ineffective fault fails the test.
+"""Erases, rolls back and clones the disks of real nodes. The nodes must detect and repair this without an operator, unless a
+majority is gone (R4). Tests assert each fault's effect (a new incarnation), so that an ineffective fault fails the test.
 """
 
 import shutil
@@ -136,7 +136,7 @@ def test_only_one_process_survives_when_a_data_directory_is_cloned(direct: Clust
         pushed(direct, work, name)  # only one process still acts as node-3, so nothing is in doubt
     if standing(direct, 3) == "stopped":
         direct.kill(3)
-        direct.start(3)  # the clone is gone, so it rejoins with the next incarnation
+        direct.start(3)  # the clone is gone, so node-3 rejoins with the next incarnation
     whole(direct, name)
 
 
@@ -158,7 +158,7 @@ def test_a_wiped_majority_refuses_pushes_until_an_operator_accepts_the_loss(dire
     assert dry["begun"] is False
     assert standing(direct, 2) == "rejoining"
     direct.cli("rejoin", "--node", "2", "--from", "node-1", "--accept-loss", "--yes")
-    whole(direct, name)  # node-3 finds a majority then, and rejoins by itself
+    whole(direct, name)  # node-3 now finds a majority, and rejoins by itself
     assert direct.ls_remote(3, name)["refs/heads/main"] == tip
     pushed(direct, work, name)
     healthy = direct.cli("rejoin", "--node", "1", "--from", "none", "--accept-loss", "--yes", ok=False)

@@ -1,4 +1,4 @@
-"""Real nodes: an ``up`` that is killed is finished by the next one, and a rolling restart fails no request."""
+"""Checks on real nodes that running ``up`` again completes a killed ``up``, and that no request fails in a rolling restart."""
 
 import itertools
 import os
@@ -38,11 +38,11 @@ defaults
   timeout client 1m
   timeout server 1m
 """
-"""As in docs/scaling.md, but without health checks: a stopping node gets new connections for as long as it takes them."""
+"""Like docs/scaling.md, but without health checks, so a stopping node gets connections for as long as it accepts them."""
 
 
 @pytest.mark.parametrize("wanted", [{"nodes": 2}, {"regions": "us:1,eu:1"}], ids=["growth", "regions"])
-def test_an_up_that_adds_nodes_is_finished_by_the_next_one(tmp_path, wanted):
+def test_an_interrupted_up_that_adds_nodes_is_completed_by_running_up_again(tmp_path, wanted):
     home, usual = Home(tmp_path / "home"), {"base_port": free_port_range(2), "broker": "direct", "access": "open"}
 
     def prepare(_):
@@ -63,7 +63,7 @@ def test_an_up_that_adds_nodes_is_finished_by_the_next_one(tmp_path, wanted):
 
 
 @pytest.mark.alone
-def test_a_rolling_restart_fails_no_request(tmp_path, record_property):
+def test_no_request_fails_during_a_rolling_restart(tmp_path, record_property):
     need("ssh", "haproxy")
     settings = {"GITQUORUM_ACCESS": "tokens", "LOGNAME": "ada"}
     cluster = Cluster(tmp_path, "direct", base_port=free_port_range(5), settings=settings)
@@ -101,7 +101,7 @@ def balancer(folder, port, places):
 
 
 class Load:
-    """Clients of every kind, through the load balancer. None of them repeats a request that has failed."""
+    """Runs clients of every kind through the load balancer. None of them retries a failed request."""
 
     def __init__(self, cluster, port):
         self.port, self.folder = port, cluster.folder

@@ -1,4 +1,4 @@
-"""``gitquorum backup``, ``backup verify`` and ``restore`` with a closed cluster whose disks are all lost."""
+"""Tests ``gitquorum backup``, ``backup verify`` and ``restore`` on a closed cluster that loses all its disks."""
 
 import json
 import re
@@ -155,7 +155,7 @@ def while_clients_push(site: ClosedCluster, tmp_path: Path, path: Path) -> dict[
     return {name: state_at(site, name, version) for name, version in zip(BUSY, at, strict=True)}
 
 
-def test_a_cluster_that_has_lost_all_disks_comes_back(
+def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
     site: ClosedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path, output = tmp_path / "backups", Recorder()
@@ -203,7 +203,7 @@ def test_a_cluster_that_has_lost_all_disks_comes_back(
         assert {name: each for name, each in site.do("GET", "/access")["records"].items() if name != "new"} == rights
         assert [site.status_for(tokens[name], "/repos/acme/Web") for name in ("bob", "eve")] == [200, 404]
 
-        head = site.do("GET", "/repos/acme/r0")["head"]  # the branch of whichever client came first: it cannot be deleted
+        head = site.do("GET", "/repos/acme/r0")["head"]  # the first branch pushed became HEAD, and cannot be deleted
         deleted = max(set(expected["acme/r0"]) - {head, "HEAD"})
         git("push", site.address("acme/r0"), f":{deleted}", cwd=copy)
         site.do("PATCH", "/access", {"acme/web": None})
@@ -252,12 +252,12 @@ def test_later_backups_are_incremental_and_verify_reports_damage(
     (path / pack).unlink()
     assert backup(site.url, path, None, output)["packs_copied"] == 1
 
-    # A running cluster gets a deleted repository back, but not the grants that were deleted with it.
+    # Restoring into a running cluster brings back a deleted repository, but not the grants that were deleted with it.
     site.do("DELETE", "/repos/acme/Web")
     assert restore(site.url, path, output)["restored"] == ["acme/web"]
     assert site.status_for(tokens["bob"], "/repos/acme/Web") == 404
 
-    # While a private repository is copied, a public one takes its name; and then a pack is replaced.
+    # While a private repository is being copied, a public repository takes over its name. Then a pack is replaced.
     copy, struck = Source.copy, []
 
     def disturbed(source: Source, name: RepoId, pack: PackRef, folder: Folder) -> bool:
@@ -280,7 +280,7 @@ def test_later_backups_are_incremental_and_verify_reports_damage(
     assert not (path / pack).exists()
     verify(path, output)
 
-    # An unavailable pack fails only its repository, and no old backup is pruned.
+    # If a pack is unavailable, only the backup of its repository fails, and no old backup is pruned.
     work.git("push", site.address("acme/r2"), "HEAD:refs/heads/newer")
     monkeypatch.setattr(Source, "copy", lambda *_: False)
     with pytest.raises(CommandError, match="backup 6 missed 1") as missed:

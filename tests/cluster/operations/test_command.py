@@ -1,4 +1,4 @@
-"""The gitquorum command against a cluster it started itself: up, status, kill, start, down, doctor."""
+"""Tests the commands up, status, kill, start, down and doctor on a cluster that ``gitquorum up`` started."""
 
 import json
 import os
@@ -53,7 +53,7 @@ def findings(ran: Ran) -> dict[str, list[dict[str, Any]]]:
 
 @pytest.fixture
 def own(tmp_path: Path) -> Iterator[Cluster]:
-    """A cluster of this test's own, not started."""
+    """Yields a cluster that only this test uses. It is not started yet."""
     cluster = Cluster(tmp_path / "own", "direct")
     yield cluster
     if (cluster.home / "cluster.json").exists():
@@ -144,7 +144,7 @@ def test_start_and_doctor_name_the_process_that_took_the_port_of_a_killed_node(d
 
 
 @pytest.mark.slow
-def test_kill_and_start_are_seen_by_status_and_doctor(rabbitmq: Cluster, work: Work) -> None:
+def test_status_and_doctor_report_a_killed_and_a_restarted_node(rabbitmq: Cluster, work: Work) -> None:
     name = rabbitmq.create(label="command")
     well = rabbitmq.cli("doctor", "--json")
     assert "problem" not in findings(well)
@@ -188,7 +188,7 @@ def test_status_text_and_json_agree(own_rabbitmq: Cluster) -> None:
 
 
 def test_a_second_serve_on_a_running_nodes_data_is_refused_with_one_clear_line(direct: Cluster) -> None:
-    """It uses another port, so that the refusal comes from the data directory's lock."""
+    """The second process uses another port, so that the refusal comes from the data directory's lock."""
     name = direct.create(label="command")
     environment = {**os.environ, "GITQUORUM_PORT": str(free_port_range(1))}
     command = [sys.executable, "-P", "-m", "node", "serve", "--config", str(direct.home / "node-2" / "node.toml")]
@@ -233,7 +233,7 @@ def test_repositories_are_created_listed_shown_and_deleted(rabbitmq: Cluster, wo
 
 
 def told_last(ran: Ran, code: Exit) -> str:
-    """As ``told``, for a command that asked a question first."""
+    """Like ``told``, but for a command that prints a prompt before its error."""
     assert ran.code == code, ran.said
     return ran.err.strip().splitlines()[-1]
 
@@ -263,14 +263,14 @@ def test_errors_are_reported_in_one_line_with_the_right_exit_code(
 @pytest.mark.slow
 @pytest.mark.alone
 def test_exit_codes_distinguish_aborted_from_unknown(direct: Cluster, work: Work, capsys: pytest.CaptureFixture[str]) -> None:
-    """Exit code 5 means sent with an unknown outcome, which ``tx show`` reports later. 4 means certainly not done.
+    """Exit code 5 means that the outcome is unknown; ``tx show`` reports it later. Exit code 4 means that nothing changed.
 
     Node 1 owns the ballot of a repository that it wrote before (C2), so it sends its prepare at once, and gets no reply.
     """
     name = f"command/doubt-{time.monotonic_ns()}"
 
     def edit_here() -> Ran:
-        """Runs in this process. By the time a new one has started, node 1 may suspect its peers and send nothing."""
+        """Runs the command in this process. While a new process starts, node 1 may suspect its peers and then send nothing."""
         capsys.readouterr()
         with timed() as seconds:
             code = main(["-C", str(direct.home), "repo", "edit", name, "--default-branch", "main", "--node", "1"])

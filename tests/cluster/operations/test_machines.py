@@ -89,12 +89,12 @@ def test_nodes_on_three_machines_vote_catch_up_and_forward_over_tls(machines: Ma
 
     assert request(machines.urls[0], "PATCH", "/-/nodes", body={"replicas": 1}, timeout_s=60).ok
     assert request(machines.urls[0], "POST", "/repos", body={"repo_id": "alice/single"}).status == 201
-    for number, url in enumerate(machines.urls):  # two of them forward
+    for number, url in enumerate(machines.urls):  # two of the nodes forward the request
         assert "committed on 1/1" in git("push", f"{url}/alice/single.git", f"HEAD:b{number}", cwd=work, **trusted).err
 
 
 @pytest.mark.slow
-def test_nodes_with_and_without_mutual_tls_work_together_while_none_is_strict(machines: Machines) -> None:
+def test_nodes_with_and_without_mutual_tls_work_together_unless_strict_mode_is_on(machines: Machines) -> None:
     machines.close()
     machines.start(0, GITQUORUM_MUTUAL_TLS="off")
     machines.start(1, GITQUORUM_MUTUAL_TLS="permissive")

@@ -1,4 +1,4 @@
-"""Metrics and logs of real nodes, while stock git works on them."""
+"""Tests the metrics and logs of real nodes while stock git uses the nodes."""
 
 import json
 import random
@@ -52,7 +52,7 @@ def test_requests_neither_create_series_nor_appear_in_labels(direct: Cluster) ->
 
 
 @pytest.mark.slow
-def test_metrics_answer_while_the_clients_port_is_full_and_the_peers_are_gone(direct: Cluster) -> None:
+def test_metrics_are_served_while_the_client_port_is_saturated_and_the_peers_are_down(direct: Cluster) -> None:
     """Metrics must stay available on a partitioned or overloaded node (W2)."""
     direct.start_with({"GITQUORUM_CONNECTIONS_MAX": "8"}, 1)
     direct.kill(2, 3)
@@ -73,10 +73,10 @@ def test_metrics_answer_while_the_clients_port_is_full_and_the_peers_are_gone(di
 
 
 @pytest.mark.slow
-def test_a_transaction_id_finds_log_lines_on_all_three_nodes(direct: Cluster, work: Work) -> None:
+def test_all_three_nodes_log_the_transaction_id_of_a_push(direct: Cluster, work: Work) -> None:
     direct.start_with({"GITQUORUM_LOG_LEVEL": "debug"}, *NODES)
     name = direct.create()
-    direct.agree(name)  # a node that lags would catch up, and not vote
+    direct.agree(name)  # a lagging node would catch up instead of voting
     work.commit()
     txn = work.git("push", direct.url(2, name), "main").transaction
 

@@ -1,4 +1,4 @@
-"""Real nodes join and leave, by the commands that the manual gives."""
+"""Adds and removes real nodes with the commands from the manual."""
 
 import shutil
 import subprocess

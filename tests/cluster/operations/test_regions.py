@@ -1,6 +1,6 @@
-"""One real cluster in two regions: every way to read from a read replica, and short forms of ``tests.longruns.regions``.
+"""Tests every way to read from a read replica in a real two-region cluster, and runs short forms of ``tests.longruns.regions``.
 
-Clients read while the link is cut, so their answers cannot have come from home.
+Clients read while the link is cut, so their answers cannot have come from the home region.
 """
 
 import os
@@ -60,7 +60,7 @@ def test_a_read_replica_serves_git_large_files_and_pages_while_it_is_cut_off(reg
     for node in regions.far:
         wait(lambda url=node.url: request(url, "GET", f"/repos/{name}", unknown=True).ok, PATIENCE_S, f"{name} is public")
     with regions.cut():
-        for node in regions.far:  # the other one forwards to the read replica
+        for node in regions.far:  # the other node forwards to the read replica
             url, into = f"{node.url}/{name}.git", tmp_path / node.id
             git(*header_options(regions.headers | LOCAL), "clone", "-q", url, str(into), cwd=tmp_path, **FILTER)
             assert (Work(into).tip(), (into / "logo.psd").read_bytes()) == (tip, logo)
@@ -69,7 +69,7 @@ def test_a_read_replica_serves_git_large_files_and_pages_while_it_is_cut_off(reg
                 assert b"Made in Boston" in answer.read()
 
 
-def test_a_read_replica_serves_git_over_ssh_and_passes_a_push_home(regions, tmp_path):
+def test_a_read_replica_serves_git_over_ssh_and_forwards_a_push_to_home(regions, tmp_path):
     need("ssh")
     keys = {"ada": {"keys": {"desk": {"key": new_key(tmp_path / "id")}}}}
     assert request(regions.at_home[0].url, "PATCH", "/access", body=keys).ok

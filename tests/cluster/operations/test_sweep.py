@@ -40,7 +40,7 @@ def test_a_pushed_password_is_in_no_file_after_a_sweep(tmp_path: Path, work: Wor
         name, password = cluster.create(), secrets.token_hex(12)
         good = work.commit("good")
         work.git("push", cluster.url(1, name), "main")
-        for number, size in enumerate((10, 3000, 20_000) * 2):  # within a page of the journal, and beyond one
+        for number, size in enumerate((10, 3000, 20_000) * 2):  # packs both smaller and larger than a journal page
             (work.path / "secret").write_text(f"{secrets.token_hex(size)} {password}\n")
             work.git(*STORED, "add", "secret")
             bad = work.commit()

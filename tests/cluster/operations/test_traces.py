@@ -1,4 +1,4 @@
-"""Real nodes send spans to a receiver that parses them with ``opentelemetry-proto``; no push waits for it (W4)."""
+"""Real nodes send spans to a receiver that parses them with ``opentelemetry-proto``. Pushes never wait for it (W4)."""
 
 from contextlib import closing
 
@@ -22,7 +22,7 @@ def test_an_aborted_push_arrives_as_spans_with_a_link_to_its_client(direct: Clus
     work.commit()
     with receiver() as jaeger:
         tracing = {"GITQUORUM_OTLP_URL": jaeger.url, "GITQUORUM_TRACE_SHARE": "1"}
-        # Do not suspect node 3 even if git is slow after its hook. Otherwise nothing would be sent, and nothing aborted.
+        # Node 1 must not suspect node 3, even if git is slow after its hook. Otherwise it would send nothing to abort.
         direct.start_with({**tracing, "GITQUORUM_QUORUM": "all", "GITQUORUM_SUSPECT_AFTER_S": "15"}, 1)
         direct.agree(name)
         created = direct.post(1, "/repos", {"repo_id": f"{name}-2"}, {"traceparent": TRACEPARENT}).body["transaction_id"]
@@ -48,7 +48,7 @@ def test_an_aborted_push_arrives_as_spans_with_a_link_to_its_client(direct: Clus
 
 
 def test_pushes_continue_while_the_receiver_hangs_and_dropped_traces_are_counted(direct: Cluster) -> None:
-    """A push that waited for the receiver would take longer than its client's 8 s."""
+    """A push that waited for the receiver would take longer than its client's timeout of 8 s."""
     with receiver() as jaeger:
         jaeger.answers.clear()
         direct.start_with({"GITQUORUM_OTLP_URL": jaeger.url, "GITQUORUM_TRACE_SHARE": "1"}, 1)

@@ -2,11 +2,11 @@
 
 The test differs from a first run only in these ways:
 
-- The folder of the clone is a temporary one with a link to everything that is in this repository, so that ``make up`` is run in
-  it as it is written, and the cluster of whoever runs the tests is neither found nor disturbed.
+- The clone is a temporary folder with links to everything in this repository. So ``make up`` can run there exactly as
+  written, and the developer's own cluster is neither found nor disturbed.
 - Nodes listen on a free range of ports: the Makefile's ``PORT`` is set, and the ports in the commands are replaced.
-- Home and temporary folder are the test's own; git knows a name and an address, and the system calls the user ada.
-- The user has an SSH key. ``ssh`` takes its home folder from the password file, so a script tells it the test's.
+- The test has its own home and temporary folders. Git is configured with a name and an email address, and the user is ada.
+- The user has an SSH key. ``ssh`` reads the home folder from the password file, so a wrapper points it to the test's folder.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""What the management UI shows of a cluster: queues, connections and users, by the names of the nodes."""
+"""Tests the queues, connections and users that the management UI shows for a cluster. They are named after the nodes."""
 
 from collections import Counter
 from typing import Any

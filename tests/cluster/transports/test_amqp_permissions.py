@@ -164,7 +164,7 @@ def test_a_forged_user_id_is_refused(broker: Broker) -> None:
 
 @pytest.mark.parametrize("user", [ONE, OPERATOR])
 def test_same_operations_succeed_for_a_user_with_permission(broker: Broker, user: str) -> None:
-    """The attempts fail for want of a permission, not because they are wrong."""
+    """This shows that the other attempts fail because a permission is missing, and not because they are malformed."""
     allowed = (
         {
             "get from its own inbox": lambda c: c.basic_get(inbox(ONE)),
@@ -242,7 +242,7 @@ except pika.exceptions.AMQPError as error:
 
 
 def refused_when_opening(url: str, channels: int = 0) -> str:
-    """How the broker refuses a connection, or that many channels; in a process of its own, since pika leaves sockets behind."""
+    """Opens a connection and its channels, and returns the broker's refusal. Uses a subprocess, since pika leaks sockets."""
     done = subprocess.run(
         [sys.executable, "-c", TRY, url, str(channels)], capture_output=True, text=True, timeout=30, check=True
     )
@@ -282,8 +282,8 @@ def holding(url: str, connections: int) -> Iterator[None]:
 
 
 def in_the_end(attempt: Callable[[], str], wanted: str) -> str:
-    """Retries until the attempt's error contains ``wanted``, or until there is no error if that is empty. RabbitMQ updates its
-    counts of connections and channels with a delay."""
+    """Retries until the attempt's error contains ``wanted``. If ``wanted`` is empty, retries until the attempt succeeds.
+    RabbitMQ updates its counts of connections and channels with a delay."""
     give_up_at = time.monotonic() + PATIENCE_S
     while True:
         words = attempt()
@@ -306,7 +306,7 @@ def test_guest_user_does_not_exist_and_node_users_cannot_use_the_management_ui(b
 
 
 async def test_a_node_connects_although_passive_declares_need_the_configure_permission(broker, monkeypatch):
-    """As in RabbitMQ 4.2.6 and 4.3.0. Every version answers an active declare of the shared parts with the same 403."""
+    """Imitates RabbitMQ 4.2.6 and 4.3.0 by declaring the shared resources actively, which every version refuses with 403."""
     make_missing, checked = consuming._make_missing, []
 
     async def strictly(session, act, what):
@@ -333,7 +333,7 @@ def test_a_node_that_leaks_connections_or_channels_is_stopped_and_its_peers_are_
         told(broker, "one connection too many", NOT_ALLOWED, words)
         assert refused in words
         assert f"user connection limit ({NODE_CONNECTIONS_MAX}) is reached" in words
-        room = NODE_CHANNELS_MAX // 2  # those that an earlier test closed, and those that the next one opens
+        room = NODE_CHANNELS_MAX // 2  # leave room for an earlier test's closed channels and for the next test's
         assert refused_when_opening(broker.url(TWO), channels=room) == ""
 
 
@@ -365,7 +365,7 @@ def test_the_live_broker_has_the_limits_that_the_topology_states(broker: Broker)
 
 
 async def test_deleting_the_inspect_queue_does_not_affect_other_nodes(broker: Broker) -> None:
-    """It is the only shared resource that a node may delete, because its length is a node's setting."""
+    """That queue is the only shared resource that a node may delete, because a node setting determines its length."""
     async with amqp_cluster(broker) as cluster:
         two, three = await cluster.start(TWO), await cluster.start(THREE)
         assert await asyncio.to_thread(refusal, broker, ONE, lambda c: c.queue_delete(INSPECT_QUEUE)) == (0, "")

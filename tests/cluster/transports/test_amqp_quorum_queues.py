@@ -1,6 +1,6 @@
 """Tests quorum queues on one live broker: it accepts every queue argument, and the transport keeps its guarantees.
 
-Their purpose, surviving the loss of one broker in a RabbitMQ cluster, needs several brokers; see ``docs/broker.md``.
+Quorum queues exist to survive the loss of a broker. Testing that needs a RabbitMQ cluster; see ``docs/broker.md``.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ async def test_broker_accepts_every_queue_argument_and_creates_the_declared_queu
     assert {queue["type"] for queue in found} == {"quorum"}
 
 
-async def test_requests_are_answered_and_seen_and_a_missing_peer_is_unreachable_at_once(cluster: AmqpCluster) -> None:
+async def test_requests_are_answered_and_can_be_inspected_and_a_missing_peer_fails_fast(cluster: AmqpCluster) -> None:
     one, _ = await cluster.start(ONE), await cluster.start(TWO)
     assert isinstance(await one.ask(TWO, prepare(pack_bytes=100_000)), Refused)
     one.post(GHOST, claim())

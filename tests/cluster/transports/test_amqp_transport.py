@@ -61,7 +61,7 @@ async def test_prepare_can_be_read_from_the_inspect_queue_repeatedly(cluster: Am
 
 
 def of(message: dict[str, Any]) -> tuple[list[dict[str, Any]], str]:
-    """Messages and sender of an envelope."""
+    """Returns the messages in an envelope, and its sender."""
     envelope = json.loads(message["payload"])
     return envelope["letters"], envelope["sender"]
 
@@ -190,7 +190,7 @@ async def test_nodes_work_without_a_dead_letter_queue_that_they_may_not_create(c
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "prepare"), b"no envelope")
     await until(lambda: dead_lettered(two) == 1, PATIENCE_S, 0.02)
     assert isinstance(await one.ask(TWO, claim()), Refused)
-    await asyncio.to_thread(cluster.broker.purge)  # the next test may need the queue, and start no cluster
+    await asyncio.to_thread(cluster.broker.purge)  # the next test may need the queue without starting a cluster
 
 
 async def test_changing_inspect_length_recreates_the_queue_and_zero_removes_it(cluster: AmqpCluster) -> None:
@@ -218,7 +218,7 @@ async def test_inspect_keeps_the_last_messages_only(cluster: AmqpCluster) -> Non
 
 
 async def test_all_valid_deliveries_are_acknowledged_despite_rejected_ones_between_them(cluster: AmqpCluster) -> None:
-    """One acknowledgement covers several deliveries; a bad one between them is rejected by itself."""
+    """One acknowledgement covers several deliveries; an invalid delivery between them is rejected separately."""
     two = await cluster.start(TWO)
     good = [codec(ONE).seal(TWO, tagged).data for tagged in tag_all(*(claim(round_=number) for number in range(1, 601)))]
 

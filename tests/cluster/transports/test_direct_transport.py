@@ -96,7 +96,7 @@ async def test_unanswered_messages_leave_connections_free_for_heartbeats(
     for number in range(1, 51):
         one.post(TWO, claim(round_=number))
         await asyncio.sleep(0)
-    await until(lambda: len(two.requests) == 50, PATIENCE_S, 0.02)  # and no held response times out
+    await until(lambda: len(two.requests) == 50, PATIENCE_S, 0.02)  # the wait ends before any held response times out
     assert await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
 
 
@@ -135,7 +135,7 @@ async def test_a_pack_is_streamed_from_its_offset(cluster: DirectCluster) -> Non
     assert await drained(cluster.peers[ONE], Download(REPO, PACK, False, 300)) == BYTES[300:1000]
 
 
-async def test_a_read_timer_that_has_expired_on_an_idle_connection_fails_no_download(cluster: DirectCluster) -> None:
+async def test_a_read_timer_that_expired_on_an_idle_connection_does_not_fail_a_download(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO, download=serving([BYTES[:1000]]))
     await drained(cluster.peers[ONE])
@@ -145,7 +145,7 @@ async def test_a_read_timer_that_has_expired_on_an_idle_connection_fails_no_down
     assert await drained(cluster.peers[ONE]) == BYTES[:1000]
 
 
-async def test_a_stream_that_stalls_ends_too_early_or_too_late_is_an_error(cluster: DirectCluster) -> None:
+async def test_a_stream_that_stalls_or_has_the_wrong_length_raises_an_error(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO, download=serving([BYTES[:400], BYTES[400:1000]], pause_s=2 * PATIENCE_S))
     with pytest.raises(NoAnswer):
@@ -174,7 +174,7 @@ async def test_closing_a_stream_early_does_not_affect_the_next_download(cluster:
     assert await drained(cluster.peers[ONE]) == BYTES[:1000]
 
 
-async def test_a_history_page_that_is_too_large_is_answered_by_its_first_part(
+async def test_an_oversized_history_page_is_truncated_to_its_first_entries(
     cluster: DirectCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     entries = tuple(HistoryEntry(CHANGE, None, number) for number in range(100))
@@ -225,14 +225,14 @@ async def test_a_stopping_node_releases_held_responses_and_answers_503(cluster: 
     server = cluster.servers[TWO]
     waiting = asyncio.create_task(server.serve("mail", sealed(claim())))
     await asyncio.sleep(0)
-    async with asyncio.timeout(PATIENCE_S):  # less than a response is held
+    async with asyncio.timeout(PATIENCE_S):  # shorter than the time for which a response is held
         await two.transport.stop()
         assert (await waiting).body == b""
         answer = await server.serve("mail", sealed(claim()))
     assert (answer.status, answer.retry_after_s) == (503, 1)
 
 
-async def test_a_handler_that_fails_is_a_500_without_a_traceback_and_a_busy_one_a_503() -> None:
+async def test_a_failing_handler_gives_500_without_a_traceback_and_a_busy_handler_gives_503() -> None:
     async def fails(sender: NodeId, message: object) -> Any:
         raise Busy("full") if isinstance(message, Ping) else RuntimeError("secret detail")
 
@@ -283,7 +283,7 @@ async def test_a_peer_that_hangs_up_is_retried_once_and_then_reported_lost(clust
     assert calls == 2
 
 
-async def test_a_peer_that_answers_without_end_is_cut_off(cluster: DirectCluster) -> None:
+async def test_an_endless_response_from_a_peer_is_cut_off(cluster: DirectCluster) -> None:
     async def endless(request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse()
         await response.prepare(request)

@@ -41,7 +41,7 @@ def test_a_killed_container_returns_with_its_ports_users_and_durable_messages(co
     amqp, management = free_ports(2)
     defined = definitions([ONE], {ONE: "secret", OPERATOR: "look"}, 10)
     for queue in defined["queues"]:
-        del queue["arguments"]["x-message-ttl"]  # on a busy machine the start takes longer than a message lives
+        del queue["arguments"]["x-message-ttl"]  # on a busy machine the restart takes longer than the TTL
     container.create(defined, amqp, management)
     container.wait(amqp)
     assert ports_of(container) == {f"127.0.0.1:{amqp}", f"127.0.0.1:{management}"}

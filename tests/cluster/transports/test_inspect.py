@@ -1,4 +1,4 @@
-"""A prepare message can be fetched from gitquorum.inspect, read, and is still there afterwards."""
+"""A prepare message can be read from gitquorum.inspect, and stays in the queue afterwards."""
 
 import json
 from base64 import b64encode
@@ -52,13 +52,13 @@ def of(messages: list[dict[str, Any]], name: str, kind: str) -> list[dict[str, A
     return [each for each in kept if each["properties"]["headers"].get("repository") == name.lower()]
 
 
-def test_a_prepare_can_be_fetched_read_and_is_still_there(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
+def test_a_prepare_stays_in_the_queue_after_it_is_read(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
     name = own_rabbitmq.create(label="inspect")
     oid = work.commit("seen by people")
     txn = work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction
 
     def of_both() -> list[dict[str, Any]]:
-        """Returns the prepares once those for both peers have arrived. One may be late, and one may be retransmitted."""
+        """Returns the prepares once those for both peers have arrived. A prepare may be late or retransmitted."""
         found = [each for each in of(management.messages(), name, "gitquorum.prepare.v1") if txn in each["payload"]]
         return found if len({each["routing_key"] for each in found}) > 1 else []
 
@@ -98,7 +98,7 @@ def test_the_whole_conversation_of_a_push_can_be_followed(own_rabbitmq: Cluster,
     wait(lambda: len(of(management.messages(), name, "gitquorum.commit.v1")) >= 2, 60, "commits are seen, too")
 
     def yeses() -> list[tuple[dict[str, Any], dict[str, Any]]]:
-        """Pairs prepares with their votes. A slow node's vote may share an envelope, and a retransmitted prepare gets two."""
+        """Pairs prepares with their votes. A late vote may share an envelope, and a retransmitted prepare gets two votes."""
         messages = management.messages()
         return [
             (prepare, vote)

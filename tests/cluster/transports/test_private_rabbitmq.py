@@ -35,7 +35,7 @@ def answers(port: int) -> bool:
         return connection.connect_ex(("127.0.0.1", port)) == 0
 
 
-def test_a_later_process_finds_stops_and_restarts_it_on_the_same_ports(server: PrivateRabbitmq) -> None:
+def test_a_later_process_finds_stops_and_restarts_the_broker_on_the_same_ports(server: PrivateRabbitmq) -> None:
     first = server.start(DEFINITIONS)
     assert PrivateRabbitmq(server.folder).endpoints() == first
     assert server.start(DEFINITIONS) == first
@@ -43,7 +43,7 @@ def test_a_later_process_finds_stops_and_restarts_it_on_the_same_ports(server: P
         assert (server.folder / name).stat().st_mode & 0o077 == 0, "it has a secret"
     listening = {c.laddr for c in psutil.Process(first.pid).net_connections() if c.status == psutil.CONN_LISTEN}
     assert {address.ip for address in listening} == {"127.0.0.1"}
-    # Kill epmd. The broker would then start its own, which has to be stopped too.
+    # Kill epmd. The broker would then start its own epmd, which has to be stopped too.
     os.kill(int((server.folder / "epmd.pid").read_text()), signal.SIGKILL)
     subprocess.run([shutil.which("epmd") or "epmd", "-daemon"], env=psutil.Process(first.pid).environ(), check=True, timeout=10)
     place = json.loads((server.folder / "place.json").read_text())

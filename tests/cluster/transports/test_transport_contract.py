@@ -1,4 +1,4 @@
-"""``ports.Transport`` keeps the same promises over RabbitMQ and over direct HTTP."""
+"""``ports.Transport`` gives the same guarantees over RabbitMQ and over direct HTTP."""
 
 import asyncio
 import re

@@ -2,7 +2,7 @@
 
     python -m tests.compatibility.migration.live OLD/.venv/bin/gitquorum [--broker local]
 
-The old cluster ends with one node 300 versions behind, a large push in doubt, and all nodes killed.
+Before the upgrade, one node is 300 versions behind, a large push is in doubt, and all nodes are killed.
 """
 
 # ruff: noqa: T201

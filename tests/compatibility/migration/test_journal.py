@@ -65,7 +65,7 @@ async def test_rows_are_preserved_and_values_match_history(data):
     assert select(data / JOURNAL, "PRAGMA integrity_check") == [("ok",)]
 
 
-async def test_the_scrub_replaces_an_old_git_config_without_a_finding(data):
+async def test_the_scrub_replaces_an_old_git_config_without_reporting_damage(data):
     assert (data / "Alice/Busy.git/config").read_bytes() != CONFIG
     async with opened(data) as journal:
         register = (await journal.load("alice/busy", VOTERS)).register
@@ -77,7 +77,7 @@ async def test_the_scrub_replaces_an_old_git_config_without_a_finding(data):
     assert (data / "Alice/Busy.git/config").read_bytes() == CONFIG
 
 
-async def test_a_node_that_was_killed_while_it_stopped_keeps_its_journal(data, tmp_path):
+async def test_a_node_that_was_killed_during_shutdown_keeps_its_journal(data, tmp_path):
     with closing(sqlite3.connect(data / JOURNAL)) as db:
         db.execute("PRAGMA user_version = 0")
         killed = shutil.copytree(data, tmp_path / "killed")

@@ -1,4 +1,4 @@
-"""Changes of release c5eb477 have no ``value``, so they cannot prove a snapshot."""
+"""Changes of release c5eb477 have no ``value``, so they cannot be used to verify a snapshot."""
 
 from node.protocol.model.register import Register
 from node.protocol.recovery import snapshot

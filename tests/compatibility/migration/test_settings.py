@@ -44,7 +44,7 @@ def test_a_node_on_loopback_stays_open(config, encoding):
     assert config.stat().st_mode & 0o777 == 0o600
 
 
-async def test_a_node_stays_closed_if_it_is_configured_so_or_has_newer_data(config, monkeypatch):
+async def test_a_node_stays_closed_if_configured_as_closed_or_if_its_data_is_newer(config, monkeypatch):
     monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
     assert not migrate_settings(config)
     await open_journal(config.with_name("data")).close()
@@ -65,7 +65,7 @@ def test_a_node_on_a_network_changes_nothing_and_suggests_settings_that_work(con
     assert "git.example.org" in Config.from_file(config).hosts
 
 
-def test_up_also_opens_a_node_that_has_lost_its_data(config, tmp_path):
+def test_up_also_sets_open_access_on_a_node_that_has_lost_its_data(config, tmp_path):
     (lost := tmp_path / "lost").mkdir()
     (lost / "node.toml").write_text(config.read_text())
     prepare_migration(cluster_in(tmp_path, lost), output := Recorder())
@@ -73,7 +73,7 @@ def test_up_also_opens_a_node_that_has_lost_its_data(config, tmp_path):
     assert STAYS_OPEN in output.said
 
 
-def test_up_leaves_the_old_release_able_to_delete_the_access_repository(config, tmp_path):
+def test_up_changes_nothing_if_an_old_repository_has_the_name_of_the_access_repository(config, tmp_path):
     (tmp_path / "data/GitQuorum/Access.git").mkdir(parents=True)
     before = files(tmp_path)
     with pytest.raises(CommandError, match="git clone --mirror"):

@@ -1,2 +1,1 @@
-"""Tests operators' accidents: a seed damages a cluster, and only the commands that ``gitquorum doctor`` prints may repair
-it."""
+"""Tests recovery from operator errors. Each seed damages a cluster, which only the commands that doctor prints may repair."""

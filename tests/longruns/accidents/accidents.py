@@ -1,7 +1,7 @@
 """The accidents that operators and hardware cause in a cluster. Each method returns whether its accident happened.
 
-Two things are left out. Some member always keeps its disk, so there is no total loss. And a disk is rolled back, or a founder
-rebuilt, only while a reachable peer has seen its later state, because nothing else can detect it (docs/limits.md).
+Two cases are left out. There is no total loss, because some member always keeps its disk. And a disk is rolled back, or a
+founder rebuilt, only if a reachable peer has seen its later state, because otherwise that is undetectable (docs/limits.md).
 """
 
 import re
@@ -14,7 +14,7 @@ from node.command.local.home import write_private_text
 from node.storage.node_list import DiskFolder, load_nodes
 
 SAVED_FILES = ("node.toml", "key.pem", "hook.key", "ssh.key")
-"""What docs/backup.md tells operators to save."""
+"""The files that docs/backup.md tells operators to save."""
 FULL = "free_bytes_min = 1_000_000_000_000_000\n"
 NODES_MAX = 6
 NOTICED_S = 2.5
@@ -26,7 +26,7 @@ class Accidents:
         self.lost_keys = {}
         """The public keys of the nodes that are lost for good, by name."""
         self.data_lost = False
-        """Whether a disk was destroyed or rolled back. Otherwise there is no loss to accept."""
+        """Whether a disk was destroyed or rolled back. If not, the operator must never have to accept a loss."""
         self._deployment, self._ledger, self._rng = deployment, ledger, rng
         self._copies = {}
         self._numbers = count(1)
@@ -44,7 +44,7 @@ class Accidents:
         return self._command("node", "drain", self._rng.choice(self._deployment.nodes).id)
 
     def remove(self):
-        """Half of the time, the removed node keeps running, as on a machine of its own."""
+        """Removes a node. Half of the time it keeps running, as it would on a separate machine."""
         node, before = self._rng.choice(self._deployment.nodes), self._deployment.home.load()
         if len(self._ready()) < len(before.nodes) or not self._command("node", "drain", node.id, "--watch"):
             return False
@@ -104,8 +104,8 @@ class Accidents:
         return True
 
     def restore_founder_alone(self):
-        """Restores the founder's data from before the growth while its peers are down. Only the list beside its key shows
-        it."""
+        """Restores the founder's data from before the cluster grew, while its peers are down. Only the node list stored beside
+        its key reveals the rollback."""
         founder, *peers = self._deployment.nodes
         copy = self._copies.get(founder.id)
         if (
@@ -156,13 +156,13 @@ class Accidents:
         self._start_unmounted(late)
         self.push(self._rng.choice(late))
         self._mount(late)
-        self.data_lost |= len(late) < len(running)  # a node that has rejoined meanwhile is rolled back by its own volume
+        self.data_lost |= len(late) < len(running)  # mounting the volume rolls back a node that has rejoined meanwhile
         return True
 
     def found_second_cluster(self):
         """All nodes start on empty mount points with no files beside their keys, as if that folder were read-only.
 
-        Nothing can keep them from founding a cluster, so no client pushes to it. Some volumes may never come back.
+        Nothing can stop these nodes from founding a second cluster, so no client pushes to it. Some volumes may never return.
         """
         nodes = self._deployment.nodes
         if len(self._ready()) < len(nodes) or self._witnessed() != nodes:
@@ -195,7 +195,7 @@ class Accidents:
             time.sleep(self._rng.choice((0.0, 1.0)))
 
     def fill_disk(self):
-        """Raising ``free_bytes_min`` has the effect of a full disk, without filling the one that the test runs on."""
+        """Simulates a full disk by raising ``free_bytes_min``, so that the disk of the test machine is not filled."""
         node = self._rng.choice(self._deployment.running)
         self._deployment.record(f"filled the disk of {node.id}")
         self.configure(node, FULL + node.config.read_text().replace(FULL, ""))
@@ -229,7 +229,7 @@ class Accidents:
         return result.code == 0
 
     def recreate(self):
-        """Uses the name of a deleted repository again."""
+        """Creates a repository with the name of a deleted one."""
         ledger = self._ledger
         if not any(name not in ledger.live for name, _ in ledger.trash) and not self.delete():
             return False
@@ -309,7 +309,7 @@ class Accidents:
         self._start(node)
 
     def _start(self, *nodes):
-        """Starts them as a supervisor would, and returns when they are listening or have exited."""
+        """Starts the nodes as a supervisor would, and returns when they are listening or have exited."""
         for node in nodes:
             processes.start(node)
         give_up_at = time.monotonic() + 60

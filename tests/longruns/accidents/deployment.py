@@ -26,7 +26,7 @@ _parser = cache(typer.main.get_command)
 
 
 class Violation(AssertionError):
-    """The cluster or its advice has failed."""
+    """The cluster has misbehaved, or doctor's advice has not worked."""
 
 
 @dataclass(frozen=True)
@@ -42,10 +42,10 @@ class Result:
 
 @dataclass(frozen=True)
 class Refs:
-    """What a node advertises to a client that is about to push."""
+    """The refs that a node advertises to a client that is about to push."""
 
     names: frozenset[str]
-    """A tag that is kept as a conflict ref counts under its own name."""
+    """The tag names. A tag that is stored as a conflict ref is listed under its original name."""
     version: int
     at_outpost: bool
 
@@ -54,7 +54,7 @@ class Deployment:
     def __init__(self, home):
         self.home = home
         self.trace = []
-        """Everything that was done, for the report of a failure."""
+        """A log of all actions, which is printed after a failure."""
         self._began_at = time.monotonic()
         self._credentials = CredentialStore(home)
 
@@ -96,7 +96,7 @@ class Deployment:
         return json.loads(body) if status == 200 else None
 
     def refs(self, node, name):
-        """Returns ``Refs``, or the status of the refusal. The answer is linearizable unless an outpost gives it."""
+        """Returns ``Refs``, or the status of the refusal. The answer is linearizable unless it comes from an outpost."""
         status, headers, body = self._request(node, "GET", f"/{name}.git/info/refs?service=git-upload-pack")
         if status != 200 or b"ERR " in body:
             return status
@@ -105,8 +105,8 @@ class Deployment:
         return Refs(names, int(headers["X-Gitquorum-Outpost-Version" if at_outpost else "X-Gitquorum-Version"]), at_outpost)
 
     def push(self, node, name, ref):
-        """Creates a tag of a new blob. Returns the version and whether an outpost accepted it, or ``None`` if it was
-        refused."""
+        """Pushes a tag that points to a new blob. Returns the version and whether an outpost accepted the push, or ``None`` if
+        the push was refused."""
         pack, oids = packed([ref.encode()])
         body = pkt(f"{ZERO_OID} {oids[ref.encode()]} {ref}\0report-status side-band-64k\n".encode()) + FLUSH_PKT + pack
         kind = {"Content-Type": "application/x-git-receive-pack-request"}

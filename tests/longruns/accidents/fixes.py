@@ -28,15 +28,15 @@ class Fix(NamedTuple):
 
 
 FIXES = {
-    # Nodes of different foundings ignore each other.
+    # Nodes of separately founded clusters ignore each other.
     "cluster-id": Fix(
         36, [replaced(each, "foreign", lambda *_: False) for each in (founding, identity, membership, node_list, recall)]
     ),
-    # A node that was ever a member does not found again.
+    # A node that has ever been a member never founds a new cluster.
     "founding-file": Fix(26, [replaced(node_list.DiskFolder, "_read_founding", lambda _: None)]),
-    # An empty journal is no evidence against the disk that is mounted later.
+    # An empty journal does not invalidate the real disk that is mounted later.
     "empty-journal": Fix(14, [replaced(membership, "has_been_member", lambda _, record: record.state is not MemberState.NEW)]),
-    # The list beside the key shows a founder that its data is from before the growth.
+    # From the node list beside its key, a founder detects that its data predates the cluster's growth.
     "list-beside-key": Fix(
         2,
         [
@@ -44,9 +44,9 @@ FIXES = {
             rewritten(recall, "recall", ("newest = key_nodes if", "newest = nodes or key_nodes if")),
         ],
     ),
-    # A founder stops serving when a peer proves that it signed a growth that it has forgotten.
+    # A founder stops serving when a peer proves that the founder signed a growth that is missing from its data.
     "vouchers": Fix(70, [replaced(Vouchers, "issue", lambda *_: UNSET)]),
-    # Recovery finds a repository by its ID, not by a name that has passed to another one.
+    # Recovery finds a repository by its ID, because another repository may have taken over its name.
     "recovery-by-id": Fix(60, [rewritten(RecoveryService, "_find", ("name.key if by_id else ", ""))]),
     # Advice names a repository by its ID.
     "advice-by-id": Fix(60, [rewritten(survey, "recover_command", ("--id {stored.id}", "{stored.name}"))]),

@@ -20,7 +20,7 @@ def forking():
     _context.set_forkserver_preload([__name__])
     with patch.multiple(processes, start=_fork, identify=_identify_fork):
         yield
-    multiprocessing.active_children()  # reaps those that have ended
+    multiprocessing.active_children()  # reaps the children that have exited
 
 
 def _fork(node, command=None, environ=None):

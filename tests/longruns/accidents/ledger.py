@@ -15,7 +15,7 @@ from tests.longruns.accidents.deployment import Refs, Violation
 class Repository:
     id: str
     listed_at: int
-    """The version of ``gitquorum/access`` from which on it is listed."""
+    """The first version of ``gitquorum/access`` that lists this repository."""
     outposts: set[str] = field(default_factory=set)
     purged: bool = False
 
@@ -46,7 +46,7 @@ class Ledger:
             self.push(name, node)
 
     def push(self, name, node):
-        """Returns whether it was acknowledged. Like a script, the client creates a repository that the node does not know."""
+        """Returns whether the push was acknowledged. If the node does not know the repository, the client creates it."""
         deployment, repository = self._deployment, self.live[name]
         earlier = {
             each.ref for each in self.pushes if each.repository is repository and not (each.at_outpost or each.announced)

@@ -1,7 +1,7 @@
 """A simulated node, built from its real folder like a real node, with its journal and objects in memory.
 
-When a node stops, its disk is kept under a number that is written into ``data/.journal``. So copying, moving and deleting a
-data directory have the effect that they have on a real node.
+When a node stops, its in-memory disk is saved under a number, which is written into ``data/.journal``. So copying, moving or
+deleting a data directory has the same effect as on a real node.
 """
 
 import copy

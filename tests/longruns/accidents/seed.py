@@ -71,7 +71,7 @@ class Report:
 
 @contextmanager
 def local_cluster(*, real=False):
-    """Yields a ``Deployment`` without a cluster yet, and its ``Simulation`` unless the processes are real."""
+    """Yields a ``Deployment`` that has no cluster yet. Unless ``real`` is set, also yields its ``Simulation``."""
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="accidents-", dir=IN_MEMORY))
         stack.enter_context(patch.dict(os.environ, {f"GITQUORUM_{name.upper()}": str(each) for name, each in SETTINGS.items()}))
@@ -117,7 +117,7 @@ class Seed:
         self._counts["pushes lost after an announcement"] += self._ledger.lost
 
     def _found(self, port):
-        """Starts a cluster and copies one node's folder. Most clusters begin with the accident that suits their shape."""
+        """Starts a cluster and copies one node's folder. Most clusters then get a first accident that suits their topology."""
         deployment, rng, accidents = self._deployment, self._rng, self._accidents
         deployment.must("up", "--base-port", port, "--broker", "direct", "--admin", "ada", *rng.choice(CLUSTERS))
         for name in ("acme/web", "acme/api", "acme/docs")[: rng.randint(2, 3)]:

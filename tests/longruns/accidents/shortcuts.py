@@ -1,4 +1,4 @@
-"""Saves the time that seeds would spend on parsing and verifying the same things again, and on doctor's SSH handshakes."""
+"""Speeds up seeds by caching repeated parsing and verification, and by skipping doctor's SSH handshakes."""
 
 import copy
 import gc
@@ -20,7 +20,7 @@ _verify = lru_cache(4096)(VerifyKey.verify)
 
 @contextmanager
 def shortcuts(settings):
-    """``settings`` are those that the environment overrides."""
+    """``settings`` are the settings that the environment overrides."""
 
     def from_file(path):
         values = read_toml(path) | settings

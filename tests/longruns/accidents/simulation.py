@@ -33,7 +33,7 @@ from tests.support.in_process.runtime import SimulatedLoop
 
 NEVER_S = 1e9
 POLL_S = 0.7
-"""Commands poll less often than usual, because every request costs more than a simulated second of an idle node."""
+"""Commands poll less often than usual, because every request costs more CPU than simulating an idle node for a second."""
 
 
 class Simulation:
@@ -59,7 +59,7 @@ class Simulation:
             processes: {"running": self._running, "start": self._start, "kill": self._kill, "stop": self._stop},
             link: {"_apply": self._apply_link},
             _Upstream: {"simulation": self},
-            # These concern only the machine that runs the test.
+            # These checks concern only the machine that runs the test.
             sockets: {"is_free": lambda *_: True},
             account: {"renew": lambda _: None},
             up: {"check_environment": lambda: None, "POLL_S": POLL_S},
@@ -172,7 +172,7 @@ class _SerialExecutor(ExitStack):
 
 
 class _KeyedNetwork(Network):
-    """Refuses a message unless the receiver knows the sender's key, as the real envelope does. Vouchers need none."""
+    """Refuses a message unless the receiver knows the sender's key, as the real envelope does. Vouchers are exempt."""
 
     def __init__(self, machines):
         super().__init__()

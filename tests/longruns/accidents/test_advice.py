@@ -1,4 +1,4 @@
-"""Each stuck state makes doctor exit 1 with its cause, and the printed commands resolve it. No command waits forever."""
+"""In each stuck state, doctor names the cause and exits with 1, and its suggested commands fix it. No command hangs."""
 
 import random
 import shutil
@@ -85,7 +85,7 @@ def test_two_lost_nodes_are_drained_their_repository_is_recovered_and_they_are_r
     assert len(operator.deployment.nodes) == 3
 
 
-def test_a_cluster_that_lost_most_nodes_with_their_keys_gets_them_back(operator):
+def test_a_cluster_recovers_after_most_nodes_are_lost_with_their_keys(operator):
     first, second, third = operator.up()
     third.config.write_text("# my own note\n" + third.config.read_text())
     assert operator.deployment.run("node", "replace", third.id).code == Exit.USAGE
@@ -107,7 +107,7 @@ def test_an_interrupted_replacement_can_be_run_again(operator):
     operator.assert_healthy()
 
 
-def test_no_loss_is_proposed_while_a_node_can_be_started_and_waiting_commands_end(operator):
+def test_doctor_proposes_no_data_loss_while_a_node_can_be_started_and_no_command_hangs(operator):
     first, second, _ = operator.up()
     for node in (first, second):
         processes.kill(node)
@@ -121,7 +121,7 @@ def test_no_loss_is_proposed_while_a_node_can_be_started_and_waiting_commands_en
     operator.assert_healthy()
 
 
-def test_an_outpost_of_two_voters_that_lost_a_disk_rejoins_without_a_loss(operator):
+def test_an_outpost_with_two_voters_recovers_from_a_lost_disk_without_losing_data(operator):
     operator.up("--regions", "us:3,eu:2")
     operator.deployment.must("repo", "edit", WEB, "--outpost", "eu", "--writes", "always")
     operator.deployment.must("link", "cut")
@@ -136,7 +136,7 @@ def test_an_outpost_of_two_voters_that_lost_a_disk_rejoins_without_a_loss(operat
     operator.assert_healthy()
 
 
-def test_a_removed_node_is_named_in_the_cluster_folder_and_on_its_own_machine(operator):
+def test_doctor_reports_a_removed_node_from_the_cluster_folder_and_from_its_own_machine(operator):
     operator.up("--nodes", 4)
     before = operator.deployment.home.load()
     node = before.nodes[0]
@@ -151,7 +151,7 @@ def test_a_removed_node_is_named_in_the_cluster_folder_and_on_its_own_machine(op
     operator.assert_healthy()
 
 
-def test_a_full_disk_ends_a_drain_and_its_node_can_be_removed(operator):
+def test_a_drain_fails_on_a_full_disk_and_the_full_node_can_be_removed(operator):
     voters = operator.up("--nodes", 4)
     (spare,) = set(operator.deployment.nodes) - set(voters)
     operator.accidents.configure(spare, FULL + spare.config.read_text())
@@ -178,7 +178,7 @@ def test_a_node_that_has_stopped_itself_is_restarted(operator):
     operator.assert_healthy()
 
 
-def test_a_history_that_no_node_has_is_restarted(operator):
+def test_a_repository_is_recovered_if_no_node_has_its_complete_history(operator):
     first, second, survivor = operator.up()
     processes.kill(survivor)
     for _ in range(6):

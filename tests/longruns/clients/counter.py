@@ -1,7 +1,6 @@
-"""Writers increment one file through three nodes while nodes are killed: ``python -m tests.longruns.clients.counter --kills
-20``.
+"""``python -m tests.longruns.clients.counter --kills 20``: writers increment one file through three nodes that get killed.
 
-Half of them use GitHub's PUT, and half the native call, which they repeat with its key until they know the outcome.
+Half of the writers use GitHub's PUT. The others use the native call, and retry with the same key until they know the outcome.
 """
 
 import argparse
@@ -34,7 +33,7 @@ class Writers:
         self.acknowledged, self.unknown, self.statuses = [], [], []
 
     def send(self, method, path, body=None, headers=None):
-        """Sends a request to a random node. Status 0 means that it was not sent, and 1 that there was no response."""
+        """Sends a request to a random node. Status 0 means that it was not sent, and status 1 that there was no response."""
         try:
             answer = self.http.request(method, self.cluster.url(random.choice(NODES)) + path, json=body, headers=headers)
             status, shown = answer.status, answer.json()

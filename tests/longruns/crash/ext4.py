@@ -1,8 +1,8 @@
 """A small ext4 file system on a loop device, with simulated power cuts. Requires root.
 
-``cut`` is the ioctl that the file system's own test suite uses (xfstests, ``src/godown.c``): everything that was not brought to
-stable storage by then is gone, every later call fails, and the next mount replays ext4's log. Reference: EXT4_IOC_SHUTDOWN in
-the kernel's ``fs/ext4/ioctl.c``.
+``cut`` uses the same ioctl as the file system's own test suite (xfstests, ``src/godown.c``): everything that has not reached
+stable storage is lost, every later call fails, and the next mount replays ext4's log. Reference: EXT4_IOC_SHUTDOWN in the
+kernel's ``fs/ext4/ioctl.c``.
 """
 
 import contextlib
@@ -58,8 +58,8 @@ class Ext4:
             time.sleep(0.05)
         else:
             _run("umount", self.path)
-        # A starting container briefly copies all mounts. While a copy exists, the next mount would get the same file system,
-        # still shut down.
+        # A starting container briefly copies all mounts. While such a copy exists, mounting the image again would return the
+        # old file system, which is still shut down.
         give_up_at = time.monotonic() + 10
         while self._devices() and time.monotonic() < give_up_at:
             time.sleep(0.02)
@@ -105,7 +105,7 @@ def release_stale(prefix: str) -> None:
         path = Path(line.split()[1])
         found = re.fullmatch(re.escape(prefix) + r"(\d+)-.*", path.parent.name)
         if found and not Path("/proc", found[1]).exists():
-            _run("umount", "-l", path)  # its loop device goes with it
+            _run("umount", "-l", path)  # this also releases its loop device
             shutil.rmtree(path.parent)
 
 

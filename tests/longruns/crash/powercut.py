@@ -39,7 +39,7 @@ REPOSITORIES = tuple(RepositoryName("alice", f"r{number}") for number in range(3
 BRANCHES = 4
 SMALL_PACKS, LARGE_PACKS = 24, 4
 STEPS_MAX, DELAY_S_MAX = 24, 0.06
-"""A cut follows a random number of request events and then a random delay, so that it works on slow and fast machines alike."""
+"""The power is cut after a random number of request events plus a random delay, which suits both slow and fast machines."""
 LIFE_S_MAX = 8.0
 PATIENCE_S = 60.0
 PREFIX = "gitquorum-power-"
@@ -53,11 +53,11 @@ class Report:
     acknowledged: Counter[str] = field(default_factory=Counter)
     """The number of acknowledged requests of each kind, over all runs."""
     in_flight: int = 0
-    """Requests that were under way at a cut and may have gone either way."""
+    """The number of requests that were in flight during a cut, and so may or may not have taken effect."""
     survived: int = 0
     """How many of the requests in flight turned out to have taken effect."""
     busy_cuts: int = 0
-    """Cuts at which something was under way."""
+    """The number of cuts during which a request was in flight."""
     wrong: list[str] = field(default_factory=list)
 
 
@@ -69,7 +69,7 @@ class Memory:
         self.refs: dict[str, dict[str, str]] = {str(name): {} for name in REPOSITORIES}
         self.digests: dict[str, dict[int, str]] = {str(name): {} for name in REPOSITORIES}
         self.asked: dict[str, dict[str, Any]] = {}
-        """At most one request under way for each repository."""
+        """The request in flight for each repository, if any."""
 
     def hear(self, message: dict[str, Any], report: Report) -> None:
         repository = message.get("repository", "")
@@ -154,7 +154,7 @@ class Cuts:
                 group.create_task(self._writer(node, tell, name, random.Random(f"{seed} {name}")))
 
     async def _writer(self, node: Subject, tell: Callable[..., None], name: RepositoryName, chance: random.Random) -> None:
-        """Acts as one client. Returns when the node fails a request, as it must once the disk is gone."""
+        """Acts as one client. Returns when a request fails, which must happen once the disk is gone."""
         key = str(name)
         while True:
             exists = (await node.replica(name.key)).register.exists
@@ -303,7 +303,7 @@ def main(arguments: list[str]) -> int:
         sys.stderr.write(f"cannot be run here: {why}\n")
         return 2
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # so that the disk is released on that path too
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # so that SIGTERM also releases the disk
     release_stale(PREFIX)
     base = Path("/dev/shm") if os.access("/dev/shm", os.W_OK) else None
     with tempfile.TemporaryDirectory(prefix=f"{PREFIX}{os.getpid()}-", dir=base) as folder:

@@ -68,11 +68,11 @@ OPEN_FLAGS_AT = {NUMBERS["open"]: 24, NUMBERS["openat"]: 32}
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One system call that waits for its answer."""
+    """One system call that is blocked until the supervisor responds."""
 
     id: int
     pid: int
-    """The thread that made it."""
+    """The ID of the calling thread."""
     name: str
     args: tuple[int, ...]
 
@@ -94,7 +94,7 @@ def why_not() -> str:
 
 
 def install(names: Collection[str] = NUMBERS) -> int:
-    """Watch these calls of this process from now on; returns the listener. It must be single-threaded. Raises ``OSError``."""
+    """Starts intercepting these calls, and returns the listener. The process must be single-threaded. Raises ``OSError``."""
     libc = ctypes.CDLL(None, use_errno=True)
     program = _program([NUMBERS[name] for name in names])
     code = ctypes.create_string_buffer(program, len(program))
@@ -142,7 +142,7 @@ def pidfd_open(pid: int) -> int:
 
 
 def descriptor_of(pid: int, number: int) -> int:
-    """A copy of another process's descriptor, sharing its offset (pidfd_getfd(2)). ``pid`` may be a thread's."""
+    """Duplicates another process's descriptor, sharing its offset (pidfd_getfd(2)). ``pid`` may be a thread ID."""
     with open(f"/proc/{pid}/status") as file:
         group = next(int(line.split()[1]) for line in file if line.startswith("Tgid:"))
     process = pidfd_open(group)
@@ -163,7 +163,7 @@ def _answer(listener: int, response: bytes) -> None:
 
 
 def _program(numbers: Collection[int]) -> bytes:
-    """Classic BPF over ``struct seccomp_data``: architecture, number, and for opens whether O_CREAT is set."""
+    """Builds a classic BPF filter over ``struct seccomp_data``. It checks the architecture, the call number and O_CREAT."""
     load, equal, bits, give = 0x20, 0x15, 0x45, 0x06
     plain = [number for number in numbers if number not in OPEN_FLAGS_AT]
     lines: list[tuple[int, int, int, int]] = [

@@ -1,7 +1,7 @@
 """Injects every fault at every point of every script, and checks the disk afterwards.
 
-    python -m tests.longruns.crash.steps --workers 2           all of it
-    python -m tests.longruns.crash.steps --script push-small --fault kill --call fsync --number 3     one run, to look at it
+    python -m tests.longruns.crash.steps --workers 2           everything
+    python -m tests.longruns.crash.steps --script push-small --fault kill --call fsync --number 3     one run, for debugging
 
 ``--share I/N`` selects every N-th point, starting with the I-th. The sample is evenly spread and the same each time.
 """
@@ -164,7 +164,7 @@ class Place:
         problems += judge(fault, seen, self.script.nodes == ALONE)
         report.outcomes[outcome_of(seen)] += 1
         if struck_at_start := fault.kind == "gone" and not seen.started:
-            pass  # the node may have opened the replacement, which must then keep its promises
+            pass  # the node may have opened the replacement folder, so its promises are checked there
         elif fault.kind == "gone":
             shutil.rmtree(self.data, ignore_errors=True)
             self.data.with_name(watch.KEPT).rename(self.data)
@@ -184,7 +184,7 @@ class Place:
 
 
 def judge(fault: Fault, seen: Seen, alone: bool) -> list[str]:
-    """Checks what the process itself reported. With ``alone``, its second operation is a new one and needs the journal."""
+    """Checks what the process itself reported. With ``alone``, its second operation is new, so it must write to the journal."""
     told = seen.told
     kinds = [one["kind"] for one in told]
     states = [one for one in told if one["kind"] == "state"]

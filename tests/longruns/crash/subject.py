@@ -57,7 +57,7 @@ HURRY = {"SYNC_DELAY_S": 0.01, "APPLY_PAUSE_S_MAX": 0.1, "SYNC_PAUSE_S_MAX": 0.1
 """Shorter pauses for the applier, in seconds, because the node is run thousands of times."""
 
 PATIENCE_S, HINDERED_S = 30.0, 3.0
-"""Timeouts for events that must happen, and for events that a fault may prevent. No verdict depends on the second."""
+"""Timeouts for events that must happen, and for events that a fault may prevent. No check depends on the latter."""
 
 
 def hurry() -> None:
@@ -101,7 +101,7 @@ class Subject:
     def __init__(
         self, data_dir: Path, nodes: tuple[NodeId, ...], tell: Tell, chain: Chain | None, packs: list[Packed], epoch: str
     ) -> None:
-        """``epoch`` names this run, so that no two runs on a disk use the same transaction IDs."""
+        """``epoch`` identifies this run, so that no two runs on a disk use the same transaction IDs."""
         self.data_dir = data_dir
         self.tell = tell
         self._nodes = nodes
@@ -112,7 +112,7 @@ class Subject:
             self._network.attach(node, source.ask, source.download)
         self.free_bytes_min = 0
         self.hindered = False
-        """Whether a fault may keep the node from going on."""
+        """Whether a fault may keep the node from making progress."""
         self._entropy = SeededEntropy(f"{A} {epoch}")
         self.journal: SqliteJournal
         self.store: DiskObjects
@@ -124,12 +124,12 @@ class Subject:
 
     async def start(self) -> None:
         """Starts the node. Raises ``NodeError`` if it refuses to start."""
-        deadline = {"prepare_timeout_s": self.patience_s} if len(self._nodes) == 1 else {}  # alone, it waits only for its disk
+        deadline = {"prepare_timeout_s": self.patience_s} if len(self._nodes) == 1 else {}  # a lone node awaits only its disk
         settings = config(self.data_dir, self._nodes, free_bytes_min=self.free_bytes_min, bitmap_objects=1, **deadline)
         self.journal = await asyncio.to_thread(
             SqliteJournal.open, self.data_dir, node=A, cluster=settings.cluster, linger_s=LINGER_S
         )
-        if self.journal.epochs.member_record.state is MemberState.NEW:  # found the cluster without any peers
+        if self.journal.epochs.member_record.state is MemberState.NEW:  # bootstrap the cluster without any peers
             await self.journal.epochs.found((self.journal.identity.journal,), 1)
         self.store = await asyncio.to_thread(DiskObjects, self.data_dir, replace(LIMITS, free_bytes_min=self.free_bytes_min))
         epochs = SeenEpochs(self.journal.epochs)
@@ -166,7 +166,7 @@ class Subject:
 
     async def settle_doubts(self) -> list[str]:
         """On a single-node cluster, settles the accepted changes as a read would, because an acknowledged push may be among
-        them (J1). Returns those that stay in doubt."""
+        them (J1). Returns the changes that stay in doubt."""
         stay = []
         for repository in await self.journal.in_doubt() if len(self._nodes) == 1 else ():
             replica = await self.replica(repository)

@@ -79,7 +79,7 @@ async def disk(tmp_path: Path) -> AsyncIterator[Path]:
         yield made.path
 
 
-async def test_below_its_watermark_a_node_says_so_votes_no_and_recovers_without_a_restart(disk: Path, tmp_path: Path) -> None:
+async def test_a_node_low_on_space_reports_it_votes_no_and_recovers_without_a_restart(disk: Path, tmp_path: Path) -> None:
     told = RecordedEvents()
     packs = [packed(tmp_path / "packs", f"p{n}", size=2000)[0] for n in range(4)]
     node = Subject(disk / "data", (A,), told, None, [], "watermark")
@@ -137,7 +137,7 @@ async def test_a_voter_below_its_watermark_votes_no_with_the_reason(disk: Path, 
         await node.stop()
 
 
-async def test_a_full_disk_refuses_writes_serves_reads_and_goes_on_when_there_is_room(disk: Path, tmp_path: Path) -> None:
+async def test_a_full_disk_blocks_writes_but_not_reads_until_space_is_freed(disk: Path, tmp_path: Path) -> None:
     told = RecordedEvents()
     packs = [packed(tmp_path / "packs", f"p{n}", size=30_000)[0] for n in range(60)]
     node = Subject(disk / "data", (A,), told, None, [], "full")

@@ -51,18 +51,18 @@ def replace_by_blank(data, kept):
 
 
 @pytest.mark.parametrize("trace", ["alice/project.git", ".rescued/alice--project.git-17", ".journal/damaged-1"])
-async def test_a_journal_without_tables_is_not_new_in_a_used_directory(data, trace):
+async def test_an_empty_journal_in_a_used_directory_makes_the_node_rejoin(data, trace):
     replace_by_blank(data, data.parent / "elsewhere")
     (data / trace).mkdir(parents=True)
     assert await state(data) is MemberState.REJOINING
 
 
-async def test_a_first_start_that_was_killed_may_still_found_a_cluster(data):
+async def test_a_node_killed_during_its_first_start_may_still_found_a_cluster(data):
     replace_by_blank(data, data.parent / "elsewhere")
     assert await state(data) is MemberState.NEW
 
 
-async def test_doctor_names_a_sound_journal_until_the_node_has_rejoined(data):
+async def test_doctor_reports_an_intact_old_journal_until_the_node_has_rejoined(data):
     replace_by_blank(data, data / ".journal/damaged-1")
     (data / ".journal/damaged-2").mkdir()
     (data / ".journal/damaged-2/journal.sqlite").write_bytes(b"garbage")

@@ -59,7 +59,7 @@ class Packed:
 
 
 def packed(folder: Path, label: str, *, size: int, parent: Thing | None = None) -> tuple[Packed, Thing]:
-    """One git commit with a file of ``size`` bytes that do not compress, on ``parent``."""
+    """Creates a git commit on top of ``parent``, with one incompressible file of ``size`` bytes."""
     things = history(1, Random(label).randbytes(size), parent)
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / f"{label}.pack"
@@ -72,7 +72,7 @@ def packed(folder: Path, label: str, *, size: int, parent: Thing | None = None) 
 
 
 class Chain:
-    """A history coordinated by node-2. Each change follows the previous one, and ``certificate`` certifies any of them."""
+    """A history coordinated by node-2. Each change follows the previous one, and ``certificate`` signs any of the changes."""
 
     def __init__(self, voters: tuple[NodeId, ...] = (A, B, C)) -> None:
         self.voters = VoterSet.of(voters)

@@ -1,15 +1,15 @@
 """Runs a function in a child process. Each of its changes to the disk is a point at which a fault can be injected.
 
-    kill    SIGKILL before the call happens; git's processes go with it
-    eio     the call fails with EIO, once. A failed fsync takes back what it was to save, as ext4 and xfs do: the pages are
-            marked clean, so a later fsync succeeds, and they are gone when memory is needed (``forget``)
+    kill    the process and its git processes get SIGKILL before the call runs
+    eio     the call fails with EIO, once. A failed fsync loses the data that it should have saved, as on ext4 and xfs: the
+            pages are marked clean, so a later fsync succeeds, and they are lost when the cache evicts them (``forget``)
     enospc  the call fails with ENOSPC, once
-    full    a write is taken by half; from then on all that needs room fails with ENOSPC, until the process says that room was
-            made
-    gone    the folder is renamed, or replaced by a copy, or its journal is removed; the process goes on. What was there at that
-            moment is kept: all that the process promises, then or later, must be in it
+    full    only half of a write succeeds. From then on, every call that needs space fails with ENOSPC, until the process
+            reports that space was freed
+    gone    the folder is renamed, or replaced by a copy, or its journal is removed, while the process keeps running. The
+            content at that moment is saved, and must include everything that the process promises, before or afterwards
 
-A point is (name of the call, n): its n-th occurrence in the process, threads and children together, on a file below ``folder``.
+A point is a pair (call name, n): the n-th such call on a file below ``folder``, counted across all threads and children.
 """
 
 import errno
@@ -116,9 +116,9 @@ class Seen:
 
     points: Counter[str]
     fired: str = ""
-    """Path of the file at the point where the fault struck; empty if it never did."""
+    """The path of the file on which the fault was injected. It is empty if the fault never fired."""
     started: bool = False
-    """Whether the node had started by then."""
+    """Whether the node had started when the fault fired."""
     told: list[dict[str, Any]] = field(default_factory=list)
     code: int = 0
     """Exit status of the process, -9 after SIGKILL."""
@@ -133,7 +133,7 @@ class Lost:
     before: bytes
     at_failure: bytes
     dirty: set[int] = field(default_factory=set)
-    """Pages that were written again, even with what they held, and not synced since."""
+    """Pages that were rewritten, even with the same content, and have not been synced since."""
     saved: set[int] = field(default_factory=set)
     """Pages that were written again and then synced."""
 
@@ -331,7 +331,7 @@ class _Watch:
             shutil.copytree(folder.with_name(KEPT), folder, symlinks=True)
 
     def _kill(self) -> None:
-        """Kills the process and its git processes. What an orphaned git would do is not tested here."""
+        """Kills the process and its git processes. The behavior of an orphaned git process is not tested here."""
         for pid in [*_children(self._pid), self._pid]:
             with suppress(ProcessLookupError):  # a git process has exited meanwhile
                 os.kill(pid, signal.SIGKILL)

@@ -1,4 +1,4 @@
-"""Checks the Helm chart without Kubernetes: schemas, and real nodes from the configuration that it renders.
+"""Checks the Helm chart without Kubernetes: validates its schemas, and starts real nodes from the rendered configuration.
 
 Needs ``helm`` and ``kubernetes-validate`` (PyPI) on PATH.
 

@@ -2,7 +2,7 @@
 
     .venv/bin/python -m tests.longruns.kubernetes.chart_updates OLD_CHART
 
-``OLD_CHART`` is the chart of release 0.3.0. The script installs it, shows that it has the fault, and upgrades that release
+``OLD_CHART`` is the chart of release 0.3.0. The script installs it, shows that it has this bug, and upgrades that release
 to this chart. It acts as the kubelet: it reports pods as ready or not, and runs the updater with its service account's token.
 It needs ``helm`` and the programs of ``control_plane.py`` on PATH.
 """
@@ -57,7 +57,7 @@ class Release:
                 self.plane.run(*command)
 
     def break_pod(self, name):
-        """Takes a pod down until it is replaced, or until ``repair``."""
+        """Takes a pod down until it is replaced, or until ``repair`` is called."""
         self.broken = lambda pod, uid=self._uids[name]: pod["metadata"]["uid"] == uid
         self.watch(0.5)
 

@@ -1,7 +1,7 @@
 """An HTTP client that pushes in-memory packs, creates, deletes and reads. It records each request as an ``Operation``.
 
 Every request uses its own connection and is sent once, because an automatic retry would turn one operation into two. A response
-that is not understood is ``UNKNOWN``. An explicit refusal is trusted, and the checkers detect it if it was false.
+that is not understood is ``UNKNOWN``. An explicit refusal is trusted, and the checkers detect a refused write that took effect.
 """
 
 import json
@@ -44,7 +44,7 @@ class Recorder:
     began_at: float = field(default_factory=time.monotonic)
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
     odd: list[str] = field(default_factory=list)
-    """Answers that no client should get: status 500, and what cannot be parsed."""
+    """Responses that no client should get: those with status 500, and those that cannot be parsed."""
     authorization: Mapping[str, str] = field(default_factory=dict)
     """The Authorization header for all clients, if the cluster requires tokens."""
 
@@ -190,7 +190,7 @@ def _of_rest(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResp
 def _of_push(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResponse:
     if status != 200:
         return _refused(status, data)
-    if b"outcome unknown" in (fatal := bands_of(data)[3]):  # a forwarding node has lost the voter
+    if b"outcome unknown" in (fatal := bands_of(data)[3]):  # a forwarding node lost its connection to the voter
         return told_refused(fatal.decode())
     report = report_of(data)
     reasons = sorted({reason for reason in report.refs.values() if reason != "ok"})

@@ -34,7 +34,7 @@ from tests.support.cluster.brokers import ADMIN
 HOLD_S = (1.0, 5.0)
 SHORT_HOLD_S = (0.3, 4.0)
 DEATH_WAIT_S = 25.0
-"""How long an armed node may take to come to its fault point."""
+"""How long an armed node may take to reach its fault point."""
 ALARM_WAIT_S = 10.0
 REPAIR_TIMEOUT_S = 120.0
 READERS = 3
@@ -42,7 +42,7 @@ CLONE_TIMEOUT_S = 20.0
 REJOIN_TIMEOUT_S = 180.0
 """Allows for network faults that cut the node off from a majority, and for the data that it has to copy."""
 HISTORY_WAIT_S = 15.0
-"""After this wait, a fault that destroys a disk is skipped in favor of the next fault."""
+"""How long a fault that destroys a disk waits for the other nodes to have complete history, before it is skipped."""
 
 
 @dataclass
@@ -70,9 +70,9 @@ class Kind:
     group: str
     act: Act
     needs: str = ""
-    """The feature of ``FaultyCluster`` that it requires: ``disks`` or ``clocks``."""
+    """The feature of ``FaultyCluster`` that this kind requires: ``disks`` or ``clocks``."""
     times: int = 2
-    """Its weight in the schedule, which is lower if it stops all writes or takes long (a broker may need 30 s to start)."""
+    """The kind's weight in the schedule. It is lower for faults that stop all writes or are slow (a broker may need 30 s)."""
 
 
 # ---------------------------------------------------------------- nodes
@@ -100,7 +100,7 @@ async def _killed(scene: Scene, *numbers: int) -> int:
 
 
 async def pause(scene: Scene) -> int:
-    """Pauses a node with SIGSTOP and SIGCONT, for anything from less than the suspicion timeout to more than any deadline."""
+    """Pauses a node with SIGSTOP. The shortest pause is below the suspicion timeout, and the longest exceeds every deadline."""
     return await _paused(scene, scene.node())
 
 
@@ -152,7 +152,7 @@ async def disk_watermark(scene: Scene) -> int:
 
 
 async def disk_full(scene: Scene) -> int:
-    """Not one block is left: journal, stage and git cannot write."""
+    """Fills the disk completely, so that writes to the journal, the stage and the repositories fail."""
     return await _filled(scene, 0)
 
 
@@ -172,7 +172,7 @@ async def _filled(scene: Scene, leave_bytes: int) -> int:
 
 
 async def clock_jump(scene: Scene) -> int:
-    """A node's wall clock jumps by up to a day, either way, and back; monotonic time goes on, as it does on real machines."""
+    """Moves a node's wall clock by up to a day in either direction, then resets it. Monotonic time is unaffected."""
     number = scene.node()
     offset_s = scene.rng.choice((-1, 1)) * scene.rng.choice((30, 3600, 86_400))
     try:
@@ -204,7 +204,7 @@ async def wipe(scene: Scene) -> int:
 
 
 async def restore(scene: Scene) -> int:
-    """Restarts a node from an older copy of its data, so that its peers have seen a later state of it."""
+    """Restarts a node from an older copy of its data, after its peers have seen a later state of the node."""
     if not (number := await _spare_disk(scene)):
         return 0
     cluster = scene.cluster
@@ -216,7 +216,7 @@ async def restore(scene: Scene) -> int:
     has = await cluster.versions(number)
     await cluster.kill(number)
     await asyncio.to_thread(cluster.restore_copy, number)
-    if not _moved(had, has):  # perhaps nothing was lost: it may come back as it is
+    if not _moved(had, has):  # perhaps nothing was lost, so the node need not rejoin
         await cluster.start(number)
         return 0
     return await _rejoined(scene, number, before)
@@ -238,7 +238,7 @@ async def vanish(scene: Scene) -> int:
     await asyncio.to_thread(cluster.vanish, number, part, copied=copied)
     if killed:
         await cluster.kill(number)
-        if copied and not _moved(had, has):  # the copy may lack nothing: then the node may come back as it is
+        if copied and not _moved(had, has):  # the copy may be complete, so the node need not rejoin
             await cluster.start(number)
             return 0
         return await _rejoined(scene, number, before)
@@ -246,7 +246,7 @@ async def vanish(scene: Scene) -> int:
 
 
 async def _spare_disk(scene: Scene) -> int:
-    """Picks a node whose disk may be destroyed, or 0. Like an operator, it waits until the others have all history (K10)."""
+    """Picks a node whose disk may be destroyed, or returns 0. It first waits until the others have complete history (K10)."""
     number = scene.node()
     return 0 if await scene.cluster.lacking_history(set(scene.cluster.members) - {number}, HISTORY_WAIT_S) else number
 
@@ -290,7 +290,7 @@ async def flip(scene: Scene) -> int:
     while time.monotonic() < give_up_at:
         await scene.cluster.post(number, f"/repair/{name}")
         status, left = await scene.cluster.get(number, f"/repair/{name}")
-        if (status == 200 and not left["found"]) or (status == 404 and scene.cluster.listed):  # it has moved away
+        if (status == 200 and not left["found"]) or (status == 404 and scene.cluster.listed):  # 404: moved to other nodes
             return struck
         await asyncio.sleep(1)
     raise RuntimeError(f"node-{number} has not repaired {name} ({flipped}) within {REPAIR_TIMEOUT_S:g} s: {left}")
@@ -300,7 +300,7 @@ def _flip(scene: Scene, number: int, name: str) -> str:
     """Flips a random bit in the repository. Returns its location, or "" if no file was available."""
     bare = scene.cluster.nodes[number].place.data / f"{name}.git"
     files = [path for path in bare.rglob("*") if path.is_file() and _damageable(bare, path.relative_to(bare))]
-    with suppress(FileNotFoundError, IndexError, ValueError):  # it was just replaced or moved, or is empty
+    with suppress(FileNotFoundError, IndexError, ValueError):  # the file was just replaced or moved, or is empty
         path = scene.rng.choice(sorted(files))
         path.chmod(0o600)
         with path.open("r+b") as file:
@@ -315,7 +315,7 @@ def _flip(scene: Scene, number: int, name: str) -> str:
 
 def _damageable(bare: Path, path: Path) -> bool:
     if path.suffix == ".pack" and not (bare / path).with_suffix(".idx").exists():
-        return False  # replaced and hidden: no git reads it
+        return False  # the pack was replaced and has no index, so git does not read it
     if path.parts[0] == "objects":
         return path.suffix in (".pack", ".idx") or len(path.parts[-2]) == 2
     return path.parts[0] in ("refs", "packed-refs", "HEAD") and path.suffix != ".lock"
@@ -379,7 +379,7 @@ def _damage(scene: Scene, number: int, name: str) -> str:
         return "the removal"
     files = sorted(path for path in bare.rglob("*") if path.is_file() and _damageable(bare, path.relative_to(bare)))
     path = scene.rng.choice(files)
-    with suppress(FileNotFoundError):  # it was just replaced
+    with suppress(FileNotFoundError):  # the file was just replaced
         if how == "removed":
             path.unlink()
         else:
@@ -455,8 +455,8 @@ async def queue_delete(scene: Scene) -> int:
 
 
 async def queue_purge(scene: Scene) -> int:
-    """Purges the queues of a node that has stopped reading, and returns the number of messages. The node's connection is broken
-    first, so that messages already sent to it are requeued too."""
+    """Purges the queues of a node that has stopped reading, and returns the number of purged messages. The node's connection is
+    broken first, so that messages already sent to it are requeued too."""
     number = scene.node()
     link = scene.cluster.network.link(f"node-{number}", BROKER)
     try:
@@ -495,7 +495,7 @@ async def _mended(links: list[Link]):  # type: ignore[no-untyped-def]
 
 
 async def _cut(scene: Scene, links: list[Link], *ways: Way) -> int:
-    """Cuts links, and returns how much was held back. Afterwards it arrives late or, half of the time, connections break."""
+    """Cuts links, and returns how much data was held back. Half of the time that data arrives late; otherwise it is lost."""
     before = sum(link.counts["held"] for link in links)
     async with _mended(links):
         for link in links:
@@ -514,13 +514,13 @@ async def isolate(scene: Scene) -> int:
 
 
 async def cut_pair(scene: Scene) -> int:
-    """Two nodes do not reach each other; the others reach both."""
+    """Cuts the link between two nodes. The other nodes still reach both."""
     one, other, *_ = _shuffled(scene)
     return await _cut(scene, scene.cluster.network.between(one, other), *Way)
 
 
 async def cut_broker(scene: Scene) -> int:
-    """One node, or two, cannot reach the broker."""
+    """Cuts one or two nodes off from the broker."""
     names = _shuffled(scene)[: scene.rng.choice((1, 2))]
     return await _cut(scene, [scene.cluster.network.link(name, BROKER) for name in names], *Way)
 
@@ -560,7 +560,7 @@ async def _delayed(scene: Scene, links: list[Link], seconds: float) -> int:
 
 
 async def reset(scene: Scene) -> int:
-    """Connections between nodes, and to the broker, break again and again."""
+    """Repeatedly resets the connections between nodes and to the broker."""
     network = scene.cluster.network
     before = network.count("reset")
     for _ in range(scene.rng.randrange(3, 12)):

@@ -1,8 +1,8 @@
 """The cluster under test: node processes, a private RabbitMQ, and a network between them that can be cut.
 
-Each node has its data on a file system of its own (ext4 on a loop device) where that is allowed, so that one disk can be full;
-and a wall clock of its own (``wall_clock.c``, preloaded) where there is a C compiler. Every process is known by its id, and is
-ended by it.
+Where permitted, each node has its own file system (ext4 on a loop device), so that one disk can be filled. If there is a C
+compiler, each node also has its own wall clock (``wall_clock.c``, preloaded). Processes are tracked and killed only by their
+process IDs.
 """
 
 import asyncio
@@ -53,16 +53,16 @@ NODES, PLACED_NODES = (1, 2, 3), (1, 2, 3, 4, 5)
 REPLICAS = 3
 HOME, FAR, FAR_NODES = "us", "eu", 3
 NUMBERS_MAX = 60
-"""Nodes in one run, including removed ones. Each keeps a dozen ports."""
+"""The maximum number of nodes in one run, including removed ones. Each node reserves a dozen ports."""
 RECENT = 10
 WIPES_MAX = 100
 READY_TIMEOUT_S = 180.0
 BROKER_TIMEOUT_S = 180.0
-"""Both normally take seconds, but on a heavily loaded machine over a minute, which is not the cluster's fault."""
+"""A node or broker normally starts in seconds. On a heavily loaded machine it can take over a minute, which is not a bug."""
 DISK_BYTES = 4 * 1024**3
 """The size of a node's file system. Its image is sparse, so only written data takes space."""
 FREE_BYTES_MIN = 256 * 1024**2
-"""The default of ``Config.free_bytes_min``, which the nodes keep."""
+"""The default of ``Config.free_bytes_min``, which the nodes do not override."""
 
 
 def missing() -> str:
@@ -133,7 +133,7 @@ class FaultyCluster:
     regions: bool = False
     """Whether there are more nodes in a second region. Clients and faults treat them like any other member."""
     settings: Mapping[str, str] = field(default_factory=dict)
-    """Environment of every node, besides ``MAINTENANCE``."""
+    """Environment variables for every node, in addition to ``MAINTENANCE``."""
 
     def __post_init__(self) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -234,14 +234,14 @@ class FaultyCluster:
         self.ssh_urls[node.number] = f"ssh://git@127.0.0.1:{node.place.port + SSH_ABOVE}"
 
     def _configure(self, node: Node) -> None:
-        """Configures the node to reach the current members and the broker through its own links, from its next start."""
+        """Configures the node to reach the members and the broker through its own links. Takes effect at its next start."""
 
         def member(peer: Node) -> dict[str, Any]:
             url = peer.url if peer is node else f"http://127.0.0.1:{self.network.link(node.name, peer.name).port}"
             return {"id": peer.name, "url": url, "public_keys": [peer.key]}
 
         settings = read_toml(node.place.config)
-        for name in ("replicas", "trash_days"):  # either would enable the lists
+        for name in ("replicas", "trash_days"):  # either setting would enable the lists
             settings.pop(name, None)
         port, password = self.network.link(node.name, BROKER).port, self.passwords[node.name]
         settings |= {
@@ -284,7 +284,7 @@ class FaultyCluster:
         self._wallet = CredentialStore(self._home)
 
     async def retire(self, number: int) -> None:
-        """Ends a removed node, and destroys its disk."""
+        """Stops a removed node, and destroys its disk."""
         node = self.nodes[number]
         self.members = tuple(each for each in self.members if each != number)
         del self.urls[number], self.ssh_urls[number]
@@ -412,7 +412,7 @@ class FaultyCluster:
         if self.session is None:
             self.session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=15))
         named = {name.replace("_", "-"): value for name, value in headers.items()}
-        if self.closed:  # an operator is answered without a majority, too
+        if self.closed:  # operator requests are served even without a majority
             named["Authorization"] = f"Bearer {self._wallet.operator()}"
         try:
             async with self.session.request(method, self.nodes[number].url + path, headers=named, json=body) as answer:
@@ -426,7 +426,7 @@ class FaultyCluster:
         return int(health["incarnation"]) if health else 0
 
     async def without_broker(self, patience_s: float) -> list[int]:
-        """Waits until every node uses the broker, which pushes alone would not show. Returns those that time out."""
+        """Waits until every node uses the broker, which successful pushes do not prove. Returns the nodes that time out."""
         give_up_at = time.monotonic() + patience_s
         while True:
             seen = {number: ((await self.get(number, "/health"))[1] or {}).get("broker") or {} for number in self.members}
@@ -436,7 +436,7 @@ class FaultyCluster:
             await asyncio.sleep(0.3)
 
     async def lacking_history(self, numbers: Collection[int], patience_s: float) -> list[int]:
-        """Waits until these nodes report a complete history. Returns those that time out."""
+        """Waits until these nodes report a complete history. Returns the nodes that time out."""
         give_up_at = time.monotonic() + patience_s
         while True:
             left = [number for number in numbers if not ((await self.get(number, "/health"))[1] or {}).get("history_whole")]
@@ -445,7 +445,7 @@ class FaultyCluster:
             await asyncio.sleep(0.3)
 
     async def versions(self, number: int) -> dict[str, int]:
-        """Returns the node's local version of every repository, or with placement, of the recent ones that it votes on."""
+        """Returns the node's local version of every repository. With placement, covers only recent ones that it votes on."""
         _, page = await self.get(number, "/repos?limit=1000")
         found = {each["repo_id"]: each["version"] for each in (page or {}).get("repositories", ())}
         if not self.listed:
@@ -501,7 +501,7 @@ class FaultyCluster:
         shutil.rmtree(kept)
 
     def copy_running(self, number: int) -> None:
-        """Like ``keep_copy``, but of a running node, as a careless operator would. Short-lived files may be missing."""
+        """Like ``keep_copy``, but copies a running node, as a careless operator would. Short-lived files may be missing."""
         kept = self.folder / f"kept-{number}"
         shutil.rmtree(kept, ignore_errors=True)
         subprocess.run(["cp", "-a", f"{self.nodes[number].place.data}/.", str(kept)], check=False, capture_output=True)
@@ -566,11 +566,11 @@ class FaultyCluster:
             os.kill(at.pid, number)
 
     async def ctl(self, *arguments: str) -> str:
-        """``rabbitmqctl`` on this broker."""
+        """Runs ``rabbitmqctl`` on this broker."""
         return await asyncio.to_thread(rabbitmqctl, self.rabbit.folder, *arguments)
 
     async def api(self, path: str, method: str = "GET", body: Any = None) -> Any:
-        """The broker's management API, as its administrator."""
+        """Calls the broker's management API as the administrator."""
         return await asyncio.to_thread(self._admin.api, path, method, body)
 
     def queues(self, number: int) -> tuple[str, str]:

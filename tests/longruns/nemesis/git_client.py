@@ -1,4 +1,4 @@
-"""A client that is stock git: ``ls-remote``, ``fetch``, ``push --force-with-lease``, each a process of its own."""
+"""A client that runs stock git: ``ls-remote``, ``fetch`` and ``push --force-with-lease``, each in a separate process."""
 
 import asyncio
 import re

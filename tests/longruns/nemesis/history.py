@@ -1,4 +1,4 @@
-"""What clients did and were told: one ``Operation`` each, in memory and as JSON lines.
+"""Records each client request and its response as an ``Operation``, in memory and as JSON lines.
 
 All clients of a run are in one process, so ``start`` and ``end`` come from one monotonic clock and can be compared. Every push
 brings a new object, so each value (an oid) is written by at most one operation. The checkers rely on that to identify the
@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 ZERO = "0" * 40
-"""As an old value: the ref does not exist; as a new one: it is deleted."""
+"""As an old value, this means that the ref does not exist. As a new value, it deletes the ref."""
 
 Refs = tuple[tuple[str, str], ...]
 """A ref table: (ref, oid), sorted."""
@@ -23,7 +23,7 @@ Value = Refs | None
 
 
 class Kind(Enum):
-    """What was asked for."""
+    """The kind of request."""
 
     PUSH = "push"
     """An atomic compare-and-swap of one or more refs, by stock git or as a raw request."""
@@ -36,16 +36,16 @@ class Kind(Enum):
 
 
 class Outcome(Enum):
-    """What the client was told."""
+    """The outcome that was reported to the client."""
 
     COMMITTED = "committed"
     """The write was committed, or the read was answered."""
     ABORTED = "aborted"
-    """Tried, and certainly without effect."""
+    """The write was attempted, and certainly had no effect."""
     REJECTED = "rejected"
-    """Refused before any vote (stale old value, name, missing objects, no quorum in reach): certainly without effect."""
+    """The write was refused before any vote (stale old value, bad name, missing objects, no quorum), so it had no effect."""
     UNKNOWN = "unknown"
-    """The response said so, or there was none. The operation may take effect at any time after its start, or never."""
+    """The response was "unknown", or none arrived. The operation may take effect at any time after its start, or never."""
     UNSENT = "unsent"
     """The connection failed, so the request was never sent."""
 
@@ -61,7 +61,7 @@ class Update:
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One request of one client, from the moment before it was sent to the moment after its answer was read (seconds)."""
+    """One client request. Its interval, in seconds, runs from just before it was sent to just after its response was read."""
 
     number: int
     client: str

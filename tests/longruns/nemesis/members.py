@@ -7,9 +7,9 @@ from tests.longruns.nemesis.faults import Kind, Scene
 from tests.longruns.nemesis.faulty_cluster import NUMBERS_MAX, PLACED_NODES, FaultyCluster
 
 CHANGE_S = 180.0
-"""How long other faults may delay a change of the list."""
+"""How long other faults may delay a change to the list of nodes."""
 DRAIN_S = 30.0
-"""A removal waits this long for the moves, and is otherwise left to its next turn."""
+"""How long a removal waits for repositories to move. If they take longer, the removal is retried on its next turn."""
 
 
 async def add(scene: Scene) -> int:
@@ -21,14 +21,14 @@ async def add(scene: Scene) -> int:
     await _insist(scene, "POST", "/-/nodes", {"node_id": node.name, "url": cluster.listed_url(node), "public_key": node.key})
     await cluster.ready(node.number)
     cluster.enlist(node.number)
-    if cluster.far:  # the listed address bypasses the inter-region link; their new settings use it
+    if cluster.far:  # restart them with settings that use the inter-region link, which the listed address bypasses
         async with cluster.fault_groups["nodes"]:
             await cluster.restart(*cluster.far)
     return 1
 
 
 async def drain(scene: Scene) -> int:
-    """A node begins to hand over its repositories. One time in four, the operator then stops that."""
+    """Starts draining a node. One time in four, the operator then cancels the drain."""
     cluster = scene.cluster
     if cluster.draining or len(cluster.at_home) < len(PLACED_NODES):
         return 0
@@ -46,7 +46,7 @@ async def remove(scene: Scene) -> int:
     """The draining node is removed, and killed for good as soon as the cluster allows it."""
     cluster, give_up_at = scene.cluster, time.monotonic() + DRAIN_S
     while cluster.draining and time.monotonic() < give_up_at:
-        async with cluster.fault_groups["nodes"]:  # or another fault would wait for its return
+        async with cluster.fault_groups["nodes"]:  # otherwise another fault might wait for this node to return
             if await _removed(scene):
                 await cluster.retire(cluster.draining)
                 cluster.draining = 0
@@ -74,7 +74,7 @@ async def _insist(scene: Scene, method: str, path: str, body: object, final: tup
 
 
 async def unfinished_moves(cluster: FaultyCluster) -> list[str]:
-    """After the faults: waits until every repository has its voters, and no others."""
+    """Waits, after the faults, until every repository has exactly its intended voters."""
     give_up_at = time.monotonic() + CHANGE_S
     while True:
         status, listed = await cluster.get(cluster.members[0], "/-/nodes")

@@ -41,7 +41,7 @@ class Link:
         self._open = {way: asyncio.Event() for way in Way}
         self._delay_s = dict.fromkeys(Way, 0.0)
         self._place = socket.socket()
-        """Reserves the port while the proxy is not listening, so that no other process gets it."""
+        """Reserves the port while the proxy is not listening, so that no other process can bind it."""
         self._server: asyncio.Server | None = None
         self._writers: set[asyncio.StreamWriter] = set()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -53,7 +53,7 @@ class Link:
 
     @property
     def busy(self) -> bool:
-        """Whether it has connections."""
+        """Whether the link has open connections."""
         return bool(self._writers)
 
     # ------------------------------------------------------------ what goes wrong
@@ -181,21 +181,21 @@ class Network:
     """All links of a cluster: every node to every peer, and to the broker."""
 
     def __init__(self, nodes: Iterable[str], far: Iterable[str] = ()) -> None:
-        """``far``: those of the nodes that are in the second region."""
+        """``far`` lists the nodes that are in the second region."""
         self.nodes = tuple(nodes)
         self.far = frozenset(far)
         self._relays: list[Relay] = []
         self.links: list[Link] = []
 
     async def open(self, target: Callable[[str], int]) -> None:
-        """``target(name)``: the true port of a node, or of ``BROKER``."""
+        """``target(name)`` returns the real port of a node, or of ``BROKER``."""
         for asker in self.nodes:
             for asked in (*self.nodes, BROKER):
                 if asker != asked:
                     await self._connect(asker, asked, partial(target, asked))
 
     async def add(self, name: str, target: Callable[[str], int]) -> None:
-        """One more node. Its link to itself serves the peers that know it only from the list of nodes."""
+        """Adds a node. Its link to itself is used by peers that know the node only from the list of nodes."""
         pairs = [*((name, asked) for asked in (*self.nodes, name, BROKER)), *((asker, name) for asker in self.nodes)]
         self.nodes = (*self.nodes, name)
         for asker, asked in pairs:
@@ -215,7 +215,7 @@ class Network:
         return (asker in self.far) != (asked in self.far)
 
     async def remove(self, name: str) -> None:
-        """Its ports stay reserved, because peers may still try them."""
+        """Removes a node. Its ports stay reserved, because peers may still try to connect."""
         self.nodes = tuple(node for node in self.nodes if node != name)
         await self.gone(name)
 

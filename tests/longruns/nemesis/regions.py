@@ -4,7 +4,7 @@ from tests.longruns.nemesis.faults import Kind, Scene
 from tests.longruns.nemesis.proxy import Way
 
 CUT_S = (2.0, 20.0)
-"""Shorter and longer than the ten seconds after which an outpost takes pushes."""
+"""The range of cut durations. It spans the ten seconds after which an outpost accepts pushes."""
 
 
 async def cut_region(scene: Scene) -> int:
@@ -29,7 +29,7 @@ async def kill_region(scene: Scene) -> int:
 
 
 async def _cut(scene: Scene, *, to_home: bool, from_home: bool) -> int:
-    """Returns how much was held back. Half of the time, the connections do not survive."""
+    """Returns how much data was held back. Half of the time, the connections are reset afterwards."""
     network = scene.cluster.network
     links = [link for link in network.links if network.crosses(link.asker, link.asked)]
     before = network.count("held")

@@ -37,7 +37,7 @@ MAINTENANCE = {
     "taking a snapshot": 600,
     "old history compressed": 600,
 }
-"""Maintenance events that must occur in a run of at least this many seconds, at the normal pace."""
+"""Maps each maintenance event to a duration in seconds. At the normal pace, a run of that length must log the event."""
 FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "900"}
 """Settings for a slower pace. Otherwise nearly every push renews a bitmap on every copy."""
 OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), "outposts/cut-off": ("cut-off", "keep-both")}
@@ -64,7 +64,7 @@ class Summary:
     far_reads: int = 0
     """How many of ``reads`` were made in the second region."""
     read_replicas: int = 0
-    """Copies in the second region that were compared with the voters' at the end."""
+    """The number of copies in the second region that were compared with the voters at the end."""
     outposts: dict[str, dict[str, int]] = field(default_factory=dict)
     """For each repository with an outpost, its pushes by outcome."""
     repositories: int = 0
@@ -99,8 +99,6 @@ class Summary:
 
 @dataclass(frozen=True)
 class RunOptions:
-    """The options of a run."""
-
     folder: Path
     seconds: float
     seed: int

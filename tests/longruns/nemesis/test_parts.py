@@ -29,7 +29,7 @@ def test_only_log_lines_that_show_a_bug_fail_a_run(line: str, ours: bool) -> Non
     assert _is_ours(line) is ours
 
 
-def test_impossible_kinds_are_skipped_and_reported(tmp_path: Path) -> None:
+def test_faults_that_this_machine_cannot_inject_are_skipped_and_reported(tmp_path: Path) -> None:
     kinds, said = chosen(["all"], FaultyCluster(tmp_path, disks=False, clocks=False))
     assert {kind.needs for kind in kinds} == {""}
     assert {each.partition(":")[0] for each in said} == {kind.name for kind in KINDS if kind.needs}
@@ -37,7 +37,7 @@ def test_impossible_kinds_are_skipped_and_reported(tmp_path: Path) -> None:
         chosen(["earthquake"], FaultyCluster(tmp_path))
 
 
-def test_a_kind_that_never_fired_is_reported() -> None:
+def test_a_kind_of_fault_that_never_fired_is_reported() -> None:
     tally = Tally()
     tally.fired["kill"] = 1
     assert "kill" not in tally.silent(KINDS)
@@ -82,8 +82,8 @@ def test_a_202_is_unknown() -> None:
     assert (told.outcome, told.transaction) == (Outcome.UNKNOWN, "t")
 
 
-async def test_a_request_whose_connection_breaks_is_sent_once_and_unknown() -> None:
-    """By default aiohttp retries a DELETE. If the node died after the first attempt, it would look as if never sent."""
+async def test_a_request_whose_connection_breaks_is_not_retried_and_its_outcome_is_unknown() -> None:
+    """By default aiohttp retries a DELETE. If the node died after the first attempt, the request would appear unsent."""
     taken: list[bytes] = []
 
     async def break_off(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

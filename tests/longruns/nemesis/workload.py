@@ -29,7 +29,7 @@ CHURN_OPERATIONS_MAX = 150
 OLD_OPERATIONS_MAX = 4000
 SWEEP_PAUSE_S = (0.5, 2.5)
 LARGE_BYTES = 150_000
-"""Larger than 64 KiB, so that the pack is sent by claim check."""
+"""Larger than 64 KiB, so that the pack is fetched separately instead of being sent inline."""
 OLD_KEPT = 20
 PAUSE_S = (0.02, 0.15)
 """The pause between two operations of a client. ``pace`` multiplies this and the other pauses."""
@@ -186,7 +186,7 @@ async def write_branches(
     """Pushes to a repository with an outpost, as often in one region as in the other. Returns the answers with status 500."""
     rng = Random(f"{seed}/{ledger.repository}")
     async with GitSession(cluster.authorization, BRANCH_TIMEOUT_S) as session:
-        while not (until.is_set() or asyncio.current_task().cancelling()):  # aiohttp may turn that into a timeout
+        while not (until.is_set() or asyncio.current_task().cancelling()):  # aiohttp may turn a cancel into a timeout
             node = rng.choice(rng.choice((cluster.at_home, cluster.far)))
             await ledger.extend(session, cluster.urls[node], f"refs/heads/b{rng.randrange(BRANCHES)}")
             await asyncio.sleep(pace * rng.uniform(*BRANCH_PAUSE_S))
@@ -194,7 +194,7 @@ async def write_branches(
 
 
 async def sweep(cluster: FaultyCluster, repositories: Repositories, seed: int, until: asyncio.Event, pace: float = 1.0) -> None:
-    """Sweeps (K3) without ``now``, which keeps all that a ref has reached, so every acknowledged push can be checked later."""
+    """Sweeps (K3) without ``now``. That keeps every object that a ref ever reached, so all pushes can be checked later."""
     rng = Random(f"{seed}/sweep")
     while not until.is_set():
         await cluster.post(

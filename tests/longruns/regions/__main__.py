@@ -1,4 +1,4 @@
-"""``python -m tests.longruns.regions [PART…]``: proofs on a cluster in two regions, 80 ms and 100 Mbit/s apart.
+"""``python -m tests.longruns.regions [PART…]``: checks a cluster in two regions, with a link of 80 ms and 100 Mbit/s.
 
 Exit code 0: no violation found, and every fault fired.
 """

@@ -1,6 +1,6 @@
 """Checks that no bounded read in Europe is older than its bound or its reported age, during partitions and clock jumps.
 
-An answer's true age is the time from the acknowledgement of the first push that it lacks to the start of its request.
+A response's true age runs from the acknowledgement of the oldest push that it lacks to the start of the read request.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ class Answer:
 
 
 def bounded(cluster: Deployment, bound_s: int = 10, cut_s: float = 60.0, rate: int = 100, jump_s: float = 2.0) -> Result:
-    """``jump_s``: how long each clock stays wrong while the link works."""
+    """``jump_s`` is how long each clock stays wrong while the link works."""
     return asyncio.run(_Run(cluster, bound_s, cut_s, rate, jump_s).run())
 
 
@@ -91,7 +91,7 @@ class _Run:
         self._wait_for_an_answer("before the cut")
         with self.cluster.cut():
             self.cut_at = time.monotonic()
-            # Backward first, while the bound has not passed: an age by the wall clock alone would then stay below it.
+            # Jump backward first, before the bound expires. An age computed from the wall clock alone would stay below it.
             for offset_s in (0, -HOUR_S, 0, HOUR_S):
                 self._jump(nodes, offset_s, min(self.bound_s, self.cut_s) / 4 if offset_s == 0 else self.cut_s / 4)
             time.sleep(max(0.0, self.cut_at + self.cut_s - time.monotonic()))

@@ -1,4 +1,4 @@
-"""Both ends push to the same branches while the link is cut again and again, with one repository for each policy.
+"""Pushes to the same branches from both regions while the link is cut repeatedly. Each policy has its own repository.
 
 Afterwards both ends must be equal, and every acknowledged commit must be in a branch or a conflict ref at home. With
 ``manual``, a person merges the conflicts before each cut and at the end.
@@ -32,7 +32,7 @@ def outposts(
     up_s: float = 20.0,
     rate: float = 1.0,
 ) -> Result:
-    """``rate``: pushes a second, at each end of each repository."""
+    """``rate`` is the number of pushes per second to each repository, in each region."""
     return asyncio.run(_Run(cluster, writes, branches, rate).run(cuts, cut_s, up_s))
 
 

@@ -1,4 +1,4 @@
-"""A push at home, and then at once a read in Europe: no read may miss its push."""
+"""Pushes in the home region and immediately reads in Europe. Every read must see the preceding push."""
 
 import asyncio
 import random

@@ -1,7 +1,7 @@
-"""Home is killed under load, and the cluster continues from the read replicas.
+"""The home region is killed under load, and the cluster continues from the read replicas.
 
 ``repo recover --all`` names a version for each repository. Exactly the pushes that were acknowledged with a higher version must
-be missing in the new cluster. Then the old nodes return, and take a push that the new cluster must not see.
+be missing in the new cluster. Then the old nodes return, and accept a push that the new cluster must not see.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ def recovery(cluster: Deployment, load_s: float = 10.0, new_nodes: int = 3) -> R
         kept = {each["repo_id"]: each["version"] for each in cluster.cli(*recover).json()["repositories"]}
         with lab("direct", new_nodes, access="tokens") as new:
             cli(new.home, "restore", str(backup))
-            tips = _tips(new, cluster.headers, chains)  # the old token works: the accounts have come along
+            tips = _tips(new, cluster.headers, chains)  # the old token works, because the accounts were recovered too
             _compare(result, chains, kept, tips)
             cluster.start_all()
             for chain, tip in zip(chains, _tips(cluster, cluster.headers, chains), strict=True):

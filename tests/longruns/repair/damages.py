@@ -1,4 +1,4 @@
-"""Damage what a node stores while sixteen clients use that node: each damage is repaired within seconds, without a command.
+"""Damages a node's files while sixteen clients use the node. Each fault must be repaired automatically within seconds.
 
     python -m tests.longruns.repair.damages --count 200 --seed 1
 
@@ -7,8 +7,8 @@ is emptied, removed or made unreadable, or a folder is removed. Clients continuo
 repository has a long history (``tests/support/values/history.py``). For each damage, the run measures the time from the start
 of the first request for that repository to the end of the repair, and records which requests failed:
 
-    begun after the damage     none may fail: no byte had left, so it has to wait for the repair
-    under way already          may fail, as bytes of an answer may be broken: not more, over the run, than there were damages
+    begun after the damage     none may fail: nothing has been sent yet, so the request must wait for the repair
+    under way already          may fail, since corrupt bytes may have been sent; failures must not outnumber the damages
 
 A file that the next push rewrites anyway may be intact before it is checked, which counts as ``overwritten``. Afterwards a full
 scrub of every node must find nothing, the replicas must be equal, and ``git fsck --strict`` must pass.
@@ -40,7 +40,7 @@ VICTIM = 1
 CLIENTS = 16
 REPAIRED_S = 5.0
 OVERLOADED = "quorum not reached"
-"""The error of a push if the undamaged nodes answer too late because this machine is busy. It is counted separately."""
+"""The error that a push gets if the undamaged nodes answer too late because this machine is busy. It is counted separately."""
 
 LOOKED_S = 120.0
 """The timeout for a paced, low-priority scrub of one repository, while the clients pause."""
@@ -78,7 +78,7 @@ class Asked:
 
 @dataclass
 class Damage:
-    """One damage, and what became of it."""
+    """One injected damage and its outcome."""
 
     number: int
     kind: str
@@ -144,7 +144,7 @@ class Damages:
     # ------------------------------------------------------------ clients
 
     def client(self, number: int) -> None:
-        """Runs one client until the end. One in four pushes to its own branch, and the others read."""
+        """Runs one client until the end. One client in four pushes to its own branch, and the others read."""
         chance = random.Random(number)
         place = self.folder / f"client-{number}"
         place.mkdir()
@@ -195,14 +195,14 @@ class Damages:
         damage = Damage(len(self.done) + 1, kind, name, str(path), time.time())
         self.done.append(damage)
         if (removed := self.folder / "removed").exists():
-            shutil.rmtree(removed)  # only now: it takes a while, and the damage is done
+            shutil.rmtree(removed)  # deleted only now, because that is slow and the rename has done the damage
         first = wait(lambda: self._first(damage), MET_S, f"somebody asks for {name}", 0.02)
         give_up_at = time.time() + REPAIRED_S + 10
         while time.time() < give_up_at:
             reports = [each for each in self.reports()[before:] if each["repository"] == name.lower()]
             if reports and not reports[-1]["problem"]:
                 damage.outcome, damage.found = "repaired", reports[-1]["found"]
-                met_at = min(first.began, reports[0]["found_at_ms"] / 1000)  # by a request that was under way already
+                met_at = min(first.began, reports[0]["found_at_ms"] / 1000)  # an earlier request may have found it
                 damage.repaired_s = round(reports[-1]["ended_at_ms"] / 1000 - met_at, 3)
                 return damage
             time.sleep(0.05)
@@ -215,12 +215,12 @@ class Damages:
         return damage
 
     def _first(self, damage: Damage) -> Asked | None:
-        """Returns the first later request that must read the disk. Refs come from memory, and common clones may be cached."""
+        """Returns the first later request that reads from disk. Refs come from memory, and common clones may be cached."""
         later = (each for each in self.asked if each.repository == damage.repository and each.began > damage.at)
         return next((each for each in later if each.what in ("push", "shallow clone")), None)
 
     def reports(self) -> list[dict[str, Any]]:
-        """Returns all repair reports since the node started. It keeps only the last hundred, so they are collected here."""
+        """Returns all repair reports since the node started. They are collected here, as the node keeps only the last 100."""
         seen = {(each["repository"], each["found_at_ms"]) for each in self._reports}
         new = self.cluster.get(VICTIM, "/scrub").body["reports"]
         self._reports += [each for each in new if (each["repository"], each["found_at_ms"]) not in seen]
@@ -318,7 +318,7 @@ def run(
     only: str = "",
     pushes: int = 0,
 ) -> dict[str, Any]:
-    """Returns the summary; ``wrong`` is what the nodes and git found afterwards."""
+    """Returns the summary; ``wrong`` lists the problems that the nodes and git found afterwards."""
     began = time.monotonic()
     cluster = Cluster(folder / "cluster", "direct")
     damages = Damages(cluster, folder, seed, only)

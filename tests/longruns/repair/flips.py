@@ -8,14 +8,14 @@ journal is damaged while its node is stopped. Half of the time that follows a SI
 ``-wal`` file. Half of those kills come right after a push, so that the journal holds small packs, and changes that are not yet
 synced or applied. The possible outcomes are:
 
-    repaired     found, and everything is as before
-    rejoined     an acceptor record or SQLite's own pages were hit: the node took it for amnesia, learned all again (R4)
-    not started  the same, found at start, where the node refuses to start: not repaired yet, put back by hand
+    repaired     the flip was found, and all data is as before
+    rejoined     an acceptor record or SQLite's own pages were hit: the node treated that as amnesia and rejoined (R4)
+    not started  the node found such damage at startup and refused to start; there is no automatic repair for this yet
     harmless     nothing was found and *nothing was changed*: every row, ref and object reads as before (free pages, padding,
                  the old value of a ref that a loose one overrides). Not counted among the flips that matter
-    missed       nothing was found and something was changed; or it was found and is not as before. Fails the run
+    missed       data changed and the flip was not found, or was found but not fully repaired. This fails the run
 
-The rounds go on until ``count`` flips mattered.
+The rounds continue until ``count`` flips were not harmless.
 """
 
 import argparse
@@ -74,12 +74,12 @@ class Flips:
         self.flips: list[Flip] = []
         self.incarnations: dict[int, int] = {}
         self.unsynced = 0
-        """Journals that were flipped right after a push."""
+        """The number of journals that were flipped right after a push."""
 
     # ------------------------------------------------------------ the cluster
 
     def prepare(self, folder: Path) -> None:
-        """Small and large packs, loose and packed refs, annotated tags, a deleted repository."""
+        """Creates small and large packs, loose and packed refs, annotated tags, a deleted repository."""
         cluster = self.cluster
         self.folder = folder
         cluster.up()
@@ -101,7 +101,7 @@ class Flips:
         cluster.cli("repo", "delete", gone, "--yes")
         for name in self.names:
             cluster.agree(name)
-        time.sleep(1.5)  # until everything is synced: then the journal holds no packs any more
+        time.sleep(1.5)  # wait until everything is synced, so that the journal holds no packs
         for node in NODES:
             folder_ = cluster.folder_of(node, self.names[0])
             git("multi-pack-index", "write", cwd=folder_)
@@ -157,7 +157,7 @@ class Flips:
 
     def _file(self, node: int, kind: str, path: Path) -> Flip:
         """Flips a byte in a file while the node is serving."""
-        before, found = self.view(node), self.found(node)  # it may find the flip before the scrub is requested
+        before, found = self.view(node), self.found(node)  # the node may find the flip before the scrub is requested
         flip = self.flip(node, kind, path)
         changed = self.view(node) != before
         reports = self.scrub(node, found)
@@ -203,10 +203,10 @@ class Flips:
         """Waits until a node that started with a flipped journal is healthy, by repair or by rejoining."""
         node = flip.node
         wait(self.cluster.ready, BACK_S, "ready again")
-        time.sleep(1.0)  # wait for heartbeats to tell it what its peers have seen
+        time.sleep(1.0)  # wait until heartbeats tell the node what its peers have seen
         wait(self.cluster.ready, BACK_S, "ready again")
         self.scrub(node)
-        # Read all reports since the start: damage found by a vote or the first scrub is repaired before ours begins.
+        # Read all reports since the start: damage found by a vote or the first scrub is repaired before this scrub begins.
         reports = self.cluster.get(node, "/scrub").body["reports"]
         wait(self.cluster.ready, BACK_S, "ready again")
         self.incarnations[node] = now = int(self.cluster.get(node, "/health").body["incarnation"])
@@ -254,7 +254,7 @@ class Flips:
         return int(self.cluster.get(node, "/scrub").body["found"])
 
     def scrub(self, node: int, since: int | None = None) -> list[dict[str, Any]]:
-        """Runs a full scrub. Returns the reports made meanwhile, or those after the first ``since`` damages."""
+        """Runs a full scrub, and returns the new repair reports. If ``since`` is given, only that many are skipped as old."""
         before = self.found(node) if since is None else since
         run = self.cluster.post(node, "/scrub", {}).body["run"]
 
@@ -281,7 +281,7 @@ class Flips:
     # ------------------------------------------------------------ inspection
 
     def view(self, node: int) -> dict[str, Any]:
-        """What stock git reads of every repository: refs, HEAD, and whether all of it is sound."""
+        """Returns what stock git reads from every repository: the refs, HEAD, and whether the repository is intact."""
         seen: dict[str, Any] = {}
         for name in self.names:
             bare = self.cluster.folder_of(node, name)
@@ -292,7 +292,7 @@ class Flips:
         return seen
 
     def lies(self, node: int) -> bool:
-        """Whether any replica differs from another in what git reads."""
+        """Whether git reads different content from any two replicas."""
         views = [self.view(other) for other in NODES]
         return any(view != views[0] for view in views)
 
@@ -326,7 +326,7 @@ NOTES = {"synced", "value_sum", "boot", "nonce", "since_ms"}
 
 
 def rows(path: Path) -> Any:
-    """Returns SQLite's integrity check and every row that must not be lost, read from a copy; or SQLite's error.
+    """Returns SQLite's integrity check and every row that must not be lost, read from a copy. On failure, returns the error.
 
     It omits what any crash may lose (marks, transaction records, the peers' journal epochs), and what is rebuilt (bookmarks,
     the hash tree).

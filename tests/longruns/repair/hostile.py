@@ -52,7 +52,7 @@ class Hostile:
         chance = random.Random(seed)
         for _ in range(count):
             kind = chance.choice((self.absent, self.broken, self.standing_on_nothing, self.hanging_up))
-            struck = kind(chance)  # call it first, because other threads count meanwhile
+            struck = kind(chance)  # a separate statement, because other threads update the counter meanwhile
             self.struck[kind.__name__] += struck
 
     def absent(self, chance: random.Random) -> bool:
@@ -123,7 +123,7 @@ def _found(cluster: Cluster, name: str, folder: Path) -> float:
     pack = max(cluster.bare(1, name).glob("objects/pack/*.pack"), key=lambda path: path.stat().st_size)
     kept = pack.stat()
     content = bytearray(pack.read_bytes())
-    content[12:14] = b"\x9f\x9f"  # the first entry's type and size: git cannot make sense of it
+    content[12:14] = b"\x9f\x9f"  # the first entry's type and size: git cannot parse the result
     with pack.open("r+b") as file:
         file.write(content)
     os.utime(pack, ns=(kept.st_atime_ns, kept.st_mtime_ns))

@@ -1,4 +1,4 @@
-"""A few flipped bytes, each found and repaired without an operator; ``python -m tests.longruns.repair.flips`` does hundreds."""
+"""Checks that a few flipped bytes are repaired automatically. ``python -m tests.longruns.repair.flips`` flips hundreds."""
 
 from pathlib import Path
 

@@ -11,7 +11,7 @@ from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
 
 ROOT = Path(__file__).parents[3]
 FOLDERS = ("node/protocol", "tests/simulation")
-"""They are copied whole. The modules in them that a schedule imports are compiled."""
+"""These folders are copied in full. Only the modules that a schedule imports are compiled."""
 INTERPRETED = ("__init__.py", "unset.py")
 
 LIST = (
@@ -27,7 +27,7 @@ setup(name="simulation", packages=[], ext_modules=modules)
 
 
 def write_copy(folder: Path) -> list[str]:
-    """Returns the rewritten files. The copy also runs without being compiled."""
+    """Returns the rewritten files. The copy also runs without compilation."""
     for each in FOLDERS:
         shutil.copytree(ROOT / each, folder / each, ignore=shutil.ignore_patterns("__pycache__"))
     for package in ("node", "tests"):

@@ -1,7 +1,7 @@
 """Rewrites a module so that mypyc can compile all of it. No statement of a rule or an invariant changes.
 
 mypyc leaves dataclasses, ``NewType`` and module constants to the interpreter, and the simulation spends much of its time in
-them. They become plain classes, aliases and ``Final`` names.
+them. So they are rewritten as plain classes, aliases and ``Final`` names.
 """
 
 import ast
@@ -33,7 +33,7 @@ EQUALITY = """
 def __eq__(self, other: object) -> bool: return isinstance(other, Mapping) and dict(self.items()) == dict(other.items())
 def __ne__(self, other: object) -> bool: return not self.__eq__(other)
 """
-"""mypyc overlooks what a class inherits from ``Mapping``, and would compare identities."""
+"""mypyc ignores the ``__eq__`` that a class inherits from ``Mapping``, and would compare objects by identity."""
 CACHED = {"check_node_id", "check_txn_id", "check_oid", "check_digest", "check_stored_ref", "digest_of", "oid"}
 """Pure functions of strings."""
 CACHED_PROPERTIES = {"Register": "value", "VoterSet": "digest"}
@@ -118,7 +118,7 @@ class _Field:
     default: str = ""
     factory: str = ""
     given: bool = True
-    """Whether it is an argument of the constructor, and compared."""
+    """Whether the field is an argument of the constructor and takes part in comparisons."""
 
     @classmethod
     def of(cls, declared: ast.AnnAssign) -> "_Field":

@@ -1,4 +1,4 @@
-"""The events that can happen at one node, and their results: plain values, shared by every state in which they may happen."""
+"""The events that can happen at one node, and their results. They are plain values, so that states can share them."""
 
 from dataclasses import dataclass
 from enum import Enum
@@ -35,12 +35,12 @@ class Cost(Enum):
 
 
 TaggedMessage = TransportRequest | TransportReply | Enrol | AcceptorRecords | Enrolment | AcceptorPage
-"""Messages between nodes, as far as they are explored."""
+"""The messages between nodes that the search covers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Packet:
-    """A message on its way."""
+    """A message in flight."""
 
     sender: NodeId
     to: NodeId
@@ -58,7 +58,7 @@ class Submit:
 
 @dataclass(frozen=True, slots=True)
 class WriteDone:
-    """The oldest running write is durable, and the machines are told. ``refused``: the disk was full for a moment."""
+    """The oldest running write ends, and the machines are notified. If ``refused`` is set, it failed on a full disk."""
 
     refused: bool = False
 
@@ -89,7 +89,7 @@ class Learn:
 
 @dataclass(frozen=True, slots=True)
 class Skip:
-    """The node writes a peer's snapshot (K9). The ``skipped`` history comes with it, because no machine reads that."""
+    """The node installs a peer's snapshot (K9). The ``skipped`` history is written at once, because no machine reads it."""
 
     page: SnapshotPage
     position: Position
@@ -113,7 +113,7 @@ class Wipe:
     """The whole disk is lost. The node restarts at once and knows that it must rejoin (R4)."""
 
     by_repository: bool = False
-    """Whether it gets its new incarnation at once, unknown to other nodes, and must then restore the repository (P14)."""
+    """Whether the node gets a new incarnation at once, unknown to the others, and must then restore the repository (P14)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +139,7 @@ class Leave:
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """A rejoining node adopts the records of its sources, with a peer's history (R4.3)."""
+    """A rejoining node adopts the records of its sources, together with a peer's history (R4.3)."""
 
     entries: tuple[HistoryEntry, ...]
     deleted_at_version: int
@@ -180,7 +180,7 @@ class Answered:
     kind: OutcomeKind
     position: Position | None
     carrier: TxnId
-    """The transaction that contains it. After a second try it differs from ``txn``."""
+    """The transaction that carries the push. After a retry it differs from ``txn``."""
     quorum: int
 
 
@@ -192,12 +192,12 @@ class Result:
     """One possible result of an event at a node."""
 
     node: int
-    """The node's part of the state afterwards, by its number in the table of all parts."""
+    """The node's part of the resulting state, as an index into the table of all parts."""
     packets: tuple[int, ...]
     facts: tuple[Fact, ...]
     costs: tuple[Cost, ...]
     cut: str = ""
-    """Where the step was interrupted: the node crashed before it had performed all effects."""
+    """If the node crashed before it had performed all effects, the point at which the step was interrupted."""
     broken: str = ""
     """The invariant that this result breaks by itself."""
 

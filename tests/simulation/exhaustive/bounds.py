@@ -7,7 +7,7 @@ from tests.simulation.exhaustive.actions import Cost
 
 @dataclass(frozen=True, slots=True)
 class Budget:
-    """How often each event may still happen; part of a state. In the order of ``Cost``."""
+    """How often each event may still happen. It is part of a state, and its fields are in the order of ``Cost``."""
 
     crashes: int = 0
     losses: int = 0
@@ -39,31 +39,31 @@ class Bound:
     what: str
     voters: int
     pushes: tuple[tuple[int, str], ...]
-    """(node's number, transaction). Each push may arrive at any time. A name that ends in p has a pack. One that begins
-    with c is a creation, and h124 is a handover to the nodes 1, 2 and 4."""
+    """Pairs of (node number, transaction name). Each push may arrive at any time. A name that ends in "p" has a pack, a name
+    that begins with "c" is a creation, and "h124" is a handover to nodes 1, 2 and 4."""
     budget: Budget
     crashers: tuple[int, ...] = (1,)
-    """The nodes that may crash, at any point. Each may start again at any time, if ``restarts``."""
+    """The nodes that may crash, at any point. If ``restarts`` is set, each may restart at any time."""
     wipers: tuple[int, ...] = ()
     """The nodes whose disk may be lost, at any point."""
     apart: tuple[int, ...] = ()
-    """All messages between these nodes are lost, until what is left is settled."""
+    """All messages between these nodes are lost, except during the check in ``settling.py``."""
     restarts: bool = True
     settlers: tuple[int, ...] = ()
-    """The nodes whose timers may fire; no other node starts a claim. Empty: all nodes."""
+    """The nodes whose timers may fire; no other node starts a claim. An empty tuple means all nodes."""
     unsettled: tuple[str, ...] = ()
     """Timers that never fire in this search."""
     copies: bool = True
-    """Messages may be delivered any number of times, or never. If false, once; then the budget counts losses and duplicates."""
+    """Whether a message may be delivered any number of times. Otherwise each loss or duplicate is charged to the budget."""
     prompt: bool = False
-    """Whether a write's result is delivered before any other event on its node. Crashes before the write is durable, and
-    between that and the notification, are still explored. Only other events on the node in that time are left out."""
+    """Whether a write's result is delivered before any other event on its node. Crashes are still explored, both before the
+    write is durable and before its result is delivered. Only the node's other events in that period are left out."""
     quick: bool = False
     """Whether the search completes within seconds, so that ``make test`` runs it."""
     reduced: bool = True
     """Whether messages that can have no effect any more are removed at once (``space.py``)."""
     first: int = 0
-    """With handovers, the number of nodes that vote at first. A lost disk is then restored per repository (P14)."""
+    """With handovers, the number of nodes that vote initially. A lost disk is then restored per repository (P14)."""
     spare: int = 1
     """For handovers: how many nodes may be gone for good while the others settle."""
     created: bool = True

@@ -1,13 +1,13 @@
 """Copies of machines, and keys that identify equal machines.
 
-The machines are ordinary objects. A copy shares everything frozen (messages, changes, records) and creates everything else
-again. It keeps aliases: a coordinator's ``Doubt`` contains the very ``Proposal`` that is being counted. A key consists of
-nested tuples of the same values. It notes aliases, sorts what has no order, and leaves out text for people. Two machines with
-one key behave alike for ever. Keys are compared in full, not by a hash, so two different states are never taken for one.
+The machines are ordinary objects. A copy shares all frozen values (messages, changes, records) and duplicates the rest. It
+preserves aliasing: a coordinator's ``Doubt`` refers to the same ``Proposal`` object whose votes are being counted. A key is a
+nested tuple of the same values. It records aliases, sorts unordered collections, and omits human-readable text. Machines with
+equal keys always behave alike. Keys are compared in full, not by hash, so different states are never confused.
 
-**Time.** Every step is taken at ``NOW``. After it, every deadline is set to ``FAR``. When a timer fires, exactly its deadline
-is set to the past (``timers.py``). So keys contain no time, and any timer may fire at any moment, before or after any other
-one, whatever the real durations are. That allows more orders than a real clock, and none fewer.
+**Time.** Every step runs at ``NOW``, and afterwards every deadline is set to ``FAR``. To fire a timer, only its deadline is set
+to the past (``timers.py``). So keys contain no time, and timers may fire at any moment and in any order, whatever their real
+durations are. That covers every order that a real clock allows, and more.
 """
 
 from collections.abc import Hashable
@@ -31,13 +31,13 @@ _FOR_PEOPLE = {("Doubt", "reason")}
 _REASONS = {"noes", "others"}
 """Dictionaries whose values are such text."""
 _TIMES = {"held_until", "_until"}
-"""Deadlines whose names do not end in ``_at``, as all others do."""
+"""The deadlines whose names do not follow the convention of ending in ``_at``."""
 _TIMING_ONLY = {"_pauses": 0, "_accepted_at": PAST}
-"""Attributes that only decide how long something waits, and the value that they are set to."""
+"""Attributes that only decide how long something waits, mapped to their normalized values."""
 
 
 class Keys:
-    """The keys of one search: equal frozen values get one number, equal machines one key."""
+    """The keys of one search. Equal frozen values get the same number, and equal machines get the same key."""
 
     def __init__(self) -> None:
         self._number_of: dict[Hashable, int] = {}
@@ -123,7 +123,7 @@ def _attributes(thing: object) -> tuple[str, ...]:
 
 
 def copied(thing: Any, seen: dict[int, Any]) -> Any:
-    """A copy of ``thing``; ``seen`` keeps aliases within one copy."""
+    """Returns a copy of ``thing``. ``seen`` maps the objects copied so far to their copies, which preserves aliasing."""
     cls = type(thing)
     shared = _SHARED.get(cls)
     if shared is None:

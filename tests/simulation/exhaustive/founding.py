@@ -4,7 +4,7 @@
 
 The decisions are the product's own: ``recall``, ``ClusterIdentity``, ``founding``, ``has_been_member`` and the comparison of
 epochs. Pushes, growth and rejoins are single steps here, because the other bounds explore their inner workings. A heartbeat
-may arrive at any time or never, and a node may act on what it heard long ago. To keep the space small, only the voters of a
+may arrive at any time or never, and a node may act on an outdated heartbeat. To keep the space small, only the voters of a
 push witness its writes.
 """
 
@@ -38,11 +38,11 @@ class Bound(NamedTuple):
     """With one founder, the other two nodes join in a step of growth."""
     founded: bool = True
     writable: bool = True
-    """Whether a node can write beside its key."""
+    """Whether a node can write to the folder that contains its key."""
     emptied: int = 0
     """How often a node may start on an empty directory."""
     returned: int = 0
-    """How often it may get its previous directory back."""
+    """How often a node may get its previous directory back."""
     pushes: int = 2
 
 
@@ -69,8 +69,8 @@ class Disk(NamedTuple):
     pushes: tuple = ()
     files: Files = Files()
     outdated: bool = False
-    """Whether this node has since reached a later state in the same cluster, from another directory. Only the invariants read
-    it."""
+    """Whether the node has since reached a later state in the same cluster, using another directory. Only the invariants read
+    this field."""
 
 
 class Node(NamedTuple):
@@ -180,7 +180,7 @@ class Explorer:
         return State(_acquainted(nodes) if self.bound.founded and self.bound.founders > 1 else tuple(nodes))
 
     def _others(self, state, at):
-        """The nodes that this one knows. A node that is to join is not running before the growth."""
+        """Returns the nodes that this node knows. A node that joins later does not run until the cluster grows."""
         if state.nodes[at].disk.files.grown or self.bound.founders > 1:
             return [other for other in range(3) if other != at]
         return []
@@ -323,7 +323,7 @@ class Explorer:
             epoch = nodes[at].disk.epoch
             epoch = JournalEpoch(epoch.incarnation, epoch.journal, 1, "", epoch.writes + 1)
             nodes[at] = _with_disk(nodes[at], epoch=epoch, pushes=pushes)
-            if len(voters) == 1:  # restoring a single node that has not grown is a deliberate return to its copy
+            if len(voters) == 1:  # restoring a single-node cluster from a copy is a deliberate rollback
                 nodes[at] = nodes[at]._replace(shelf=None)
         for one, other in ((one, other) for one in voters for other in voters if one != other):
             nodes[one] = _with_disk(nodes[one], seen=_with(nodes[one].disk.seen, other, nodes[other].disk.epoch))

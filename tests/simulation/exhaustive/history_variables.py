@@ -1,8 +1,8 @@
-"""The history variables: the record of past events that the invariants need, which belongs to no node.
+"""The history variables: a global record of the past events that the invariants need.
 
-The invariants are those of ``tests/simulation/scenarios/invariants.py``, on immutable values: one history; nothing that is
-certainly aborted is committed; nothing is answered twice; a push whose client got "committed" is in history, and one whose
-client got "aborted" is not. Invariants about disks and reads use the nodes: ``views.py``.
+They check the invariants of ``tests/simulation/scenarios/invariants.py`` on immutable values. There is a single history. No
+aborted change is committed, and no push is answered twice. A push that was answered "committed" is in the history, and a push
+that was answered "aborted" is not. Invariants about disks and reads need the nodes' state, and are in ``views.py``.
 """
 
 from collections.abc import Iterable
@@ -33,7 +33,7 @@ class HistoryVariables:
     seen: int = 0
     """The highest version that was acknowledged."""
     sets: tuple[tuple[int, VoterSet], ...] = ()
-    """The first voters and those of each decided handover, with the version from which they are in force."""
+    """The initial voters and the voters after each decided handover, each with the version at which they take effect."""
 
     def in_force(self, version: int) -> VoterSet:
         return next(voters for since, voters in reversed(self.sets) if since <= version)

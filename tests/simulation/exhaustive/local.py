@@ -1,17 +1,17 @@
 """One node's part of a state: its disk and, while it is up, two machines and its running work.
 
-``Step`` feeds one event at a time to the machine of ``protocol/replica.py``, and collects what leaves the node: messages,
-answers to clients, and facts for the invariants. It works on a copy and leaves the original unchanged. A half of the machine is
-copied only when it gets an event.
+``Step`` feeds one event at a time to the machine of ``protocol/replica.py``, and collects the node's output: messages, answers
+to clients, and facts for the invariants. It works on a copy and leaves the original unchanged. Each half of the machine (voter
+or coordinator) is copied only when it receives an event.
 
-**The journal.** A write is *under way* from its request until the machines are told of its result. Anything may happen in
-between, and a crash then decides how many of the writes under way had become durable. Nothing else depends on the moment at
-which a write becomes durable, so that moment is no step of its own. A queued commit (J1) has no result: it is
-durable with the next write, or if a crash decides so. Peers may learn it before that, which is more than J3 allows.
+**The journal.** A write is *under way* from its request until the machines receive its result. Anything may happen in between,
+and a crash then chooses how many of these writes had become durable. Nothing else depends on the moment at which a write
+becomes durable, so that moment is not a separate step. A queued commit (J1) has no result: it becomes durable with the next
+write, and may or may not survive a crash. Peers may learn of it earlier, which is more permissive than J3.
 
-**A crash inside a step** falls between any two things that leave the node: after the first of two messages, before the answer
-to the client. Each is a separate result. Two cases are left out as equal: a crash before the first is a crash before the step,
-and a crash after the last is one after the step.
+**A crash inside a step** can happen between any two outputs, for example between two messages, or before the answer to the
+client. Each such crash is a separate result. Two cases are omitted as redundant: a crash before the first output equals a crash
+before the step, and a crash after the last output equals a crash after the step.
 """
 
 from collections.abc import Hashable, Iterable
@@ -107,13 +107,11 @@ TIMING = Timing(hold_s=0.0, turn_s=0.0, grace_s=0.0)
 """No delays: holding a claim back is like a slow network (C7), and waiting for more votes only postpones an answer."""
 
 DEADLINE_S = TIMING.prepare_s
-"""All deadlines in messages are taken to be this, since any timer may fire at any time."""
+"""Every deadline in a message is normalized to this value, since any timer may fire at any time."""
 
 
 @dataclass(frozen=True, slots=True)
 class RunningWrite:
-    """A running write."""
-
     op: Op
     certificate: Certificate | None
     queued: bool = False
@@ -133,11 +131,11 @@ class Local:
         """All changes committed here. They are durable up to ``durable_register``."""
         self.incarnation = FIRST
         self.enrolled: tuple[tuple[NodeId, int, str], ...] = ()
-        """The newest incarnation that each other node has requested, and its attempt. It is durable (R4)."""
+        """The newest incarnation that each other node has requested, with the ID of that attempt. Stored durably (R4)."""
         self.rejoining = False
         """The durable mark that the node must rejoin (R4)."""
         self.tried = 0
-        """The highest incarnation that it has ever asked for; durable."""
+        """The highest incarnation that this node has ever requested. It is stored durably."""
         self.inputs: tuple[TxnId, ...] = ()
         """The pushes that have not been submitted yet."""
         self.first_voters = register.voters
@@ -199,8 +197,8 @@ class Local:
         return AcceptorPage(True, (held,), False, self.incarnation, self.incarnations)
 
     def ignores(self, packet: actions.Packet) -> bool:
-        """Whether the message is ignored. A rejoining node handles only answers to its own questions, and only such a node
-        handles those. A copy of a request that already waits here is also ignored."""
+        """Whether the node ignores the message. A rejoining node handles only the replies to its rejoin requests, and other
+        nodes ignore such replies. A duplicate of a request that is already waiting here is also ignored."""
         for_rejoining = isinstance(packet.message, Enrolment | AcceptorPage)
         if self.rejoining != for_rejoining:
             return True
@@ -208,7 +206,7 @@ class Local:
         return any(one.sender == packet.sender and one.message == packet.message for one in waiting)
 
     def twin(self) -> "Local":
-        """A copy that shares everything, including the machines. They must be copied before they get an event."""
+        """A copy that shares everything, including the machines. A machine must be copied before it receives an event."""
         twin = Local.__new__(Local)
         twin.__dict__.update(self.__dict__)
         return twin
@@ -245,7 +243,7 @@ class Local:
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A point inside a step: the node at that time, and how much had left it."""
+    """A point inside a step: the node's state at that time, and how much output it had produced."""
 
     local: Local
     out: int
@@ -254,22 +252,22 @@ class Moment:
 
 @dataclass(slots=True)
 class Step:
-    """One event at a copy of a node, and everything that left it, in order."""
+    """Applies one event to a copy of a node, and records the node's output in order."""
 
     local: Local
     prompt: bool
-    """Whether the machines are told of every write before anything else happens at this node (``Bound.prompt``)."""
+    """Whether the machines receive each write's result before anything else happens at this node (``Bound.prompt``)."""
     out: list[actions.Packet | actions.Fact]
     facts: list[actions.Fact]
-    """Facts without a message: what a journal contains, what was counted."""
+    """Facts that no message carries, such as a journal's commits and a coordinator's decisions."""
     moments: list["Moment"]
-    """The points at which a crash may fall."""
+    """The points at which a crash may happen."""
     costs: list[actions.Cost]
     senders: dict[int, NodeId]
     owns_voter: bool = False
     owns_coordinator: bool = False
     now_due: str = ""
-    """The half whose timer fires."""
+    """The machine (voter or coordinator) whose timer fires."""
 
     @classmethod
     def on(cls, local: Local, *, prompt: bool = False) -> "Step":

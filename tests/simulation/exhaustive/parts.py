@@ -1,4 +1,4 @@
-"""Tables of all distinct node parts and messages, and of each event's results at each part, each computed only once.
+"""Tables of all distinct node parts and messages, and a cache of each event's results at each part.
 
 The result of an event at a node depends on that node's part alone. So the real machines run once for each (part, event), not
 once for each state of the cluster. Parts and messages are identified by numbers, in the order in which they were first seen.
@@ -26,7 +26,7 @@ from tests.simulation.scenarios.values import REPOSITORY, creation, founding_cer
 
 @dataclass(slots=True)
 class Transition:
-    """An event that may happen to one part by itself, and its results once they are computed."""
+    """An event that involves only one node's part, and its results once they are computed."""
 
     action: actions.Action
     cost: actions.Cost | None
@@ -43,11 +43,11 @@ class Parts:
         self.locals: list[Local] = []
         self.up: list[bool] = []
         self.under_way: list[bool] = []
-        """Whether a write or a staging has not ended."""
+        """For each part, whether a write or staging is still running."""
         self.wants: list[bool] = []
-        """Whether it is catching up, and may take the next page."""
+        """For each part, whether the node is catching up and can accept the next page."""
         self.restoring: list[bool] = []
-        """Whether it is rejoining, and may take over the records of its sources."""
+        """For each part, whether the node is rejoining and can adopt the records of its sources."""
         self.view_of: list[int] = []
         self.views: list[View] = []
         self.packets: list[actions.Packet] = []
@@ -166,7 +166,7 @@ class Parts:
     # ------------------------------------------------------------ events
 
     def transitions(self, number: int) -> list[Transition]:
-        """The events that may happen to a node by itself."""
+        """Returns the events that involve only this node."""
         found = self._transitions_of[number]
         if found is None:
             found = self._transitions_of[number] = list(self._find_transitions(self.locals[number]))
@@ -187,7 +187,7 @@ class Parts:
             if budget.refusals:
                 yield Transition(actions.Staged("nobody in reach has the objects"), actions.Cost.REFUSAL)
         inputs = local.inputs
-        if self.bound.first:  # in their order, and only at a voter: any other node refuses at once
+        if self.bound.first:  # submit in order, and only to a voter, because any other node refuses at once
             inputs = inputs[:1] if local.voter and not local.voter.abstains else ()
         for txn in inputs if not local.rejoining else ():
             yield Transition(actions.Submit(txn), None)
@@ -260,7 +260,7 @@ class Parts:
             yield transition
 
     def confirmations(self, number: int, row: Sequence[int]) -> Iterator[Transition]:
-        """Answers over direct HTTP: the records of sources (P14), and that a majority of the new voters is ready (P3)."""
+        """Yields the direct HTTP replies: the sources' records (P14), and confirmation that most new voters are ready (P3)."""
         local = self.locals[number]
         if local.up and local.unrestored and not local.restoring:
             yield from filter(None, (self._page(number, other) for other in row))

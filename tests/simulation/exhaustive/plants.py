@@ -1,7 +1,7 @@
 """Bugs to plant into the protocol core, which prove that the explorer finds them.
 
-Each removes one rule of ``docs/rules.md`` while a ``with`` block lasts. ``tests/simulation/planted`` has the whole catalogue.
-These are the bugs for which the document gives a schedule, and the explorer finds them within seconds.
+Each removes one rule of ``docs/rules.md`` for the duration of a ``with`` block. ``tests/simulation/planted`` has the whole
+catalogue. These are the bugs for which the document gives a schedule, and the explorer finds them within seconds.
 """
 
 from collections.abc import Callable, Iterator
@@ -30,7 +30,7 @@ from tests.simulation.planted.search import named
 
 @dataclass(frozen=True, slots=True)
 class Plant:
-    """A bug to plant. ``bound`` names the bound that finds it."""
+    """A bug to plant. ``bound`` names the bound within which the search finds it."""
 
     name: str
     what: str
@@ -170,7 +170,7 @@ def _read_what_is_committed() -> Iterator[None]:
 
 @contextmanager
 def _old_epoch_counted() -> Iterator[None]:
-    """Removes two rules: with three voters the coordinator is always among the sources, and either rule alone is enough."""
+    """Removes two rules, because either is enough with three voters, where the coordinator is always among the sources."""
     right = Rejoin._gathered
 
     def gathered(self: Rejoin, repository: Any) -> Restore:

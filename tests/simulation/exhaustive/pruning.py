@@ -1,14 +1,14 @@
 """Removes messages as soon as they can have no effect any more, whatever happens.
 
-A message that waits for its delivery doubles the states of everything else. These are removed:
-* replies at a ballot whose count is over at their coordinator: ballots only rise, so it is never counted again;
+Every undelivered message doubles the number of states. These messages are removed:
+* replies for a ballot that their coordinator has finished counting: ballots only rise, so it never counts that one again;
 * claims, prepares and aborts that their voter can only refuse or answer as before, if the coordinator that would get the answer
-  has left that ballot for ever;
-* commits that their voter has committed already, with its certificate, or that are of an earlier voter set;
+  has abandoned that ballot for good;
+* commits that their voter has committed already, with its certificate, or that belong to an earlier voter set;
 * everything to or for a node that is down for good.
 
-This is not assumed but tried: the message is delivered to a copy, and must change nothing and cause no answer that counts.
-Otherwise it stays, and the search reports it.
+Each removal is verified: the message is delivered to a copy, where it must change nothing and cause no answer that counts.
+Otherwise the message is kept, and the search reports it.
 """
 
 from node.protocol.consensus.coordinator_states import State
@@ -26,7 +26,7 @@ class Pruner:
         self._parts = parts
         self._restarts = restarts
         self.surprises = 0
-        """How often such a message had an effect and stayed. Always zero, unless a bug is planted."""
+        """How often a supposedly obsolete message had an effect and was kept. This is zero unless a bug is planted."""
         self.known: dict[tuple[int, int, int], bool] = {}
 
     def tried(self, key: tuple[int, int, int]) -> bool:

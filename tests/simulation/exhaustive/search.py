@@ -1,4 +1,4 @@
-"""Searches a space of states breadth first: to the end, or as far as time and memory allow. Then it reports how far it got.
+"""Searches a state space breadth first, until it is exhausted or time or memory runs out. Reports how far the search got.
 
 Because the search is breadth first, it reaches the first state that breaks an invariant by a shortest sequence of events. It
 prints that sequence step by step.
@@ -22,7 +22,7 @@ CHECK_EVERY = 512
 
 @dataclass(slots=True)
 class Found:
-    """The results of a search. ``complete``: it covered every state of the bound; else all up to ``depth_complete``."""
+    """The results of a search. It covered all states if ``complete`` is set, and otherwise those up to ``depth_complete``."""
 
     bound: str
     complete: bool = False
@@ -31,16 +31,16 @@ class Found:
     depth_complete: int = 0
     """Every state that can be reached by this many events was expanded."""
     depth: int = 0
-    """The longest of the shortest paths to a state."""
+    """The largest distance from the initial state to any state found."""
     decided_most: int = 0
-    """The most changes that one run has decided. A bound that is too tight never gets to its last request."""
+    """The most changes that one run has decided. A bound that is too tight never reaches its last request."""
     at_rest: int = 0
-    """The number of states without running work. From each, all messages were dropped and every majority continued alone."""
+    """The number of states without running work. In each, every majority was checked to settle with all messages lost."""
     settlings: int = 0
-    """The number of distinct settling runs, and (``rounds_most``) the most timers that one of them needed."""
+    """The number of distinct settling runs. ``rounds_most`` is the largest number of timers that one run needed."""
     rounds_most: int = 0
     parts: int = 0
-    """Different parts of single nodes, and (``steps``) how often a real machine was run."""
+    """The number of distinct node parts. ``steps`` counts how often a real machine was run."""
     steps: int = 0
     beyond: int = 0
     """Events that were not explored because the bound does not allow more of them."""
@@ -51,7 +51,7 @@ class Found:
     memory_mib: int = 0
     broken: str = ""
     path: list[int] = field(default_factory=list)
-    """The number of the event taken from each state, beginning with the first; the argument of ``--replay``."""
+    """The index of the event taken at each step, starting from the initial state. ``--replay`` takes this list."""
     trace: list[str] = field(default_factory=list)
 
     def as_dict(self) -> dict[str, object]:
@@ -130,7 +130,7 @@ class Search:
         return found
 
     def _problem(self, state: bytes) -> str:
-        """For a state at rest, returns what a majority cannot settle. The result is cached, ignoring messages."""
+        """For a state at rest, describes what a majority fails to settle. The cache key ignores messages."""
         *row, _, aux = self.space.unpacked(state)
         key = (state[:-8], self.space.history_vars_of[aux])
         known = self._rest.get(key)

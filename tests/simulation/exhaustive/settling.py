@@ -1,9 +1,9 @@
 """Checks states without running work: can every live majority settle everything that is left, without another fault?
 
-All messages on their way are dropped. Every majority of the voters continues alone: its nodes that are down start, and all
-other nodes are gone for good. Events happen one after another, messages in the order in which they were sent. If nothing is
-left to do, one timer fires, on each member in turn. No node may stay in doubt or busy, and all must end at one position.
-With handovers, all nodes continue except any ``Bound.spare`` of them.
+All messages in flight are dropped. Each majority of the voters then continues alone: its stopped nodes start, and all other
+nodes are gone for good. Events run one at a time, and messages arrive in the order in which they were sent. When nothing is
+left to do, one timer fires, on each member in turn. No node may stay in doubt or busy, and all must end at the same position.
+With handovers, any ``Bound.spare`` nodes may be gone, and all others continue.
 """
 
 from collections import deque
@@ -15,7 +15,7 @@ from tests.simulation.exhaustive.parts import Transition
 from tests.simulation.exhaustive.space import Space
 
 ROUNDS_MAX = 120
-"""Timers that may fire before a cluster counts as blocked. ``Found.rounds_most`` says how many were needed."""
+"""How many timers may fire before a cluster counts as blocked. ``Found.rounds_most`` says how many were needed."""
 
 
 class Settling:
@@ -25,13 +25,13 @@ class Settling:
         self._space = space
         self._known: dict[tuple[object, ...], str] = {}
         self.good: set[tuple[object, ...]] = set()
-        """States between two timers of runs that ended well."""
+        """The states that successful runs passed through between two timers."""
         self.runs = 0
         self.rounds_most = 0
 
     def problem(self, row: Sequence[int], aux: int) -> str:
-        """What stays unsettled from here, or the invariant that is broken on the way; empty if every majority settles
-        everything."""
+        """Describes what stays unsettled from this state, or which invariant breaks on the way. Returns "" if every majority
+        settles everything."""
         members = range(len(row))
         bound = self._space.bound
         least = len(row) - bound.spare if bound.first else len(row) // 2 + 1
@@ -45,7 +45,7 @@ class Settling:
 
     def _of(self, row: Sequence[int], aux: int, live: tuple[int, ...]) -> str:
         history_vars = self._space.history_vars_of[aux]
-        view_of = self._space.parts.view_of  # of the other nodes only the disks matter
+        view_of = self._space.parts.view_of  # for the other nodes, only the disks matter
         key = (live, tuple(number if n in live else view_of[number] for n, number in enumerate(row)), history_vars)
         known = self._known.get(key)
         if known is None:
@@ -55,7 +55,7 @@ class Settling:
 
 
 class _Run:
-    """One run to the end."""
+    """One attempt to settle, with one set of surviving nodes."""
 
     def __init__(self, space: Space, row: Sequence[int], aux: int, live: tuple[int, ...], known: Settling) -> None:
         self._space = space
@@ -130,7 +130,7 @@ class _Run:
                 yield n, transition
 
     def _nudge(self, turn: int) -> str:
-        """Advances an idle cluster: a node learns of a higher version from summaries, or else one timer fires."""
+        """Advances an idle cluster. A node learns of a higher version from a summary if it can. Otherwise one timer fires."""
         space = self._space
         for n in self._live:
             for transition in space.parts.learns(self._row[n], [self._row[m] for m in self._live], gossip=True):

@@ -1,20 +1,19 @@
 """The space of states: the successors of each state, and the invariants that they break.
 
-**A state** consists of every node's part (``parts.py``), the messages on their way, and the auxiliary variables (``aux``): the
+**A state** consists of every node's part (``parts.py``), the messages in flight, and the auxiliary variables (``aux``): the
 history variables and the remaining budget (``history_variables.py``, ``bounds.py``). Each is identified by its number in a
-table, so a state is a short packed row of numbers. Equal states are equal bytes, and two different ones are never taken for
-one.
+table, so a state is a short packed row of numbers. Two states have the same bytes if and only if they are equal.
 
 **Reductions.** Each is checked by running small bounds with and without it (``test_reductions.py``):
 
-1. *Losses and copies are no events* (``Bound.copies``). A message that was sent stays, and may be delivered at any time,
-   any number of times, or never. So all losses and copies are explored, and a state does not record which messages have
-   arrived: their effect on the receivers shows it. What must be possible without these messages is checked in every state
-   in which no node has running work: if all messages were lost now, could every majority settle it? (Without ``copies`` a
-   message is delivered once, and ``losses`` and ``duplicates`` are events that a budget counts. That is for the check.)
+1. *Losses and duplicates are not events* (``Bound.copies``). A sent message stays in flight, and may be delivered at any time,
+   any number of times, or never. So all losses and duplicates are explored, and a state does not record which messages have
+   arrived: that shows in their effect on the receivers. Progress without these messages is checked in every state
+   in which no node has running work: if all messages were lost now, could every majority settle? (Without ``copies`` a
+   message is delivered once, and ``losses`` and ``duplicates`` are events that a budget counts. Only the tests use that mode.)
 2. *A message that can have no effect any more is removed*: ``pruning.py``.
 3. *A message to a node that is down* is not delivered; it arrives after the start, or never.
-4. *A copy of a request that still waits at its voter* is not delivered beside it: both would get one answer at one moment.
+4. *A duplicate of a request that still waits at its voter* is not delivered, since both would get the same answer together.
 """
 
 from bisect import insort
@@ -30,10 +29,10 @@ from tests.simulation.exhaustive.views import check
 from tests.simulation.scenarios.invariants import Broken
 
 Net = tuple[int, ...]
-"""The messages on their way, by number, sorted. Without ``Bound.copies`` a message may be in it twice."""
+"""The sorted numbers of the messages in flight. Without ``Bound.copies`` a message may appear twice."""
 
 Move = tuple[int, "actions.Action | int", actions.Result, int, bool]
-"""(node, event or number of the message, its result, which of its messages is lost, whether it is doubled)"""
+"""(node, event or number of the message, its result, which of its messages is lost, whether the message is duplicated)"""
 
 Next = tuple[bytes, str, Move]
 """(the next state, the invariant that is broken on the way, the event)"""
@@ -185,7 +184,7 @@ class Space:
                 out.append((self._pack(*nodes, flying, lost), "", (n, what, result, at, doubled)))
 
     def _in_flight(self, nodes: list[int], n: int, net: int, packets: tuple[int, ...]) -> int:
-        """The messages on their way after a change of node ``n``, without those that can have no effect any more."""
+        """Returns the messages in flight after node ``n`` has changed, except those that can no longer have an effect."""
         if packets:
             merged = self._merged.get((net, packets))
             net = self._merge(net, packets) if merged is None else merged
@@ -222,8 +221,8 @@ class Space:
     # ------------------------------------------------------------ history variables and budget
 
     def _effect_ids(self, result: actions.Result) -> tuple[int, int, int, int]:
-        """Returns the IDs of a result's effect on history variables and budget: plain, duplicated, with a loss, both. 0 means
-        none."""
+        """Returns the IDs of a result's effect on the history variables and the budget, in four variants: plain, with a
+        duplicate, with a loss, and with both. The ID 0 means no effect."""
         costs = ((), (actions.Cost.DUPLICATE,), (actions.Cost.LOSS,), (actions.Cost.DUPLICATE, actions.Cost.LOSS))
         first, second, third, fourth = (self._effect(result.facts, (*result.costs, *more)) for more in costs)
         self._kept.append(result)
@@ -241,8 +240,8 @@ class Space:
         return number
 
     def _apply_effect(self, aux: int, effect: int) -> int | str:
-        """Returns the history variables and budget after an effect, the text of a broken invariant, or ``_OVER`` if the bound
-        is exceeded."""
+        """Returns the history variables and budget after an effect. If the effect breaks an invariant, returns its description
+        instead. If it exceeds the bound, returns ``_OVER``."""
         after = self._aux_after.get((aux, effect))
         if after is None:
             facts, costs = self._effects[effect - 1]
@@ -263,7 +262,7 @@ class Space:
     # ------------------------------------------------------------ invariants
 
     def invariant(self, row: list[int], aux: int) -> str:
-        """The invariant that the nodes break together, or an empty string."""
+        """Returns the cross-node invariant that this state breaks, or an empty string."""
         view_of, views = self.parts.view_of, self.parts.views
         key = (self._invariant_of[aux], *[view_of[n] for n in row])
         known = self._checked.get(key)
@@ -277,7 +276,7 @@ class Space:
         return known
 
     def at_rest(self, row: list[int]) -> bool:
-        """Whether no node has running work of its own: no write, no staging, no catch-up. Messages may be lost."""
+        """Whether no node has running work of its own: no write, no staging, no catch-up. Messages in flight are ignored."""
         parts = self.parts
         if any(parts.under_way[n] for n in row):
             return False

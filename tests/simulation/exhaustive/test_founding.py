@@ -1,4 +1,4 @@
-"""No interleaving of foundings and accidents breaks an invariant, and each rule is needed."""
+"""Checks that no interleaving of foundings and accidents breaks an invariant, and that each rule is needed."""
 
 import pytest
 
@@ -20,31 +20,31 @@ def test_no_interleaving_within_a_small_bound_breaks_an_invariant(bound):
 
 
 @pytest.mark.slow
-def test_without_the_comparison_of_founders_two_clusters_harm_each_other(monkeypatch):
+def test_two_clusters_harm_each_other_if_founders_are_not_compared(monkeypatch):
     for module in ("node.protocol.recovery.founding", "node.peers.identity", "node.membership.recall"):
         monkeypatch.setattr(f"{module}.foreign", lambda own, other: False)
     with pytest.raises(Broken, match=r"intact directory is fenced|two clusters vote"):
         Explorer(Bound("", writable=False, emptied=3, returned=1, pushes=0)).run()
 
 
-def test_without_the_second_round_old_answers_admit_a_replaced_journal():
+def test_old_answers_admit_a_replaced_journal_if_the_second_round_is_removed():
     with pytest.raises(Broken, match="intact directory is fenced"):
         Explorer(BOUNDS["first-start"]._replace(pushes=0), confirms=False).run()
 
 
-def test_without_the_file_beside_the_key_empty_directories_found_a_second_cluster(monkeypatch):
+def test_empty_directories_found_a_second_cluster_if_no_file_is_kept_beside_the_key(monkeypatch):
     monkeypatch.setattr(founding._Folder, "record", None)
     with pytest.raises(Broken, match="a second cluster"):
         Explorer(GROWTH).run()
 
 
-def test_an_empty_journal_that_counts_as_evidence_fences_the_real_one(monkeypatch):
+def test_the_real_journal_is_fenced_if_an_empty_journal_counts_as_evidence(monkeypatch):
     monkeypatch.setattr(rules, "has_been_member", lambda epoch, record: record.state is not MemberState.NEW)
     with pytest.raises(Broken, match="intact directory is fenced"):
         Explorer(LATE).run()
 
 
-def test_without_the_list_beside_the_key_a_restored_founder_forks_the_history(monkeypatch):
+def test_a_restored_founder_forks_the_history_if_no_list_is_kept_beside_the_key(monkeypatch):
     async def do_nothing(*_):
         pass
 

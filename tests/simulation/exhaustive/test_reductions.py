@@ -1,8 +1,7 @@
-"""The reductions lose nothing: with and without them, correct and broken machines reach the same values of the history
-variables.
+"""Checks that the history variables reach the same values with and without the reductions, for correct and broken machines.
 
 The invariants about clients and history use only the history variables (``history_variables.py``). Modeling losses as events,
-or keeping obsolete messages, must add states but no new values of them.
+or keeping obsolete messages, must add states but no new values of these variables.
 """
 
 import time
@@ -35,7 +34,7 @@ def _explored(bound: Bound) -> tuple[Found, set[HistoryVariables]]:
 
 
 @each_small
-def test_obsolete_messages_add_states_and_nothing_else(bound: Bound) -> None:
+def test_keeping_obsolete_messages_adds_states_but_no_new_histories(bound: Bound) -> None:
     reduced, aux = _explored(bound)
     whole, aux_unreduced = _explored(replace(bound, reduced=False))
     assert reduced.complete

@@ -1,6 +1,6 @@
 """The deadlines that a node's machines wait for, and the effect when one passes.
 
-To fire a timer, exactly that deadline is set to the past, and the machine gets a ``Tick``. ``copying.py`` explains why time is
+To fire a timer, only its deadline is set to the past, and the machine gets a ``Tick``. ``copying.py`` explains why time is
 not modelled in any other way.
 """
 
@@ -19,7 +19,7 @@ from tests.simulation.exhaustive.actions import Timer
 from tests.simulation.exhaustive.copying import PAST
 
 JUST_PAST = -0.1
-"""The deadline has passed, but not the time for an abort (``Timing.abort_s``), so the client does not get ``unknown`` yet."""
+"""The deadline has passed, but ``Timing.abort_s`` has not yet elapsed, so the client does not get ``unknown`` yet."""
 
 _UNDER_WAY = (State.PREPARING, State.ABORTING)
 

@@ -1,4 +1,4 @@
-"""Prints a path through a space line by line: each event, its node, and what left the node."""
+"""Prints a path through a space line by line: each event, its node, and the node's output."""
 
 from collections.abc import Iterator, Sequence
 
@@ -11,7 +11,7 @@ from tests.simulation.scenarios.descriptions import describe, describe_op, descr
 
 
 def format_trace(space: Space, path: Sequence[int]) -> Iterator[str]:
-    """Every step of ``path``, and the invariant that is broken at its end."""
+    """Yields a line for every step of ``path``, and then the invariant that the path breaks."""
     state = space.first()
     for number, turn in enumerate(path, 1):
         after, broken, move = in_order(space, state)[turn]
@@ -24,7 +24,7 @@ def format_trace(space: Space, path: Sequence[int]) -> Iterator[str]:
 
 
 def in_order(space: Space, state: bytes) -> list[Next]:
-    """The events of a state in the order of their descriptions, which is the same in every search."""
+    """Returns a state's events sorted by description, so that their order is the same in every search."""
     return sorted(space.successors(state), key=lambda way: _line(space, state, way[2]))
 
 

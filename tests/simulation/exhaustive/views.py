@@ -1,9 +1,9 @@
-"""What the invariants about several nodes need from each node's part: the changes on its disk, and its answer to a reader.
+"""Checks the invariants that span nodes, using a view of each node: the changes on its disk, and its answer to a reader.
 
-Reads are checked without modelling readers. In every state, every majority of the running nodes is asked R5's question. The
-barrier must not be below any version that a client may know: any version that was ever decided (J1: a reader may have got it
-from a node that has forgotten it since). Answers from different moments are as good: what a voter has accepted only
-grows, and a read must see what was said before the question was sent.
+Reads are checked without modelling readers. In every state, R5's query is put to every majority of the running nodes. The
+barrier must not be below any version that a client may know, which is any version ever decided (J1: a reader may have seen it
+on a node that has since forgotten it). Answers from different moments need no separate check, because a voter's accepted
+version only grows, and a read has to see only what was acknowledged before its query was sent.
 """
 
 from collections.abc import Sequence
@@ -25,16 +25,16 @@ class View:
     """One node, as the invariants see it."""
 
     held: frozenset[Digest]
-    """Changes that its disk has accepted last, or committed. Running writes do not count."""
+    """The changes that are committed on its disk, and the change that it accepted last. Running writes do not count."""
     committed: int
     rejoining: bool
-    """A rejoining node belongs to the failed minority: its former content is on other nodes, or too many have failed."""
+    """A rejoining node counts as part of the failed minority. Unless too many nodes have failed, others hold its lost data."""
     status: Status | None
     """Its answer to a reader's query (R5), or ``None`` while it is down."""
     known: Incarnations
     """The incarnations in the envelope of that answer."""
     departed_at: int
-    """The version up to which it has left the repository to other voters (P7)."""
+    """The version at which the node handed the repository over to other voters (P7)."""
 
 
 def view_of(local: Local) -> View:
@@ -49,9 +49,9 @@ def view_of(local: Local) -> View:
 
 
 def check(views: Sequence[View], history_vars: HistoryVariables) -> None:
-    """Raises ``Broken`` if a decided (so every acknowledged) change is not on a quorum of disks, or a read could miss one.
+    """Raises ``Broken`` if a decided or acknowledged change is not on a quorum of disks, or if a read could miss one.
 
-    The last change counts among those who decided it, all earlier ones among the voters in force (P3).
+    The last change needs a quorum of the voters that decided it. Earlier changes need a quorum of the current voters (P3).
     """
     of = {NodeId(f"node-{n}"): view for n, view in enumerate(views, 1)}
     least = max(history_vars.seen, *(view.committed for view in views), *(version for version, _ in history_vars.decided))

@@ -1,4 +1,4 @@
-"""Every interleaving of people and reconciling jobs, over the decisions in ``node/outposts/decisions.py``.
+"""Explores every interleaving of users and reconciling jobs, using the decisions in ``node/outposts/decisions.py``.
 
 python -m tests.simulation.outposts --moves 4 --outposts 1 --jobs 2
 """

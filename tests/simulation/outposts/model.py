@@ -1,12 +1,12 @@
-"""One branch at home and at its outposts. A commit is a bit, and a value is the set of commits that it contains.
+"""Models one branch at home and at its outposts. A commit is a bit, and a value is the set of commits that it contains.
 
 Users commit, force the branch back, and delete it, at any end and at any time. Jobs read the ends one after the other, and
 write later or never. A job that stops, or whose push has an unknown outcome, is modeled as not being scheduled for a while.
 Clocks are arbitrary. Each end is linearizable, so a push is one compare-and-set.
 
     loss          every commit is on a branch or a conflict ref, unless a person has removed it
-    repetition    a job changes a branch only to bring a person's move that this end has not seen
-    convergence   a push that is decided on current values succeeds, and when there is none the ends are equal
+    repetition    a job changes a branch only to apply a user's move that this end has not seen yet
+    convergence   a push that is based on current values succeeds, and the ends are equal once no such push remains
 """
 
 from collections import Counter, deque
@@ -34,7 +34,7 @@ class Bound:
     policy: str
     outposts: int
     jobs: int
-    """The number of jobs for each outpost. The first job has claimed it."""
+    """The number of jobs for each outpost. The first job starts with the claim on the outpost."""
     moves: int
     """The total number of branch moves by users."""
     claims: int = 1
@@ -164,7 +164,7 @@ class Explorer:
         return Ends(f"r{number}", self.bound.policy, *registers, receipt)
 
     def _decide(self, number, job, outpost, home):
-        """What the job may push, and to which end. The order is that of ``Reconciler.run``."""
+        """Lists the pushes that the job may make, each with its target end, in the same order as ``Reconciler.run``."""
         ends = self._ends(number, outpost, home)
         if not ends.recorded:
             return (("records", number, ends.record().updates),)
@@ -244,7 +244,7 @@ class Explorer:
                 yield f"{who} {what}", idle._replace(ends=ends, claims=state.claims + (what == "claims"))
 
     def _check_convergence(self, state):
-        """Every push to home raises a number, so a finite search also shows that the pushes end."""
+        """Every push to home increments a counter, so a search that terminates also proves that the jobs stop pushing."""
         home, quiet = state.ends[HOME], True
         for number, outpost in enumerate(state.ends[1:], 1):
             for _, target, updates in self._pushes(number, "a", outpost.refs, home.refs):

@@ -1,5 +1,5 @@
-"""The invariants of ``model.py`` hold, and each rule that is a decision is needed. ``tests/unit/outposts`` has H6 and H9 to
-H11."""
+"""Checks the invariants of ``model.py``, and that each rule in the decision code is needed. ``tests/unit/outposts`` tests H6
+and H9 to H11."""
 
 import pytest
 
@@ -20,7 +20,7 @@ def test_no_commit_is_lost_no_move_is_repeated_and_the_ends_converge(policy, cou
     assert min(counts["conflicts"], counts["rejected"], counts["quiet"]) > 0
 
 
-def test_a_record_from_an_old_read_also_checks_an_unchanged_common_value():
+def test_recording_an_old_read_checks_the_common_value_even_if_it_is_unchanged():
     """Tested directly, because the search needs three moves and two jobs to find a violation (H8)."""
     explorer = Explorer(Bound(LAST, 1, 2, 0))
     home, outpost = explorer._first().ends

@@ -1,1 +1,1 @@
-"""Planted bugs: the real core without one rule, and how many schedules the simulation needs to find the bug."""
+"""Plants bugs by removing one rule at a time from the real core, and measures how many schedules it takes to find each bug."""

@@ -1,9 +1,9 @@
 """The catalogue: each entry removes one rule of docs/rules.md from the real core, or adds another plausible mistake.
 
-Each is a small change to the text of one method (``planting.py``). ``search.py`` measures how many schedules it takes until an invariant
-is broken. If a mutation names a scenario, that one breaks first. Some mutations change a test cluster instead of the core. Their
-rule is kept by ``node/replica/host.py``, ``node/replica/reads.py``, ``node/membership/membership.py``,
-``node/membership/restore.py`` or the journal, whose part ``tests/simulation/scenarios`` plays.
+Each entry is a small change to the source of one method (``planting.py``). ``search.py`` measures how many schedules it takes
+to break an invariant. If a mutation names a scenario, that scenario fails first. Some mutations change the test cluster instead
+of the core, because ``tests/simulation/scenarios`` stands in for the code that enforces their rule: the journal,
+``node/replica/host.py``, ``node/replica/reads.py``, ``node/membership/membership.py`` or ``node/membership/restore.py``.
 """
 # ruff: noqa: E501 - the text of a method is not wrapped
 

@@ -1,10 +1,9 @@
-"""Directed scenarios: for certain rules, the shortest schedule that breaks an invariant without the rule, and ends well with
-it.
+"""Directed scenarios. Each is the shortest schedule that breaks an invariant without a certain rule, and passes with the rule.
 
-Some rules are nearly always covered by others, so random schedules need too many tries: two rules must fail to help at the same
-moment, or five voters and one order of messages are needed. The commands are those of ``tests/simulation/scenarios/script.py``.
-A scenario fails if an invariant is broken, if at its end (or at ``settled``) a voter that is up is in doubt, closed, or at
-another position than the others, or if a push that is named by ``answered`` is not committed yet.
+Other rules nearly always mask the absence of these rules, so random schedules need too many tries: two rules must be
+ineffective at once, or five voters and a specific message order are needed. ``tests/simulation/scenarios/script.py`` defines
+the commands. A scenario fails if an invariant breaks, if at its end (or at ``settled``) a running voter is in doubt, closed, or
+at a different position than the others, or if a push that ``answered`` names is not committed yet.
 """
 
 from node.protocol.consensus.outcome import OutcomeKind
@@ -14,8 +13,8 @@ from tests.simulation.scenarios.script import Script
 from tests.simulation.scenarios.simulator import Simulator
 
 SCENARIOS: dict[str, str] = {
-    # node-1 aborts t1, which node-3 has accepted: only node-1's disk has the abort. It loses its round, claims again, and finds
-    # nothing on node-1 and node-2. That proves nothing: node-3 finds t1 with node-2 and finishes it.
+    # node-1 aborts t1, which node-3 has accepted; only node-1 has stored the abort. node-1 loses its round, claims again, and
+    # finds nothing on itself or node-2. That does not prove the abort: node-3 and node-2 can still find t1 and commit it.
     "nothing found": """
         cluster 3
         drop prepare node-1 node-2 99
@@ -38,8 +37,8 @@ SCENARIOS: dict[str, str] = {
         run 5
         start node-1
     """,
-    # node-2's vote for t1 is kept back; its disk is lost; it rejoins from node-3, 4 and 5, which have accepted nothing. Then
-    # node-3 accepts. node-1 must not count the old vote with the new one: t1 is on two disks, and node-4 finds neither.
+    # node-2's vote for t1 is delayed. node-2 loses its disk and rejoins from node-3, 4 and 5, which have accepted nothing. Then
+    # node-3 accepts t1. node-1 must not count the old vote: t1 is on only two disks, and node-4's claim reaches neither.
     "old vote": """
         cluster 5 amnesia
         drop prepare node-1 node-4 99
@@ -68,8 +67,8 @@ SCENARIOS: dict[str, str] = {
         push node-4 t2 topic - b
         run 0.2
     """,
-    # t1 is decided by node-1, node-2 and node-3, and only they know. node-1 is dead, node-2 loses its disk and rejoins from the
-    # others. It must take over what node-3 has accepted. Otherwise node-4 finds nothing with node-2 and node-5.
+    # node-1, node-2 and node-3 decide t1, and no other node knows of it. node-1 dies, and node-2 loses its disk and rejoins.
+    # node-2 must adopt what node-3 has accepted. Otherwise node-4 would miss t1 when it claims with node-2 and node-5.
     "accepted taken over": """
         cluster 5 amnesia
         drop prepare node-1 node-4 99
@@ -86,8 +85,8 @@ SCENARIOS: dict[str, str] = {
         run 0.2
         start node-1
     """,
-    # node-2 and node-3 promised round 2 to node-4. node-2 rejoins from node-1, node-3 and node-5, and takes over t1 of round 1.
-    # Without the promise it votes for t1 again, and then for node-4's t2.
+    # node-2 and node-3 promised round 2 to node-4. node-2 rejoins from node-1, node-3 and node-5, and adopts t1 from round 1.
+    # Unless it also adopts the promise, it votes for t1 again, and then for node-4's t2.
     "promise taken over": """
         cluster 5 amnesia
         drop prepare node-1 node-3 99
@@ -117,9 +116,9 @@ SCENARIOS: dict[str, str] = {
         release
         run 0.2
     """,
-    # node-5 has t1 of round 1, never decided; node-3 and node-2 have t2 of round 2, decided by node-4, which is dead. node-2
-    # rejoins from node-1, node-3 and node-5 and must take over t2. Otherwise node-5 finds t1 with node-1 and node-2, and
-    # finishes it.
+    # node-5 has accepted t1 in round 1, which was never decided. node-3 and node-2 have accepted t2 in round 2, which node-4
+    # decided before it died. node-2 rejoins from node-1, node-3 and node-5, and must adopt t2. Otherwise node-5 would find t1
+    # when it claims with node-1 and node-2, and commit it.
     "highest taken over": """
         cluster 5 amnesia
         drop prepare node-1 node-2 99
@@ -144,8 +143,8 @@ SCENARIOS: dict[str, str] = {
         run 0.8
         start node-4
     """,
-    # node-3 finds t1 and sends it to node-2 at the same moment at which node-1's abort of it arrives there. The abort may drop
-    # what lower ballots staged, but not what is being accepted.
+    # node-3 finds t1 and proposes it to node-2, just as node-1's abort of t1 arrives there. The abort may drop objects that
+    # lower ballots staged, but must keep the objects of the proposal that is being accepted.
     "stage in use": """
         cluster 5
         drop prepare node-1 node-4 99
@@ -165,7 +164,7 @@ SCENARIOS: dict[str, str] = {
         run 0.06
         release
     """,
-    # node-2 has accepted t1 for version 2; t2 became version 2 elsewhere. The base of t3 proves t2, not t1.
+    # node-2 has accepted t1 for version 2, but the others committed t2. The base of t3 proves that t2 was committed, not t1.
     "base of another": """
         cluster 5
         drop prepare node-1 node-3 99
@@ -183,8 +182,8 @@ SCENARIOS: dict[str, str] = {
         run 1
         start node-1
     """,
-    # node-1 and node-2 have accepted t1; t2 became version 2 on the others. Of these only node-3 tells node-1, and then dies.
-    # What node-2 has accepted is not history.
+    # node-1 and node-2 have accepted t1, but the others committed t2 as version 2. Only node-3 tells node-1, and then dies.
+    # node-1 must not treat the change that node-2 has merely accepted as committed history.
     "history unproved": """
         cluster 5
         drop prepare node-1 node-3 99
@@ -218,8 +217,8 @@ SCENARIOS: dict[str, str] = {
         run 8
         settled
     """,
-    # node-2 decides t1 with its own vote and node-3's, and is set back to before. node-3 learned of node-2's acceptance only
-    # from the prepare. Without that knowledge node-1 and node-2 would decide another change.
+    # node-2 decides t1 with its own vote and node-3's, and then its disk is rolled back. Only the prepare told node-3 that
+    # node-2 had accepted t1. Without that knowledge, node-1 and node-2 would decide another change.
     "coordinator set back": """
         cluster 3 amnesia
         run 1
@@ -237,8 +236,8 @@ SCENARIOS: dict[str, str] = {
         push node-1 t2 topic - b
         run 0.2
     """,
-    # node-2 infers t1 from the base of t2, and has no certificate for it; node-1, which has one, is gone. node-3 has to learn
-    # t1 from node-2, because node-2's prepare of t2 names it as the base. Otherwise the two that are left settle nothing.
+    # node-2 infers t1 from the base of t2, so it has no certificate for t1. node-1 has the certificate, but is gone. node-3
+    # must learn t1 from node-2, because t1 is the base of node-2's prepare for t2. Otherwise these two could settle nothing.
     "proved by a base": """
         cluster 3
         drop commit node-1 node-2 99
@@ -253,7 +252,7 @@ SCENARIOS: dict[str, str] = {
         settled
         start node-1
     """,
-    # node-1 finds its own t2 after a restart. Only node-3 hears of it, which lacks the version before and answers "lagging".
+    # node-1 finds its own t2 after a restart. Only node-3 receives t2, but it lacks the previous version and answers "lagging".
     "lagging voter": """
         cluster 3
         cut node-3
@@ -271,8 +270,8 @@ SCENARIOS: dict[str, str] = {
         supply node-3
         run 8
     """,
-    # node-3 has lost its claims for a while. That is over: when its next push loses to a node that proposes nothing, it waits
-    # for that node's turn, and not for a second more.
+    # node-3's claims fail for a while, and then the network recovers. When its next push loses to a node that proposes nothing,
+    # node-3 must wait only for that node's turn, and not for an extra second because of the earlier failures.
     "old contention": """
         cluster 3
         drop claim node-3 node-1 99
@@ -301,7 +300,7 @@ SCENARIOS: dict[str, str] = {
         run 0.5
         answered t8
     """,
-    # node-3 misses that the repository is deleted and created again. Then it joins the packs that it knows.
+    # node-3 misses the deletion and re-creation of the repository. Then it joins the packs that it knows.
     "joined too late": """
         cluster 3
         push node-1 t1 main - a pack
@@ -331,7 +330,7 @@ SCENARIOS: dict[str, str] = {
         revive node-3 t5 t1
         run 1
     """,
-    # node-3 sweeps, and has missed that one of the marked packs was pushed again.
+    # node-3 sweeps without knowing that one of the marked packs was pushed again.
     "swept too late": """
         cluster 3
         push node-1 t1 main - t1 pack
@@ -347,7 +346,7 @@ SCENARIOS: dict[str, str] = {
         sweep node-3 t5
         run 1
     """,
-    # node-1 has a wrong value in memory, and proposes what follows from it. A restart cures it.
+    # node-1 has a wrong value in memory, and proposes a change based on it. A restart corrects the value.
     "spoilt coordinator": """
         cluster 3
         spoil node-1
@@ -365,7 +364,7 @@ SCENARIOS: dict[str, str] = {
         answered t1
         crash node-3
     """,
-    # node-2 and node-4 miss the handover. node-3 tells node-2, whose claim tells node-4.
+    # node-2 and node-4 miss the handover. node-2 learns of it from node-3, and node-4 from node-2's claim.
     "missed handover": """
         placed 4 3
         drop prepare node-1 node-2 9
@@ -396,7 +395,7 @@ SCENARIOS: dict[str, str] = {
         run 0.02
         release
     """,
-    # node-1 and node-3 acknowledge t1. node-3 loses its disk, and a majority of the members, without node-1, takes it back.
+    # node-1 and node-3 acknowledge t1. node-3 loses its disk, and rejoins through a majority of members that excludes node-1.
     "sources without a copy": """
         placed 6 3 amnesia
         cut node-2
@@ -411,7 +410,7 @@ SCENARIOS: dict[str, str] = {
         push node-2 t2 topic - b
         run 3
     """,
-    # node-2 has missed two handovers. node-3 has dropped its record, and must not help it to decide version 2 again.
+    # node-2 has missed two handovers. node-3 has dropped its record, and must not help node-2 to decide version 2 again.
     "left and asked again": """
         placed 5 3
         cut node-2
@@ -425,7 +424,7 @@ SCENARIOS: dict[str, str] = {
         push node-2 t1 main - a
         run 3
     """,
-    # node-3 replaces itself, its commits are lost, and node-1 fails for good. node-2 needs node-3 to learn of the decision.
+    # node-3 hands over its own vote, its commit messages are lost, and node-1 dies. Only node-3 can tell node-2 the decision.
     "only the replaced voter knows": """
         placed 4 3
         drop commit node-3 node-1
@@ -467,7 +466,7 @@ SCENARIOS: dict[str, str] = {
         push node-2 t2 topic - b
         run 3
     """,
-    # node-2 replaces itself and loses its disk. Only node-1 knows of that decision, so its disk must not be the next.
+    # node-2 hands over its own vote and loses its disk. Only node-1 knows that decision, so node-1 must not lose its disk next.
     "replaced and lost": """
         placed 5 3 amnesia
         drop prepare node-2 node-3
@@ -486,7 +485,7 @@ SCENARIOS: dict[str, str] = {
 
 
 AFTERWARDS = "calm", "run 8", "push {node} last last - d", "run 4"
-"""Everything works again, and one more push brings all nodes to one history. The last voter that is up pushes."""
+"""Ends all faults, and then the last running voter pushes once more, which brings all nodes to the same history."""
 
 
 def play(name: str, script: Script | None = None) -> None:

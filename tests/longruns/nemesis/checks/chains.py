@@ -15,26 +15,26 @@ from tests.longruns.nemesis.checks.repository_model import pushed
 from tests.longruns.nemesis.history import Kind, Operation, Outcome, Update, Value, shown
 
 MAINTENANCE = ("pack", "mark", "sweep", "handover", "label")
-"""Kinds of changes that move no ref, and are no client's operation."""
+"""Kinds of changes that move no ref, and that no client requests."""
 
 
 class Fault(Enum):
     """The kinds of violation."""
 
     LOST = "lost"
-    """Acknowledged, and not in a history, or not at the version that was acknowledged."""
+    """An acknowledged write is missing from a history, or is not at the acknowledged version."""
     GHOST = "ghost"
     """A write is in a history although it was aborted, rejected, already present, or never requested."""
     DIVERGENT = "divergent"
     """Two nodes hold different histories."""
     BROKEN = "broken chain"
-    """A history has a gap, or a change that does not fit on what was before it."""
+    """A history has a gap, or a change that does not apply to the state before it."""
     STALE = "stale"
     """A strong read or a write is ordered before an operation that had finished before it began."""
     FUTURE = "future"
     """A read saw a write that had not begun yet."""
     WRONG_VALUE = "wrong value"
-    """A read returned a value other than that of the version it named."""
+    """A read returned a value that does not match the version that it reported."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +91,7 @@ def check_chains(operations: Sequence[Operation], histories: Mapping[int, Sequen
 
 
 def check_histories(histories: Mapping[int, Sequence[Change]]) -> list[Violation]:
-    """Checks the histories without the operations. With lists, a recreated name is a new repository with new versions."""
+    """Checks the histories without the operations. If the lists are enabled, a recreated repository restarts its versions."""
     return _divergence(histories) + replay(max(histories.values(), key=len, default=()))[1]
 
 
@@ -149,7 +149,7 @@ def base_of(transaction: str) -> str:
 
 
 def _owners(operations: Sequence[Operation], chain: Sequence[Change]) -> tuple[dict[int, list[Operation]], list[Violation]]:
-    """Maps each version to its operations, and reports operations that are not where their clients were told."""
+    """Maps each version to its operations, and reports operations whose position differs from what their clients were told."""
     found: list[Violation] = []
     named = {base_of(each.transaction): each for each in operations if each.writes and each.transaction}
     nameless: dict[tuple[str, tuple[Update, ...]], list[Operation]] = {}
@@ -181,8 +181,8 @@ def _content(operation: Operation) -> tuple[str, tuple[Update, ...]]:
 
 
 def _claim(candidates: list[Operation], version: int) -> Operation | None:
-    """Picks the operation that best explains a version: acknowledged before unknown, and unknown before failed. Each candidate
-    is used once, except that the last one can be reused."""
+    """Picks the operation that best explains a version. It prefers acknowledged operations to unknown ones, and unknown ones to
+    failed ones. Each candidate is used once, except that the last one can be reused."""
     if not candidates:
         return None
     best = max(candidates, key=lambda each: (each.version == version, each.outcome is Outcome.COMMITTED, each.may_have_effect))
@@ -204,7 +204,7 @@ def _misplaced(owner: Operation, change: Change, request: Request, time: int) ->
 
 
 def _in_time(operations: Sequence[Operation]) -> list[Violation]:
-    """Checks that an operation that begins after another has finished is ordered after it."""
+    """Checks real-time order: if one operation finishes before another begins, it must come first in the history."""
     strong = [each for each in operations if each.outcome is Outcome.COMMITTED and each.version is not None]
     ended = sorted((each for each in strong if each.kind is not Kind.LOCAL_READ), key=lambda each: each.end)
     found: list[Violation] = []

@@ -1,8 +1,8 @@
 """Checks whether the operations could have run one at a time, each at an instant between its start and its end.
 
 The algorithm is that of Wing and Gong ("Testing and verifying concurrent objects", 1993) as improved by Lowe ("Testing for
-linearizability", 2017). It is *just in time*: an operation is linearized only when some operation returns that could not have
-returned otherwise. It is *memoized*: a configuration is (the bit set of pending operations already linearized, the state), and
+linearizability", 2017). It is *just in time*: an operation is linearized only when that is needed to explain the result of a
+returning operation. It is *memoized*: a configuration is (the bit set of pending operations already linearized, the state), and
 none is visited twice. A history of many objects is linearizable exactly if its part on each object is (Herlihy and Wing 1990;
 for testing, Horn and Kroening 2015, "P-compositionality"), so ``check_each`` checks one object at a time. An object here is a
 repository, the protocol's unit of replication.
@@ -21,7 +21,7 @@ from enum import Enum
 from typing import Generic, Protocol, TypeVar
 
 CONFIGURATIONS_MAX = 200_000
-"""The limit on configurations visited for one return. Real histories need a few hundred; this many take a few seconds."""
+"""The limit on configurations visited for one return. Real histories need a few hundred. Reaching the limit takes seconds."""
 
 State = TypeVar("State", bound=Hashable)
 Action = TypeVar("Action", contravariant=True)
@@ -37,12 +37,12 @@ class Model(Protocol[State, Action]):
         """Returns the states that ``action`` can lead to, or none if its result is impossible in ``state``."""
 
     def reads(self, action: Action) -> bool:
-        """Whether it never changes the state."""
+        """Whether the action never changes the state."""
 
 
 @dataclass(frozen=True, slots=True)
 class Call(Generic[Act]):
-    """An action with its answer; ``end`` is infinite if there was none."""
+    """An action and its response. ``end`` is infinite if there was no response."""
 
     start: float
     end: float
@@ -69,14 +69,14 @@ class Finding(Generic[Act]):
 
 
 def check(model: Model[State, Act], calls: Sequence[Call[Act]], configurations_max: int = CONFIGURATIONS_MAX) -> Finding[Act]:
-    """Judge the calls on one object."""
+    """Checks whether the calls on one object are linearizable."""
     return _Search(model, configurations_max).run(calls)
 
 
 def check_each(
     model: Model[State, Act], calls: Mapping[str, Sequence[Call[Act]]], configurations_max: int = CONFIGURATIONS_MAX
 ) -> dict[str, Finding[Act]]:
-    """One finding for each object."""
+    """Checks each object separately, and returns one finding per object."""
     return {name: check(model, each, configurations_max) for name, each in calls.items()}
 
 
@@ -164,7 +164,7 @@ class _Search(Generic[State, Act]):
 
 
 def _events(calls: Sequence[Call[Act]]) -> list[tuple[float, bool, int]]:
-    """Returns sorted (time, is a return, call index) tuples. Starts sort first, so operations that touch overlap."""
+    """Returns sorted (time, is a return, call index) tuples. Starts sort first, so equal times count as concurrent."""
     starts = [(call.start, False, number) for number, call in enumerate(calls)]
     returns = [(call.end, True, number) for number, call in enumerate(calls) if not math.isinf(call.end)]
     return sorted(starts + returns)

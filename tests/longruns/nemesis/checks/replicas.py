@@ -26,7 +26,7 @@ from tests.longruns.nemesis.history import ZERO, Operation, Outcome
 from tests.support.cluster.harness import GIT, git_environment, refs_of
 
 SETTLED_TIMEOUT_S = 60.0
-"""The time to settle after the last fault. A doubt takes two deadlines, and noticing a dead broker connection up to 18 s."""
+"""The time to settle after the last fault. An in-doubt change takes two deadlines, and detecting a dead broker up to 18 s."""
 
 HISTORY_TIMEOUT_S = 150.0
 """The additional time for history to be filled in. A node whose downloads have failed pauses for up to 30 s."""
@@ -66,7 +66,7 @@ class FinalChecks:
 
 
 async def settled(cluster: FaultyCluster, repositories: Iterable[str]) -> list[str]:
-    """Waits until all replicas of each repository are current. Returns the state of those that time out."""
+    """Waits until all replicas of each repository are current. Returns the state of the repositories that time out."""
     give_up_at = time.monotonic() + SETTLED_TIMEOUT_S
     left = list(repositories)
     stand: dict[str, Any] = {}
@@ -210,7 +210,7 @@ def look_at_disks(cluster: FaultyCluster, seen: FinalChecks, acknowledged: Mappi
 
 
 def _look_at_read_replicas(cluster: FaultyCluster, seen: FinalChecks, name: str, acknowledged: set[str]) -> None:
-    """Each repository has been read in the second region since its last change, so a copy there must equal the voters'."""
+    """Each repository has been read in the second region since its last change, so a copy there must match the voters."""
     folders = {number: cluster.nodes[number].place.data / seen.folders[name] for number in cluster.far}
     voter = next(iter(seen.replicas[name].values()))
     flaws = {number: list(_flaws(bare, voter, acknowledged)) for number, bare in folders.items() if bare.is_dir()}

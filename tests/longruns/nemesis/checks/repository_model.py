@@ -12,7 +12,7 @@ from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Refs,
 
 
 class RepositoryModel:
-    """Sequential meaning of pushes, creations, deletions and reads. Nothing exists before it is created."""
+    """The sequential semantics of pushes, creations, deletions and reads. Initially the repository does not exist."""
 
     initial: Value = None
 

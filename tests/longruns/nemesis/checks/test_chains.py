@@ -43,7 +43,7 @@ def test_a_good_run_has_no_violation() -> None:
     assert faults(EPOCH, CHAIN, CHAIN, CHAIN) == []
 
 
-def test_only_acknowledged_pushes_must_be_there_and_unknown_ones_may_be() -> None:
+def test_acknowledged_pushes_must_be_in_the_history_and_unknown_ones_are_optional() -> None:
     told = EPOCH + "D 2–3 push main:none→c =unknown\nD 4–5 push main:a→e =aborted\nD 4–5 push main:q→f =rejected"
     assert faults(told, CHAIN) == []
     assert faults(EPOCH.replace("push main:a→b =committed v3", "push main:a→b =unknown"), CHAIN) == []
@@ -101,7 +101,7 @@ def test_a_gap_in_versions_or_digests_is_a_broken_chain() -> None:
     assert [each.fault for each in replay([created(), MAIN_A, loose])[1]] == [Fault.BROKEN]
 
 
-def test_a_write_after_a_deletion_and_creation_is_replayed_from_nothing() -> None:
+def test_a_write_to_a_recreated_repository_is_replayed_from_an_empty_state() -> None:
     deleted = Change(3, "d3", "d2", "delete", (Request("x3", ()),))
     again = Change(4, "d4", "d3", "create", (Request("x4", ()),))
     states, broken = replay([created(), MAIN_A, deleted, again])
@@ -109,7 +109,7 @@ def test_a_write_after_a_deletion_and_creation_is_replayed_from_nothing() -> Non
     assert replay([created(), MAIN_A, deleted, MAIN_B])[1]
 
 
-def test_a_transaction_is_found_by_its_name_and_a_retry_of_it_too() -> None:
+def test_a_transaction_and_its_retry_are_both_found_by_the_transaction_id() -> None:
     (first, push, *_) = parse(EPOCH)
     told = [named(first, "t1"), named(push, "t2")]
     history = [created("t1"), update(2, ("main", ZERO, "a"), transaction="t2.1")]

@@ -1,4 +1,4 @@
-"""Tests the checker with fixed bad histories, good ones that look bad, and small ones compared with a brute-force checker."""
+"""Tests the checker with fixed bad histories, and good ones that look bad, and compares it with a brute-force checker."""
 
 import math
 from collections.abc import Sequence
@@ -51,7 +51,7 @@ def test_the_finding_names_the_call_that_cannot_be_explained() -> None:
 
 
 def test_too_many_configurations_give_the_verdict_undecided() -> None:
-    """Twelve unknown pushes to refs of their own: each may have happened or not, which is 4,096 states."""
+    """Twelve pushes to different refs have unknown outcomes. Each may or may not have happened, which gives 4,096 states."""
     lines = ["A 0–1 create =committed", *(f"B 2–3 push r{number}:none→x{number} =unknown" for number in range(12))]
     operations = parse("\n".join([*lines, "C 4–5 push last:none→y =committed"]))
     few = check(MODEL, calls_of(operations), configurations_max=1000)
@@ -72,7 +72,7 @@ def test_objects_are_checked_independently() -> None:
 
 @pytest.mark.slow
 def test_one_stale_read_is_found_in_a_long_history_of_many_clients() -> None:
-    """10,000 operations of ten clients on one repository, some unknown; then one read near the end is made old."""
+    """Ten clients run 10,000 operations on one repository, some with unknown outcomes. One read near the end is made stale."""
     operations = simulated(Random(7), clients=10, count=10_000, unknown=0.01)
     finding = check(MODEL, calls_of(operations))
     assert finding.verdict is Verdict.LINEARIZABLE

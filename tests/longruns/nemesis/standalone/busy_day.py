@@ -1,10 +1,10 @@
 """A load test: clients push, clone and fetch continuously, while nodes are killed and packs are repacked and swept.
 
-    python -m tests.longruns.nemesis.standalone.busy_day --pushes 10000 --kill-every 120 --sweep-every 30      the settings of a
-    real cluster python -m tests.longruns.nemesis.standalone.busy_day --pushes 500 --repack-packs 8 --keep 1 --quiet 2
+    python -m tests.longruns.nemesis.standalone.busy_day --pushes 10000 --kill-every 120 --sweep-every 30   # as in production
+    python -m tests.longruns.nemesis.standalone.busy_day --pushes 500 --repack-packs 8 --keep 1 --quiet 2
 
-One more client deletes a branch and pushes it again, always with the same pack (K4). No reader may fail, unless its node was
-killed meanwhile. In the end each node has at most 20 packs, equal by checksum, and no other files beside them.
+One more client repeatedly deletes a branch and pushes it again with the same pack (K4). No read may fail, unless its node was
+killed meanwhile. In the end all nodes must have identical packs, at most 20 each, and no other files beside them.
 """
 
 import argparse
@@ -46,7 +46,7 @@ class LoadOptions:
     pause: float = 0.0
     """Seconds between two pushes of a client."""
     again: int = 1
-    """0 disables the client that keeps re-pushing a branch. It switches nodes each time, which makes other clients wait."""
+    """Set to 0 to disable the client that re-pushes a branch. That client switches nodes each time, which delays the others."""
     kill_every: float = 0.0
     sweep_every: float = 0.0
     join_packs: int = 128
@@ -124,7 +124,7 @@ class LoadRun:
                 self.counts["marks"] += self.cluster.post(node, f"/repos/{self.name}/sweep", {}).status == 200
 
     def packs(self, node: int) -> dict[str, str]:
-        """Returns the checksum of each pack file, or nothing if a file vanished meanwhile."""
+        """Returns the checksum of each pack file, or an empty dict if a file vanished meanwhile."""
         folder = self.cluster.folder_of(node, self.name) / "objects" / "pack"
         try:
             return {file.name: sha256(file.read_bytes()).hexdigest() for file in folder.glob("pack-*")}
@@ -133,7 +133,7 @@ class LoadRun:
 
     def tidy(self) -> bool:
         if any(any(self.cluster.folder_of(node, self.name).glob("objects/pack/*.replaced")) for node in NODES):
-            return False  # there may be thousands, and their checksums would take a core
+            return False  # there may be thousands of packs, and checksumming them would occupy a core
         first, *others = map(self.packs, NODES)
         shown = sum(name.endswith(".idx") for name in first)
         if self.cluster.get(NODES[0], f"/repos/{self.name}/sweep").body.get("running", True):

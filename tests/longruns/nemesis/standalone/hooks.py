@@ -1,10 +1,10 @@
-"""Pushes go on while a webhook's receiver fails, hangs and is away, and while the sending node is killed. No event is lost.
+"""Pushes while a webhook's receiver fails, hangs or is down, and while the sending node is killed. No event may be lost.
 
     python -m tests.longruns.nemesis.standalone.hooks --pushes 1000 --repositories 50 --kills 10 --away 60 --json
 
-Bob's hook names all repositories of a group, which he leaves. He keeps a grant on each, but not on some secret ones that are
-pushed to as well. The receiver redirects some events to a trap. The nodes have the trap as their proxy, and an imported hook
-names it. It is not in ``hook_targets``, so nothing may connect to it. The run ends with the receiver's absence.
+Bob's hook covers all repositories of a group, which he then leaves. He keeps a grant on each, except for some secret ones that
+also get pushes. The receiver redirects some events to a trap, which is also the nodes' proxy and an imported hook's URL. The
+trap is not in ``hook_targets``, so nothing may connect to it. The receiver is down at the end of the run.
 """
 
 import argparse
@@ -120,7 +120,7 @@ class Run:
         self._ask("PATCH", "/access", patch | {name: {"grants": {"bob": "read"}} for name in self.names})
 
     def push(self, numbers: range) -> None:
-        """Each push is tried until one node acknowledges it; every tenth is followed by a secret one."""
+        """Retries each push until a node acknowledges it. After every tenth push, also pushes to a secret repository."""
         for number in numbers:
             assert self._allowed.acquire(timeout=600), "the faults have stopped"
             for name in (self._chance.choice(self.names), *([self._chance.choice(SECRET)] * (number % 10 == 0))):
@@ -137,14 +137,14 @@ class Run:
             self._judge.heard.clear()
             self._allowed.release(share - share // 2)
             self._judge.heard.wait(15)
-            self._kill(self._sender(self._judge.sent_last))  # most likely it waits for the answer now
+            self._kill(self._sender(self._judge.sent_last))  # the sender is probably waiting for the response now
         self._allow(share, 3.0)
         receiver.leave()
         self._judge.faults["away"] += 1
         self._allow(options.pushes - share * (options.kills + 1), options.away)
 
     def truth(self) -> dict[str, tuple[int, dict[str, str]]]:
-        """Version and refs of each repository that was pushed to."""
+        """Returns the version and refs of each repository that was pushed to."""
         found = {name: self._ask("GET", f"/repos/{name}/refs?limit=1000") for name in self.names}
         return {
             name: (self._last_push(name, each["version"]), {ref["name"]: ref["oid"] for ref in each["refs"]})

@@ -39,7 +39,7 @@ class Seen:
 
     revoked: int = 0
     served_after: list[float] = field(default_factory=list)
-    """Seconds from a revocation's answer to the last request that was served in spite of it."""
+    """For each revocation, the seconds from its acknowledgement to the last request that the token was still accepted for."""
     violations: list[str] = field(default_factory=list)
     faults: Counter[str] = field(default_factory=Counter)
     answers: Counter[int] = field(default_factory=Counter)

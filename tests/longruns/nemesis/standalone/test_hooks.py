@@ -1,4 +1,4 @@
-"""Webhooks under faults; ``python -m tests.longruns.nemesis.standalone.hooks`` does a thousand pushes."""
+"""Tests webhooks under faults. ``python -m tests.longruns.nemesis.standalone.hooks`` runs a thousand pushes."""
 
 import json
 import subprocess
@@ -8,7 +8,7 @@ import pytest
 
 
 @pytest.mark.slow
-def test_a_receiver_learns_every_ref_and_no_secret_whatever_fails() -> None:
+def test_despite_faults_a_receiver_learns_every_ref_and_nothing_about_secret_repositories() -> None:
     small = ["--pushes", "60", "--repositories", "6", "--kills", "1", "--away", "2", "--within", "60", "--json"]
     command = [sys.executable, "-m", "tests.longruns.nemesis.standalone.hooks", *small]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=280)

@@ -1,4 +1,4 @@
-"""Revoked tokens under faults; ``python -m tests.longruns.nemesis.standalone.revocations`` does a thousand."""
+"""Tests revoked tokens under faults. ``python -m tests.longruns.nemesis.standalone.revocations`` revokes a thousand tokens."""
 
 import json
 import subprocess
@@ -9,7 +9,7 @@ import pytest
 
 @pytest.mark.slow
 @pytest.mark.long
-def test_a_revoked_token_pushes_nothing_after_ten_seconds() -> None:
+def test_a_revoked_token_cannot_push_after_ten_seconds() -> None:
     command = [sys.executable, "-m", "tests.longruns.nemesis.standalone.revocations", "--count", "40", "--json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=220)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -1,5 +1,4 @@
-"""Tests unknown outcomes whose node then loses its disk. ``python -m tests.longruns.nemesis.standalone.unknowns`` runs a
-hundred."""
+"""A short run of ``unknowns.py``, in which a node reports an unknown outcome and then loses its disk."""
 
 import json
 import subprocess

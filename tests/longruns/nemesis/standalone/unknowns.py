@@ -1,14 +1,13 @@
-"""``python -m tests.longruns.nemesis.standalone.unknowns --count 100``: checks that every ``unknown`` outcome is resolved, and
-correctly.
+"""``python -m tests.longruns.nemesis.standalone.unknowns --count 100``: every ``unknown`` must be resolved correctly.
 
-In each round one node takes a push to each of a few repositories, and tells the clients ``unknown``, because its peers are
+In each round one node receives a push to each of a few repositories, and answers ``unknown``, because its peers are
 
-    frozen     they get its messages when they go on
+    frozen     they receive its messages when they resume
     killed     they are frozen, and then killed: they never see the push
-    accepting  they die when they have accepted the first push, before they vote
+    accepting  they die after accepting the first push, before they vote
 
 Then that node is killed and loses its disk. In every other round another client pushes first. Each client queries the address
-that it was given, on a random node, and repeats only while the answer is ``unknown``. Later another push advances each
+that it was given, on a random node, and retries only while the answer is ``unknown``. Later another push advances each
 repository. All nodes must then give the same answer, and have the pushed ref exactly if it was ``committed``.
 """
 
@@ -47,7 +46,7 @@ class Rounds:
     def play(self, fault: str, together: int, *, rival: bool) -> None:
         taker, *peers = self._chance.sample(NODES, 3)
         names = [self._cluster.create(f"unknown/r{next(self._numbers)}") for _ in range(together)]
-        for name in names:  # the taker now owns the round, so it proposes without a claim
+        for name in names:  # the receiving node now owns the round, so it proposes without a claim
             self._commit(taker, name)
         unknown = self._push_into_fault(fault, taker, peers, names)
         self._lose_disk(fault, taker, peers)
@@ -112,7 +111,7 @@ class Rounds:
                 )
 
     def _ask(self, node: int, address: str) -> tuple[str, str]:
-        """The outcome, and where it came from."""
+        """Returns the outcome, and where it came from."""
         told: list[tuple[str, str]] = []
 
         def answered() -> bool:

@@ -1,10 +1,10 @@
-"""Uploads large files while nodes are killed. After each 200 a quorum of disks has the file, so any one may be lost.
+"""Uploads large files while nodes are killed. After a 200 response a quorum has the file, so any one disk may be lost.
 
     python -m tests.longruns.nemesis.standalone.uploads [--uploads 200] [--mb 50] [--kill-every 8] [--seed 1] [--bucket]
 
-Every third kill also takes the node's disk, once no node lacks a file (L6). In the end every node has to serve every file that
-was acknowledged. With ``GITQUORUM_LFS_STORE`` and the other settings of a bucket in the environment, the files go there.
-``--bucket`` starts one in memory that is killed, slow, full or damages bytes, in turn.
+Every third kill also erases the node's disk, once all nodes have all files (L6). In the end every node must serve every
+acknowledged file. If ``GITQUORUM_LFS_STORE`` and the other bucket settings are in the environment, the files go to that bucket.
+``--bucket`` starts an in-memory bucket, which in turn is killed, slows down, fills up and corrupts data.
 """
 
 import argparse
