@@ -1,8 +1,8 @@
 """The conditions of a simulated cluster: a network or a broker, disks, clocks and pauses, drawn from one ``Random``.
 
-Messages go through a model of the broker. If it restarts or a queue is purged, messages on their way are lost. The latest
-deliveries may be repeated. A stalled publisher's messages leave late. Messages to a node that is down wait for its next start.
-Direct HTTP (questions, history, objects) obeys only the partitions. ``calm`` ends all faults; ``fired`` counts them.
+Messages pass through a model of the broker. A broker restart or a queue purge loses the messages in flight. Recent deliveries
+may be repeated. A stalled publisher sends late. Messages to a node that is down are queued until it restarts. Direct HTTP
+(queries, history, objects) is affected only by partitions. ``calm`` ends all faults, and ``fired`` counts them.
 """
 
 from collections import Counter, deque
@@ -52,7 +52,7 @@ BACKLOG_MAX = 30
 
 @dataclass(frozen=True, slots=True)
 class TargetedFault:
-    """For some time, messages of one kind between certain nodes are nearly always late, or lost (``late_s`` negative)."""
+    """Temporarily delays most messages of one kind between certain nodes, or drops them if ``late_s`` is negative."""
 
     sender: NodeId | None
     to: NodeId | None
@@ -63,7 +63,7 @@ class TargetedFault:
 
 
 class RandomConditions(Conditions):
-    """The amounts of all faults, drawn once per schedule."""
+    """The rates of all faults, chosen at random once per schedule."""
 
     fragile = False
 
@@ -72,7 +72,7 @@ class RandomConditions(Conditions):
         self.fired: Counter[Fault] = Counter()
         self.calm = False
         self.late_until = 0.0
-        """When the last message that is on its way arrives."""
+        """The arrival time of the last message in flight."""
         self.cut: dict[Pair, Fault] = {}
         self._loss = rng.choice(profile.loss)
         self._double = rng.choice(profile.double)
@@ -92,7 +92,7 @@ class RandomConditions(Conditions):
         self.failing: set[NodeId] = set()
         self.slow: set[NodeId] = set()
         self.withheld: set[NodeId] = set()
-        """Nodes that get no objects from others for some time."""
+        """Nodes that temporarily cannot download objects from other nodes."""
         self.brokered = False
         self.recording = False
         self._last_at: dict[Pair, float] = {}
@@ -163,14 +163,14 @@ class RandomConditions(Conditions):
         sender.deliver(to, envelope)
 
     def absent(self, sim: Simulator, sender: Node, to: NodeId, envelope: Envelope) -> None:
-        """A queue keeps messages for a node that is down."""
+        """Queues the envelope for a node that is down."""
         if self.brokered:
             waiting = self._backlog.setdefault(to, [])
             if len(waiting) < BACKLOG_MAX:
                 waiting.append((sender, envelope))
 
     def back(self, sim: Simulator, name: NodeId) -> None:
-        """A node has started again: its queue is delivered."""
+        """Delivers the queued messages to a node that has restarted."""
         for sender, envelope in self._backlog.pop(name, ()):
             self.fired[Fault.DELAY] += 1
             sim.after(0.01 * self.rng.random(), sender.deliver, name, envelope)
@@ -200,7 +200,7 @@ class RandomConditions(Conditions):
     # ------------------------------------------------------------ intruders
 
     def intrude(self, sim: Simulator) -> None:
-        """An intruder on the network without any node's key: it repeats recorded messages, or makes up new ones."""
+        """Simulates a network intruder who has no node's key, and who replays recorded messages or forges new ones."""
         if not self._sample:
             return
         sender, to, envelope = self.rng.choice(self._sample)
@@ -278,7 +278,7 @@ class RandomConditions(Conditions):
         return (0.01 if self.calm else self._network_s) * self.rng.random()
 
     def download_delay(self, node: NodeId) -> float:
-        """Returns a download's delay, sometimes a long one. It may also arrange a crash or a failed fsync at a next write."""
+        """Returns a download's delay, which is sometimes long. May also schedule a crash or failed fsync for a coming write."""
         if self.calm:
             return self.direct_delay()
         if (draw := self.rng.random()) < 0.15:
@@ -338,7 +338,7 @@ class RandomConditions(Conditions):
         self.fragile = True
 
     def cut_power_soon(self, name: NodeId) -> None:
-        """Cuts the power at one of the node's next writes that are in the log but not fsynced."""
+        """Schedules a power cut for one of the node's next writes, when that write is in the log but not yet fsynced."""
         self._cut_power[name] = self.rng.choice((1, 1, 2, 3))
         self.fragile = True
 
@@ -366,7 +366,7 @@ class RandomConditions(Conditions):
         return True
 
     def kill(self, sim: Simulator, name: NodeId, fault: Fault, down_s: float | None = None) -> None:
-        """A node dies, and comes back later."""
+        """Kills a node, and schedules its restart."""
         node, rng = sim.nodes[name], self.rng
         tail, loose = len(node.disk.tail), len(node.disk.loose) + (node.disk.applied > node.disk.marked)
         if fault is Fault.CRASH:

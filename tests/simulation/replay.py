@@ -1,6 +1,6 @@
-"""``python -m tests.simulation.replay --seed N``: one schedule, line by line, and the hash of its trace.
+"""``python -m tests.simulation.replay --seed N`` prints the events of one schedule, and the hash of this trace.
 
-The hash is the same for the same seed and code, in any process, whatever PYTHONHASHSEED. ``--hash`` prints nothing else.
+The hash depends only on the seed and the code, not on the process or PYTHONHASHSEED. ``--hash`` prints only the hash.
 """
 
 import argparse
@@ -33,7 +33,7 @@ class Trace:
 
 
 def replay(seed: int, *, verbose: bool = False) -> tuple[str, Broken | None]:
-    """The trace's hash, and the broken invariant."""
+    """Runs a schedule. Returns the hash of its trace, and the broken invariant if there is one."""
     trace = Trace(verbose=verbose)
     try:
         Schedule(seed, trace).run()

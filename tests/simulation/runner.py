@@ -1,8 +1,8 @@
 """Runs many schedules on several processes, and reports the speed, the outcomes, and how often each fault fired.
 
-Seeds are distributed in blocks, so the sum does not depend on the number of workers. A schedule that breaks an invariant does
-not end the run: its seed and the command that replays it are reported, up to a bound. A kind of fault that never fired is a
-failure too, and so is an ``Occasion`` that never came.
+Seeds are distributed in blocks, so the totals do not depend on the number of workers. A broken invariant does not end the run:
+the seed and the command that replays it are reported, up to ``FAILURES_MAX`` times. The run also fails if some kind of fault or
+some ``Occasion`` never occurred.
 """
 
 import gc
@@ -36,7 +36,7 @@ class Report:
     seconds: float = 0.0
     reads: int = 0
     histories_lost: int = 0
-    """Schedules after which a voter misses history for good: the disks that had it were destroyed."""
+    """The number of schedules in which a voter permanently lost history, because all disks that stored it were destroyed."""
     outcomes: Counter[str] = field(default_factory=Counter)
     fired: Counter[str] = field(default_factory=Counter)
     profiles: Counter[str] = field(default_factory=Counter)
@@ -85,7 +85,7 @@ def replay_command(seed: int) -> str:
 
 
 def run_block(seeds: Iterable[int]) -> Report:
-    """One worker's share. Garbage is collected between schedules, not within them."""
+    """Runs one block of seeds in a worker. Garbage is collected between schedules, not during them."""
     report = Report()
     gc.disable()
     try:
@@ -111,7 +111,7 @@ def run_block(seeds: Iterable[int]) -> Report:
 
 
 def _lost_history(sim: Simulator) -> bool:
-    """A replaced voter's copy may have gaps although nothing is lost."""
+    """Checks only the current voters, because a replaced voter's copy may have gaps although no history is lost."""
     return any(sim.nodes[name].disk.skipped for name in sim.invariants.reference.voters.nodes)
 
 
@@ -123,7 +123,7 @@ def run(
     seconds_max: float | None = None,
     progress: Callable[[Report], None] | None = None,
 ) -> Report:
-    """Runs ``schedules`` seeds from ``first`` on, or fewer within ``seconds_max``. Calls ``progress`` after every block."""
+    """Runs ``schedules`` seeds, starting at ``first``, but stops after ``seconds_max``. Calls ``progress`` after each block."""
     began = time.monotonic()
     total = Report()
     blocks = [range(at, min(at + BLOCK, first + schedules)) for at in range(first, first + schedules, BLOCK)]

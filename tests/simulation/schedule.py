@@ -1,10 +1,10 @@
 """One random schedule: a cluster, some seconds of seeded faults, then a phase without faults, and the checks at its end.
 
-Everything random comes from ``random.Random(seed)``, so a seed determines the schedule, in any process and with any
-PYTHONHASHSEED. The machines are the real ones; disks, clocks and the network are ``tests/simulation/scenarios`` with
-``random_conditions.py``. The invariants (``tests/simulation/scenarios/invariants.py``) are checked at every step. In the calm
-phase there are no new faults (late messages still arrive), but a minority may stay dead. Then everything must settle, all
-voters must become equal, and every node must be able to write and read.
+All randomness comes from ``random.Random(seed)``, so a seed determines the schedule in any process and with any PYTHONHASHSEED.
+The state machines are the real ones. Disks, clocks and the network are simulated by ``tests/simulation/scenarios`` and
+``random_conditions.py``. The invariants (``scenarios/invariants.py``) are checked at every step. The calm phase injects no new
+faults, but delayed messages still arrive and a minority may stay dead. In that phase everything must settle, all voters must
+converge, and every node must be able to write and read.
 """
 
 from collections import Counter
@@ -34,13 +34,13 @@ from tests.simulation.scenarios.simulator import Simulator
 from tests.simulation.scenarios.values import FILES, REPOSITORY, creation, file, pack, update
 
 CALM_S = 20.0
-"""Within this time of calm everything must settle."""
+"""Everything must settle within this time after the faults end."""
 
 HANDOVER_SEEDS = 10**9
-"""Seeds from here on draw only from the profiles with handovers."""
+"""Seeds at or above this value use only the profiles with handovers."""
 
 REGION_SEEDS = 2 * 10**9
-"""Seeds from here on use only the profile with read replicas."""
+"""Seeds at or above this value use only the profile with read replicas."""
 
 Log = Callable[[float, NodeId, str], None]
 
@@ -80,7 +80,7 @@ class Schedule:
         self._spare = len(first.nodes) - first.majority
         self._submitted: dict[TxnId, tuple[NodeId, int, float]] = {}
         self._strained: set[NodeId] = set()
-        """Nodes whose clients may wait longer: they are paused, or their clock is off."""
+        """Nodes whose clients may have to wait longer, because the node is paused or its clock is wrong."""
         self._slept: set[NodeId] = set()
         self._stepped: set[NodeId] = set()
         """Nodes whose boot clock has stood still, and those whose wall clock was set."""
@@ -113,7 +113,7 @@ class Schedule:
         self._plan()
         self.sim.run(self.profile.faults_s)
         rng, sim = self._rng, self.sim
-        lost = any(self._in_amnesia(name) for name in self._names)  # these already are the minority that may fail
+        lost = any(self._in_amnesia(name) for name in self._names)  # if so, no further node may fail
         dead = []
         if sim.quorum == "majority" and rng.random() < 0.3 and not lost:
             dead = self._moves.may_stay_dead() if sim.placed else rng.sample(self._names, self._spare)
@@ -208,7 +208,7 @@ class Schedule:
         return disk.member_record.state is not MemberState.MEMBER or disk.set_back or disk.unrestored
 
     def _lose_disk(self, name: NodeId | None = None) -> bool:
-        """A disk is lost, set back or damaged; never on more nodes at once than the guarantees allow."""
+        """Destroys, rolls back or damages a disk, but never on more nodes at once than the guarantees allow."""
         sim, rng, conditions = self.sim, self._rng, self.conditions
         old = [name for name in self._names if name in self._snapshots]
         name = name or (rng.choice(old) if old and rng.random() < 0.7 else self._any())
@@ -232,7 +232,7 @@ class Schedule:
                 member_record=MemberRecord(MemberState.NEW),
             )
             if fault is Fault.FLIP:
-                # The damaged rows are forgotten and learned again. The journal's identity is still known.
+                # The damaged rows are dropped and fetched again. The journal keeps its identity.
                 disk.epoch, disk.enrolled = node.disk.epoch, node.disk.enrolled
                 disk.member_record = replace(node.disk.member_record, state=MemberState.REJOINING, reason="a row is damaged")
             node.disk = disk
@@ -252,7 +252,7 @@ class Schedule:
         self.sim.after(self._rng.uniform(0.2, 2.0), self._restart_failed, name)
 
     def _restart_failed(self, name: NodeId) -> None:
-        """The supervisor restarts the process. The write of the failed fsync may be on the disk or not."""
+        """Restarts the process, as a supervisor would. The write whose fsync failed may or may not be on the disk."""
         node = self.sim.nodes[name]
         if node.up and node.disk.failed and not self.conditions.calm:
             node.crash(self._rng.randint(0, len(node.disk.tail)))
@@ -297,7 +297,7 @@ class Schedule:
 
     def _wall(self, name: NodeId | None = None) -> None:
         node = self.sim.nodes[name or self._any()]
-        if node.name in self._slept:  # bounded reads need one clock that works (B2)
+        if node.name in self._slept:  # bounded reads need at least one working clock (B2)
             return
         self._stepped.add(node.name)
         node.wall_skew_s = self._rng.uniform(-1e6, 1e6)
@@ -464,7 +464,7 @@ class Schedule:
         self._learn_of_others(self._any())
 
     def _learn_of_others(self, name: NodeId) -> None:
-        """Does the work of the runtime's summaries: learns the position of another node's history, and fetches it."""
+        """Stands in for the runtime's summaries: learns how far another node's history goes, and fetches that history."""
         node = self.sim.nodes[name]
         other = self.sim.nodes[self._any()]
         if self.sim.placed and self.conditions.calm:  # among many nodes, random choice would take too long
@@ -474,8 +474,8 @@ class Schedule:
             node.catch_up(position.version, (other.name,), position)
 
     def _find_voters(self, node: Node) -> None:
-        """Does the work of the rebalancer: a voter that reaches no majority asks the nodes that placement wants. Here, these
-        are always the voters in force."""
+        """Stands in for the rebalancer: a voter that cannot reach a majority queries the nodes on which the repository should
+        be placed. In the simulation, those are always the current voters."""
         nodes = self.sim.nodes
         known = node.register.voters.nodes if node.open else ()
         if node.name in known and sum(nodes[name].up for name in known) < node.register.voters.majority:
@@ -520,14 +520,14 @@ class Schedule:
             self._check_alive(live if draw < 0.05 else [self._rng.choice(live)])
 
     def _unsettled(self, live: list[NodeId]) -> str | None:
-        """What is left to do, or ``None`` if all voters are equal, all nodes are idle, and nothing is in doubt."""
+        """Describes what has not settled. Returns ``None`` if the voters agree, all nodes are idle, and nothing is in doubt."""
         voters = self.sim.invariants.reference.voters
         nodes = sorted((self.sim.nodes[name] for name in live), key=lambda node: node.name not in voters.nodes)
         first = nodes[0].disk.register
         for node in nodes:
             disk = node.disk
             if node.paused_until > self.sim.now:
-                return f"{node.name} stands still"  # a pause is not cut short: what waits in it must keep its order
+                return f"{node.name} stands still"  # a pause is not cut short, or its waiting events would be reordered
             if not node.open:
                 return f"{node.name} is not back: {disk.member_record}, {node.membership.machine!r}"
             if node.name not in voters.nodes:
@@ -564,7 +564,7 @@ class Schedule:
                 raise Broken(f"{txn} waited {at - submitted_at:.3f} s for its first answer")
 
     def _check_alive(self, names: list[NodeId]) -> None:
-        """Every node can write, and (sometimes) serve a read that sees the write."""
+        """Checks that every node can write, and sometimes also that a read sees the write."""
         sim = self.sim
         for name in names:
             txn = TxnId(f"t{len(self._submitted) + 1}")
@@ -576,7 +576,7 @@ class Schedule:
             sim.run(sim.now + 1.0)
             outcomes = sim.invariants.outcomes.get(txn, [])
             if outcomes and outcomes[-1].kind is OutcomeKind.ABORTED and name not in sim.invariants.reference.voters.nodes:
-                continue  # its claim found a handover that replaces it, on a node that has since come back (P15)
+                continue  # its claim learned from a restarted node that a handover has replaced it (P15)
             if not outcomes or outcomes[-1].kind is not OutcomeKind.COMMITTED:
                 raise Broken(f"without faults, {txn} of {name} has the outcomes {outcomes}")
             if self._rng.random() < 0.7:

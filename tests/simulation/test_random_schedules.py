@@ -1,8 +1,8 @@
 """Seeded simulation of whole clusters: random faults, then calm, and the invariants checked at every step (``schedule.py``).
 
-A failure names its seed and the command that replays it, line by line: ``python -m tests.simulation.replay --seed N``. ``make
-test-simulation`` runs many more schedules. Old seeds mean nothing after a change of the generator. So a bug that a seed once
-found is kept as a planted bug (``planted/catalogue.py``), which the simulation must find again.
+A failure reports its seed and the command that replays it: ``python -m tests.simulation.replay --seed N``. ``make
+test-simulation`` runs many more schedules. When the generator changes, old seeds produce different schedules. So a bug that a
+seed once found is kept as a planted bug (``planted/catalogue.py``), which the simulation must find again.
 """
 
 import os
@@ -15,7 +15,7 @@ from tests.simulation.runner import COUNTED, ENOUGH, OF_REGIONS, Report, replay_
 from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
 
 RARE = (111, 116, 147, 150, 174, 392, 456, 2065)
-"""Seeds with faults that the first hundred lack. They only save time: if they lose their meaning, more schedules run."""
+"""Seeds with faults that the first hundred seeds lack. They only save time: if they become outdated, more schedules are run."""
 
 
 def test_the_invariants_hold_until_every_fault_and_outcome_has_occurred() -> None:
@@ -31,14 +31,14 @@ def test_the_invariants_hold_until_every_fault_and_outcome_has_occurred() -> Non
     assert report.reads > report.schedules / 3
 
 
-def test_a_bounded_read_is_no_older_than_it_says() -> None:
+def test_a_bounded_read_is_no_older_than_its_reported_age() -> None:
     report = run_block(range(REGION_SEEDS, REGION_SEEDS + 8))
     assert not report.failures, report.failures
     assert all(report.fired[kind] for kind in OF_REGIONS)
 
 
 def test_a_trace_depends_only_on_its_seed() -> None:
-    """Another process, with other string hashes, runs the same seeds in reverse order."""
+    """A second process, with a different hash seed, runs the same seeds in reverse order."""
     seeds = [*range(10), HANDOVER_SEEDS, REGION_SEEDS]
     command = [sys.executable, "-m", "tests.simulation.replay", "--hash", "--seed", *map(str, reversed(seeds))]
     hashes = subprocess.check_output(command, env={**os.environ, "PYTHONHASHSEED": "4711"}, text=True).split()

@@ -15,7 +15,7 @@ class Api:
         self.headers = {"Authorization": f"token {token}"} if token else {}
 
     async def __call__(self, method, path, body=None, status=None, **headers):
-        """A relative path is below ``WEB``. Without ``status``, the request must succeed."""
+        """Sends a request. A relative path is relative to ``WEB``. Unless ``status`` is given, the request must succeed."""
         target = path if path.startswith("/") else f"/api/v3/repos/{WEB}/{path}"
         headers = self.headers | {name.replace("_", "-"): value for name, value in headers.items()}
         answer = await ask(
@@ -32,12 +32,12 @@ class Api:
 
 
 def file(text="x", **more):
-    """The body of a PUT."""
+    """Returns the body of a PUT request for one file."""
     return {"message": "Work", "content": b64encode(text.encode()).decode(), **more}
 
 
 def files(contents, **more):
-    """The body of a native commit."""
+    """Returns the body of a commit request to the native API."""
     return {"message": "Work", "files": [{"path": path, "content": content} for path, content in contents.items()], **more}
 
 

@@ -1,7 +1,7 @@
 """Kills a command at each of its steps, within the test's process.
 
-A step is a change to a file, the start of a process, or a request that is not a read. From the chosen step on, every one of
-them raises ``Killed``. So the command's own cleanup has no effect, as after SIGKILL. Only the calling thread is affected.
+A step is a change to a file, the start of a process, or a write request. The chosen step and all later steps raise ``Killed``,
+so the command's own cleanup has no effect, as after SIGKILL. Only the calling thread is affected.
 """
 
 import itertools
@@ -18,14 +18,14 @@ _FILE_CALLS = ("mkdir", "rmdir", "unlink", "rename", "replace", "chmod", "fdopen
 
 
 class Killed(BaseException):
-    """The process is gone."""
+    """Simulates the death of the process."""
 
 
 def killed_at_each_step(command, *, prepare=lambda step: None, steps_min=2, files=True):
-    """Runs ``command(step)`` until it is killed before step 0, 1, 2 …, and yields ``step`` after each of these runs.
+    """Runs ``command(step)`` repeatedly, killing it before step 0, 1, 2 and so on. Yields ``step`` after each killed run.
 
-    ``prepare(step)`` makes what the command starts from. Without ``files``, changes to files are not counted. It ends with
-    the first run that is not killed.
+    ``prepare(step)`` sets up the state for each run. Unless ``files`` is set, changes to files do not count as steps. The
+    iteration ends when a run completes without being killed.
     """
     for step in itertools.count():
         prepare(step)
@@ -36,7 +36,7 @@ def killed_at_each_step(command, *, prepare=lambda step: None, steps_min=2, file
 
 
 def killed_before(step, command, *, files=True):
-    """Whether the command has got so far."""
+    """Runs the command and kills it before ``step``. Returns False if the command finished earlier."""
     with _dying(step, files) as taken:
         try:
             command()
@@ -68,5 +68,5 @@ def _dying(step, files):
         request = guarded(HTTPConnection.putrequest, lambda _, method, *rest: method != "GET")
         stack.enter_context(patch.object(HTTPConnection, "putrequest", request))
         stack.enter_context(patch.object(Output, "result", guarded(Output.result)))
-        stack.enter_context(patch.object(os, "fsync", lambda _: None))  # no machine crashes here
+        stack.enter_context(patch.object(os, "fsync", lambda _: None))  # only the process is killed, so no fsync is needed
         yield taken

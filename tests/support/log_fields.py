@@ -1,4 +1,4 @@
-"""The JSON type of each field of the log. Elasticsearch refuses a line whose field had another type before.
+"""The JSON type of each log field. Elasticsearch rejects a line if one of its fields previously had a different type.
 
 The logs of every test cluster are checked when it stops. A field that is not listed here is a string or a list of strings.
 """
@@ -14,7 +14,7 @@ requests seconds status times together together_max tries unsynced version"""
 TYPES = dict.fromkeys(NUMBERS.split(), "number") | dict.fromkeys(("rejoins", "set_aside", "up"), "truth") | {"swept": "object"}
 
 _SECRET = re.compile(r"gq[a-z]_[\w.-]{20}|whsec_\w|eyJ[\w-]{10,}\.eyJ|://[^/\s:@]+:[^/\s@*…]+@")
-"""A token, a webhook's secret, a JWT, a password in a URL."""
+"""Matches a token, a webhook's secret, a JWT, or a password in a URL."""
 
 _NAMES = {bool: "truth", int: "number", float: "number", str: "text", dict: "object", list: "list"}
 

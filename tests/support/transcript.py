@@ -101,9 +101,9 @@ class Comparer:
     """Compares the page with the actual output, and maps the page's transaction IDs to the real ones."""
 
     ports: Mapping[str, str] = field(default_factory=dict)
-    """Port of a node in the page → the one it really has."""
+    """Maps each node port in the page to the node's real port."""
     transactions: dict[str, str] = field(default_factory=dict)
-    """Transaction id in the page → the one that was seen there."""
+    """Maps each transaction ID in the page to the ID that was really printed."""
 
     def command(self, step: Step) -> str:
         """Returns the step's command with the real transaction IDs and ports."""
@@ -197,7 +197,7 @@ class Shell:
         """Runs a command to completion.
 
         Raises:
-            AssertionError: the shell ended, or the command did not within ``timeout_s``.
+            AssertionError: the shell exited, or the command did not finish within ``timeout_s``.
         """
         assert self._bash.stdin is not None
         mark = f"--- {token_hex(8)}"

@@ -1,4 +1,4 @@
-"""Polling with a deadline, for conditions that no event announces."""
+"""Polls with a deadline, for conditions that have no event to wait on."""
 
 import asyncio
 import time

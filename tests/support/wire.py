@@ -1,8 +1,8 @@
 """Low-level requests that stock git and the REST client cannot make: raw pushes, response headers, and peer envelopes.
 
-A raw push can contain any commands and any bytes as its pack, as from an old, broken or hostile client. The response is parsed
-as git does: the report-status inside the side band, and the ``remote:`` lines. ``push_body`` and ``report_of`` are for tests
-that send the bytes themselves.
+A raw push can contain any commands, and any bytes as its pack, like a push from an old, broken or hostile client. The response
+is parsed as git parses it, into the report-status inside the side band and the ``remote:`` lines. ``push_body`` and
+``report_of`` are for tests that send the bytes themselves.
 """
 
 import gzip
@@ -24,7 +24,7 @@ TIMEOUT_S = 30.0
 
 @dataclass(frozen=True)
 class Reply:
-    """An HTTP answer with its headers, names in lower case."""
+    """An HTTP response with its headers. Header names are in lower case."""
 
     status: int
     headers: Mapping[str, str]
@@ -112,7 +112,7 @@ def packets(data: bytes) -> list[bytes]:
 
 
 def bands_of(data: bytes) -> dict[int, bytes]:
-    """Returns the content of each side band: 1 is the report, 2 messages for the user, 3 a fatal error."""
+    """Returns the content of each side band. Band 1 carries the report, band 2 user messages, and band 3 a fatal error."""
     bands: dict[int, bytes] = {1: b"", 2: b"", 3: b""}
     for packet in packets(data):
         bands[packet[0]] += packet[1:]

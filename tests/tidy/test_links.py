@@ -1,4 +1,4 @@
-"""Links within the manual resolve, and so do the product's references to it."""
+"""Links within the manual resolve, and so do references from the code to the manual."""
 
 import re
 from functools import cache
@@ -9,7 +9,7 @@ from markdown_it import MarkdownIt
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
 REFERENCE = re.compile(r"(?<![\w/])(docs/[\w/-]+\.md)(?:#([\w-]+)|, ['\"]?([A-Z][a-z ][\w -]*))?")
-"""A page, optionally followed by ``#anchor`` or by a comma and a heading."""
+"""Matches a page's path, optionally followed by ``#anchor`` or by a comma and a heading."""
 
 
 @cache

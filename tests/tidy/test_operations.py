@@ -14,11 +14,11 @@ WRITTEN = {
     "log": ("info", "warning", "error", "exception"),
     "_log": ("warning", "error", "exception"),
 }
-"""Which levels are written (node/common/logs.py): structlog's ``log`` from info on, the standard library's from warning on."""
+"""The levels that are logged (node/common/logs.py): info and up for structlog, warning and up for the standard library."""
 
 
 def rows(part: str) -> Iterator[tuple[list[str], str]]:
-    """Yields the names in the first column, and the second column, of each table row between ``part``'s markers."""
+    """For each table row between the markers of ``part``, yields the names in the first column and the text of the second."""
     table = PAGES.partition(f"<!-- {part}:")[2].partition(f"<!-- end of {part} -->")[0]
     for line in table.splitlines():
         cells = line.split("|")

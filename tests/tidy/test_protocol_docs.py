@@ -1,4 +1,4 @@
-"""docs/protocol.md shows the machines' tables as they are."""
+"""The state machine tables in docs/protocol.md match the code."""
 
 import importlib.util
 from pathlib import Path
@@ -21,6 +21,6 @@ def test_diagrams_and_tables_match_the_code() -> None:
     assert generator().filled(text) == text, "run: python docs/generate_protocol.py"
 
 
-def test_every_state_has_a_meaning() -> None:
+def test_every_state_is_explained() -> None:
     for name, part in generator().parts().items():
         assert "|  |" not in part, name

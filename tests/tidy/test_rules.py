@@ -1,4 +1,4 @@
-"""docs/rules.md defines the rules that code and tests cite by number, and no others."""
+"""docs/rules.md defines exactly the rules that code and tests cite by number."""
 
 import io
 import re

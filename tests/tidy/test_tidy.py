@@ -29,7 +29,7 @@ def test_the_asyncapi_document_is_up_to_date() -> None:
     run(sys.executable, "docs/generate_asyncapi.py", "--check")
 
 
-def test_every_document_that_is_named_exists() -> None:
+def test_every_referenced_document_exists() -> None:
     missing = []
     for page in [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]:
         for name in re.findall(
@@ -40,7 +40,7 @@ def test_every_document_that_is_named_exists() -> None:
     assert not missing
 
 
-def test_every_test_that_is_named_exists() -> None:
+def test_every_referenced_test_exists() -> None:
     tests = {name for file in (ROOT / "tests").rglob("test_*.py") for name in re.findall(r"def (test_\w+)", file.read_text())}
     named = {name for page in (ROOT / "docs").rglob("*.md") for name in re.findall(r"`(test_\w+)`", page.read_text())}
     assert named - tests == set()
@@ -55,7 +55,7 @@ def test_every_folder_says_what_it_is_for() -> None:
     assert not silent
 
 
-def test_top_level_names_have_one_owner() -> None:
+def test_no_other_package_uses_our_top_level_names() -> None:
     """``node`` and ``api`` are common names, so no other installed package may use them."""
     wanted = set(tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"])
     site = next(Path(path) for path in sys.path if path.endswith("site-packages"))

@@ -1,6 +1,6 @@
-"""The part of the catalogue about handovers (P1–P16) and labels (N5).
+"""The planted bugs for handovers (P1–P16) and labels (N5).
 
-P5 has no entry: a later set has higher ballots (P11), so the highest ballot overall is safe too, and no invariant can break.
+P5 has none: a later voter set has higher ballots (P11), so taking the highest ballot overall is also safe and breaks nothing.
 """
 
 from node.protocol.consensus import clients, coordinator

@@ -1,4 +1,4 @@
-"""The part of the catalogue about packs and snapshots (K1, K3, K6, K9, K10), and large files (L1, L5)."""
+"""The planted bugs for packs and snapshots (K1, K3, K6, K9, K10), and for large files (L1, L5)."""
 
 from node.protocol.consensus import batch
 from node.protocol.consensus.acceptor import SnapshotOp

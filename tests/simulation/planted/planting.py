@@ -1,7 +1,7 @@
-"""Removes a rule from the real core: a method is replaced while a context lasts.
+"""Removes a rule from the real core, by replacing a method for the duration of a ``with`` block.
 
-``rewritten`` changes the text of a method and compiles it in its own module. The text must occur exactly once. So if the core
-changes, a mutation fails instead of silently doing nothing, and is written again.
+``rewritten`` edits a method's source and compiles it in the method's module. The replaced text must occur exactly once. So if
+the core changes, the mutation fails instead of silently doing nothing, and has to be updated.
 """
 
 import inspect
@@ -41,14 +41,14 @@ class Mutation:
 
     name: str
     rule: str
-    """The place of the rule: ``C3`` of docs/rules.md, or a file."""
+    """Where the rule is defined: a label in docs/rules.md, such as ``C3``, or a file name."""
     removes: str
-    """What the cluster no longer does."""
+    """The behavior that the mutation removes."""
     patches: tuple[Patch, ...]
     schedule: str = ""
     """A schedule that fails without the rule."""
     profile: str = ""
-    """The profile of schedules (``faults.py``) in which this rule matters; all of them if empty."""
+    """The schedule profile (``faults.py``) in which this rule matters. If it is empty, all profiles are used."""
     scenario: str = ""
     """The directed scenario (``directed.py``) that breaks without this rule, for bugs that random schedules seldom find."""
 
@@ -61,7 +61,7 @@ class Mutation:
 
 
 def rewritten(owner: type | ModuleType, name: str, *changes: tuple[str, str]) -> Patch:
-    """``owner.name`` with pieces of its text replaced. Each piece must occur exactly once."""
+    """Returns a patch that replaces pieces of the source of ``owner.name``. Each piece must occur exactly once."""
 
     def make(original: Any) -> Any:
         is_property = isinstance(original, property)

@@ -1,4 +1,4 @@
-"""The part of the catalogue about bounded reads (B1–B5)."""
+"""The planted bugs for bounded reads (B1–B5)."""
 
 from node.protocol.reads.barrier import Barrier
 from node.protocol.reads.staleness import Confirmation, Instant

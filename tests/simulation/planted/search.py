@@ -28,13 +28,13 @@ class Result:
 
     name: str
     schedules: int
-    """How many were run. The last one found the bug, unless it survived."""
+    """The number of schedules that were run. If the bug was found, the last one found it."""
     seed: int | None
-    """The seed that found it."""
+    """The seed that found the bug."""
     broken: str
     seconds: float
     scenario: str = ""
-    """The directed scenario that found it."""
+    """The directed scenario that found the bug."""
 
     @property
     def survived(self) -> bool:
@@ -44,7 +44,7 @@ class Result:
 def search(
     mutation: Mutation, bound: int, *, first: int = 0, seconds_max: float = float("inf"), directed: bool = True
 ) -> Result:
-    """``directed``: whether the mutation's directed scenario, if it has one, runs before any schedule."""
+    """If ``directed`` is set and the mutation has a directed scenario, that scenario runs before any random schedule."""
     began = time.process_time()
     run = 0
     with mutation.planted():

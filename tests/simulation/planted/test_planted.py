@@ -1,4 +1,4 @@
-"""Each planted bug breaks an invariant in its directed scenario or with its recorded seed, and the real core does not."""
+"""Each planted bug breaks an invariant in its directed scenario or with its recorded seed. The unmodified core breaks none."""
 
 import re
 
@@ -10,14 +10,14 @@ from tests.simulation.planted.planting import Mutation
 from tests.simulation.planted.search import BOUND, SEEDS, run_schedule, search
 
 LONG = (pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(3600))
-"""For a bug that has neither a scenario nor a recorded seed."""
+"""The pytest marks for a bug that has neither a scenario nor a recorded seed."""
 
 
 @pytest.mark.parametrize(
     "mutation", [pytest.param(m, id=m.name, marks=() if m.scenario or m.name in SEEDS else LONG) for m in CATALOGUE]
 )
 def test_a_planted_bug_is_found(mutation: Mutation) -> None:
-    """If a change has invalidated the recorded seed, the search continues from there."""
+    """If the recorded seed no longer finds the bug, the search continues with the following seeds."""
     result = search(mutation, 0 if mutation.scenario else BOUND, first=SEEDS.get(mutation.name, 0))
     assert not result.survived
     assert not re.search("(Name|Attribute|Import|ModuleNotFound)Error", result.broken), "the mutation uses an outdated name"
@@ -36,7 +36,7 @@ def test_every_scenario_and_seed_belongs_to_a_mutation() -> None:
 
 @pytest.mark.parametrize("mutation", CATALOGUE, ids=lambda mutation: mutation.name)
 def test_every_mutation_still_changes_the_core(mutation: Mutation) -> None:
-    """The text that it replaces exists, and afterwards the core is restored."""
+    """The text that the mutation replaces must exist, and the core must be restored afterwards."""
     before = [vars(patch.owner)[patch.name] for patch in mutation.patches]
     with mutation.planted():
         assert all(vars(p.owner)[p.name] is not old for p, old in zip(mutation.patches, before, strict=True))

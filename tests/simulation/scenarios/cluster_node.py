@@ -1,8 +1,8 @@
-"""One node of a test cluster: a disk and, while it is up, the machine of ``protocol/replica.py``, whose effects it performs.
+"""A node of a test cluster. It has a disk, runs the state machine of ``protocol/replica.py``, and performs its effects.
 
-Writes, staging, catch-up and sends are separate jobs, and their results are events. A journal runs its conditional writes one
-after another (``disk.py``). Reads and catch-up are in ``reader.py``, ``learner.py`` and ``backfill.py``. Each node has its own
-clock, which may run fast or jump. A node may be paused: then everything in it waits, and its clock continues.
+Writes, staging, catch-up and sends are separate jobs, whose results are events. A journal runs its conditional writes one after
+another (``disk.py``). Reads and catch-up are in ``reader.py``, ``learner.py`` and ``backfill.py``. Each node has its own clock,
+which may run fast or jump. While a node is paused, all of its work waits, but its clock keeps running.
 """
 
 import math
@@ -86,23 +86,23 @@ if TYPE_CHECKING:
     from tests.simulation.scenarios.simulator import Simulator
 
 TICKS_PER_SECOND_MAX = 250
-"""A machine that asks to be woken more often than this does nothing useful."""
+"""A state machine that requests more wake-ups per second than this is spinning."""
 
 PATIENCE_S = 2.0
-"""How much longer a client waits while other changes are decided."""
+"""How long a client keeps waiting past its deadline while other changes are being decided."""
 
 Then = Callable[[], None] | None
 
 
 class Node:
-    """One node: a disk and, while it is up, two machines."""
+    """A node, which consists of a disk and, while it is up, two state machines."""
 
     def __init__(self, name: NodeId, sim: "Simulator") -> None:
         self.name = name
         self.sim = sim
         self.disk = Disk(Register(REPOSITORY, sim.voters), epoch=new_epoch(f"{name}-1"))
         self.up = self.open = self.restoring = False
-        """Whether the process runs, may answer for its repository (R4), or must first restore it (P6)."""
+        """``up``: the process runs. ``open``: it may serve its repository (R4). ``restoring``: it is restoring it (P6)."""
         self.epoch = 0
         self.requests = 0
         self.rate, self.skew_s, self.wall_skew_s = 1.0, 0.0, 0.0
@@ -158,14 +158,14 @@ class Node:
         self._settling = False
         self._prepare: tuple[Prepare, Prepare] | None = None
         self.deleted_at_version = 0
-        """The version of a later deletion in the history that is being learned. Packs of earlier versions are not needed."""
+        """The version of a later deletion in the history being fetched. The packs of earlier versions are not needed."""
         self.learner, self.reader = Learner(self), Reader(self)
         self.backfill, self.mover, self.bounded = Backfill(self), Mover(self), BoundedReader(self)
         self.backfill.wake()
         self.feed(Tick())
 
     def crash(self, kept: int | None = None) -> None:
-        """The process dies. Without ``kept`` the whole tail reaches the disk; after a power cut only ``kept`` writes do."""
+        """Kills the process. All unsynced writes reach the disk, unless a power cut limits them to the first ``kept``."""
         self.sim.occasions[Occasion.CRASHED] += self.open and self.learner.skipping
         self.up = self.open = self.restoring = False
         self.epoch += 1
@@ -196,15 +196,15 @@ class Node:
 
     @property
     def departure(self) -> Moved | None:
-        """The newer voter set that this node knows of, if its copy is behind it (P7)."""
+        """The newest voter set that this node knows of, if its copy still has an older set (P7)."""
         return self.disk.departure if self.disk.departed > self.register.voters.number else None
 
     def clock(self) -> float:
-        """Monotonic seconds by this node's clock."""
+        """Returns this node's monotonic time in seconds."""
         return self.sim.now * self.rate + self.skew_s
 
     def jump(self, seconds: float) -> None:
-        """The clock jumps forward, so waiting timers are due earlier."""
+        """Advances the clock, so that pending timers fire earlier."""
         self.skew_s += seconds
         if self._armed_at < math.inf:
             self._arm(self._armed_at)
@@ -246,7 +246,7 @@ class Node:
         self.feed(Submitted(kind, request, deadline_at, name=name, patient_until=patient_until, after=after, listed=listed))
 
     def join(self, txn: TxnId, replaces: Iterable[str]) -> None:
-        """Submits a repack (K1). As with git, the same packs give the same joined pack."""
+        """Submits a repack (K1). As in git, joining the same packs always produces the same pack."""
         replaced = tuple(sorted(replaces))
         self.submit(txn, ChangeKind.PACK, (), (pack(" ".join(replaced)),), replaces=replaced)
 
@@ -270,7 +270,7 @@ class Node:
         self.submit(txn, ChangeKind.UPLOAD, (), lfs=LfsUpdate(adds=(file(word),)))
 
     def point(self, txn: TxnId, word: str) -> None:
-        """Pushes a pointer to a large file that this node has found listed (L4)."""
+        """Pushes a pointer to a large file that this node has seen in the repository's file list (L4)."""
         self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), (pack(word),), after=self.register.deleted_at_version)
 
     def unneeded(self) -> tuple[Digest, ...]:
@@ -438,13 +438,13 @@ class Node:
     # ------------------------------------------------------------ the journal
 
     def _flush(self, commit: WriteLater) -> None:
-        """Writes a commit that no other write has included. It is retried if the disk is full (J2)."""
+        """Writes a commit that no other write has included, and retries if the disk is full (J2)."""
         if commit in self.queued and not self.disk.failed:
             self.write(None, None)
             self.after(1.0, self._flush, commit)
 
     def write(self, op: Op | None, certificate: Certificate | None, then: Then = None) -> None:
-        """Queues a write. Writes reach the log, are fsynced and return their results in order. Each includes the commits queued
+        """Queues a write. Writes are logged, fsynced and completed in order. Each write includes the commits that were queued
         before it (J1). If ``op`` is ``None``, only those commits are written."""
         written_s, synced_s = self.sim.conditions.journal_delays(self.name)
         now = self.sim.now
@@ -469,7 +469,7 @@ class Node:
                 disk.failed, verdict, record = True, WriteVerdict.REFUSED, self.voter.record
             elif len(disk.tail) > logged:
                 pending = disk.tail[-1]
-        # When a pause ends, the results of earlier writes come first.
+        # When a pause ends, the results of earlier writes are delivered first.
         if synced_at <= sim.now != self.paused_until:
             self._synced(op, certificate, verdict, record, pending, then)
             return
@@ -570,7 +570,7 @@ class Node:
             self._apply(effect.register)
 
     def _apply(self, register: Register) -> None:
-        """Makes this value visible to reads. Refs on disk follow the journal, and their last fsync has ended (V6)."""
+        """Makes this value visible to reads. The refs on disk are updated, and their previous update counts as fsynced (V6)."""
         if register.position.version <= self.applied.position.version:
             return
         self.disk.marked, self.disk.applied = self.disk.applied, min(register.position.version, len(self.disk.history))
@@ -616,7 +616,7 @@ class Node:
     # ------------------------------------------------------------ between nodes
 
     def _transmit(self, to: NodeId, message: Message) -> None:
-        """Puts a message into the outbox for its receiver (M2). A crash before the outbox is emptied loses it."""
+        """Puts a message into the outbox for its receiver (M2). The message is lost if the node crashes before sending it."""
         if (gathers_s := self.sim.conditions.gathers(self.name)) is None:
             self._seal(to, (message,))
             return
@@ -633,7 +633,7 @@ class Node:
         self.sim.conditions.transmit(self.sim, self, to, envelope)
 
     def deliver(self, to: NodeId, envelope: Envelope) -> None:
-        """The envelope arrives if the receiver is up."""
+        """Delivers the envelope if the receiver is up."""
         sim = self.sim
         receiver = sim.nodes[to]
         if not receiver.up:
@@ -656,7 +656,7 @@ class Node:
                 receiver.feed(Received(self.name, message, receiver.membership.known))
 
     def _finished(self, reply: TransportReply) -> TransportReply:
-        """Completes a reply as the runtime does: signs a yes, and adds to a promise whether the objects are staged."""
+        """Completes a reply as the runtime does: signs a yes vote, and records in a promise whether the objects are staged."""
         if isinstance(reply, Vote) and reply.kind is VoteKind.YES:
             return replace(reply, signature=sign(self.name, reply.statement.encode()))
         if isinstance(reply, Promise) and reply.accepted is not None and reply.accepted.change is not None:
@@ -681,7 +681,7 @@ class Node:
         self.feed(ObjectsStaged(change.position.digest, problem))
 
     def get(self, change: Change | Needs, holders: tuple[NodeId, ...]) -> str:
-        """Gets the objects of a change or a snapshot, fsynced; or returns why not."""
+        """Fetches and fsyncs the objects of a change or a snapshot. Returns the reason if that fails."""
         if missing := [each for each in change.packs if not self.disk.holds((each,))]:
             if not self.sim.conditions.may_stage(self.name):
                 return "nobody in reach has the objects"
@@ -706,13 +706,13 @@ class Node:
         self.sync_stage(owner)
 
     def sync_stage(self, owner: str) -> None:
-        """The files of a stage and their folder are fsynced before any message says that they are stored."""
+        """Fsyncs a stage's files and their folder. This must happen before any message reports them as stored."""
         self.disk.loose.discard(owner)
 
     # ------------------------------------------------------------ doubt
 
     def _settle_doubt(self, answers: Answers) -> None:
-        """Queries a majority and catches up. If no node knows more, the coordinator claims and settles (R1)."""
+        """Catches up to a majority's answers. If no node is ahead, the coordinator claims and settles the change (R1)."""
         if not answers:
             self._settling = False
             return

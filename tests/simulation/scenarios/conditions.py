@@ -1,4 +1,4 @@
-"""The surroundings of a test cluster: delays, losses, crashes. Scripts use constants, the simulation a seed."""
+"""The environment of a test cluster: delays, losses and crashes. Scripts use constants, and the simulation uses a seed."""
 
 from enum import Enum
 from hashlib import sha256
@@ -17,17 +17,17 @@ if TYPE_CHECKING:
 
 
 class Fault(Enum):
-    """How a disk fails a write."""
+    """The ways in which a disk write can fail."""
 
     NONE = "none"
     REFUSED = "refused"
-    """The disk is full for a moment: nothing was written."""
+    """The disk is temporarily full, and nothing was written."""
     FAILED = "failed"
-    """The fsync failed. The write may have reached the disk, and no later one will."""
+    """The fsync failed. This write may have reached the disk, but no later write will."""
 
 
 class Lie(Enum):
-    """What is wrong with a peer's snapshot."""
+    """The ways in which a peer's snapshot can be falsified."""
 
     REF = "a ref is missing"
     PACK = "a pack is missing"
@@ -36,7 +36,7 @@ class Lie(Enum):
 
 
 class Occasion(Enum):
-    """What happens around packs, snapshots and handovers. ``Simulator.occasions`` counts them."""
+    """Notable events involving packs, snapshots and handovers. ``Simulator.occasions`` counts them."""
 
     JOINED = "packs joined"
     SWEPT = "objects swept"
@@ -69,7 +69,7 @@ class Occasion(Enum):
 
 
 class Conditions:
-    """The surroundings of a cluster. This class has no faults. Times in seconds."""
+    """The environment of a cluster. This base class injects no faults. All times are in seconds."""
 
     network_s = 0.010
     journal_s = 0.001
@@ -80,11 +80,11 @@ class Conditions:
     """A node that is more than this many versions behind takes a snapshot (K9)."""
 
     def gathers(self, node: NodeId) -> float | None:
-        """How long messages collect in the outbox before they are sent in one envelope. ``None`` sends each one separately."""
+        """How long the outbox collects messages for one envelope. If this returns ``None``, each message is sent separately."""
         return None
 
     def transmit(self, sim: "Simulator", sender: "Node", to: NodeId, envelope: Envelope) -> None:
-        """An envelope is sent."""
+        """Sends an envelope."""
         delays = self.deliveries(sim, sender.name, to, envelope)
         if not delays and sim.on_log is not None:
             sim.log(sender.name, f"lost on the way to {to}: {envelope}")
@@ -92,18 +92,18 @@ class Conditions:
             sim.after(delay_s, sender.deliver, to, envelope)
 
     def deliveries(self, sim: "Simulator", sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
-        """The delay of each copy of an envelope. Without a copy it does not arrive."""
+        """Returns one delay for each copy of the envelope that arrives. If there are no delays, the envelope is lost."""
         return [self.network_s] if self.reaches(sim, sender, to) else []
 
     def absent(self, sim: "Simulator", sender: "Node", to: NodeId, envelope: Envelope) -> None:
-        """An envelope arrives at a node that is down. It is lost, unless a subclass keeps it."""
+        """Handles an envelope for a node that is down. The envelope is lost, unless a subclass keeps it."""
 
     def reaches(self, sim: "Simulator", one: NodeId, other: NodeId) -> bool:
         """Whether direct HTTP between two nodes works now."""
         return True
 
     def journal_delays(self, node: NodeId) -> tuple[float, float]:
-        """The time until a write is in the log, and from then until it is fsynced and its machine is told."""
+        """Returns two delays: until a write is in the log, and from then until it is fsynced and reported as done."""
         return self.journal_s, 0.0
 
     def linger(self) -> float:
@@ -114,11 +114,11 @@ class Conditions:
         return Fault.NONE
 
     def direct_delay(self) -> float:
-        """The time of one request over direct HTTP."""
+        """The duration of one request over direct HTTP."""
         return self.direct_s
 
     def answer_delay(self) -> float:
-        """The time of the answer to a question over direct HTTP."""
+        """The delay of the answer to a query over direct HTTP."""
         return 0.0
 
     def download_delay(self, node: NodeId) -> float:
@@ -138,12 +138,12 @@ class Conditions:
         return 0.0
 
     def may_stage(self, node: NodeId) -> bool:
-        """Whether ``node`` can get objects from any node now. If not, it tries again later, and finally votes no."""
+        """Whether ``node`` can download objects now. If it cannot, it retries later, and eventually votes no."""
         return True
 
     def crashes(self, sim: "Simulator", node: NodeId, before: Effect | Written | Pending) -> bool:
-        """Whether ``node`` dies now, instead of performing this effect, syncing this write or being told of it. An
-        implementation that returns true has already crashed the node."""
+        """Whether ``node`` crashes just before it performs this effect, syncs this write or learns the write's result. An
+        implementation that returns true must have crashed the node already."""
         return False
 
     def spread(self, node: NodeId) -> float:

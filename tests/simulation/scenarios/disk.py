@@ -1,14 +1,13 @@
-"""The disk of one simulated node: what survives a crash, and which part of it is not fsynced yet.
+"""The disk of a simulated node, which distinguishes durable data from writes that are not fsynced yet.
 
-A journal is SQLite in WAL mode with ``synchronous=FULL`` (docs/design.md): a write is in the log first, and
-durable when fsync returns. So a disk has a durable part (the attributes) and a ``tail`` of writes that are not fsynced. If the
-process dies, nothing of the tail is lost: the kernel has the log. If the power fails, any prefix of the tail may be on the
-disk, and the record after it may be torn. Then its frame's checksum is wrong, and SQLite drops it with everything after it. So
-a torn record is recognised, and counts as lost. Other nodes only see the durable part (readers of a WAL see a commit after its
-fsync).
+A journal is SQLite in WAL mode with ``synchronous=FULL`` (docs/design.md): a write goes to the log first, and is durable when
+fsync returns. So a disk has a durable part (the attributes) and a ``tail`` of writes that are not fsynced. If the process dies,
+the whole tail survives in the kernel's cache. If the power fails, any prefix of the tail may be on the disk, and the next
+record may be torn. SQLite detects a torn record by its checksum, and drops it and everything after it, so a torn record counts
+as lost. Other nodes see only the durable part, because readers of a WAL see a commit only after its fsync.
 
-The refs on the disk are a view of the journal (V6): they are written after it, without an fsync, and replayed from the last
-mark.
+The refs on the disk are derived from the journal (V6). They are written after the journal and without an fsync, so a restart
+replays them from the last version at which they were fsynced.
 """
 
 from collections.abc import Iterable
@@ -27,7 +26,7 @@ from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberStat
 from node.protocol.recovery.incarnations import FIRST, Incarnations, merged
 
 SNAPSHOT = "snapshot"
-"""The owner of the stage of a snapshot."""
+"""The key in ``Disk.stage`` under which a snapshot's packs are staged."""
 
 
 class Loss(Enum):
@@ -52,7 +51,7 @@ class Pending:
 
 
 def new_epoch(journal: str) -> JournalEpoch:
-    """The epoch of a new journal."""
+    """Returns the epoch of a new journal."""
     return JournalEpoch(FIRST, journal, 0, "", 0)
 
 
@@ -65,13 +64,13 @@ class Disk:
     history: list[HistoryEntry | None] = field(default_factory=list)
     """The committed changes. An entry is ``None`` if a snapshot has skipped that version (K10)."""
     stage: dict[str, set[Digest]] = field(default_factory=dict)
-    """Packs by owner: a change (its digest), a running request, or a snapshot."""
+    """The staged packs by owner. An owner is a change (identified by its digest), a running request, or a snapshot."""
     loose: set[str] = field(default_factory=set)
     """Stages whose files are not fsynced."""
     objects: set[Digest] = field(default_factory=set)
-    """Packs that the register lists. A replaced pack vanishes with the commit, sooner than on any real node."""
+    """The packs that the register lists. A replaced pack is removed at the commit, which is sooner than on a real node."""
     files: set[LargeFile] = field(default_factory=set)
-    """Large files, fsynced."""
+    """The large files that are fsynced."""
     applied: int = 0
     """The version of the refs on the disk."""
     marked: int = 0
@@ -84,9 +83,9 @@ class Disk:
     """The identity of this journal and its write count (R4)."""
     member_record: MemberRecord = field(default_factory=lambda: MemberRecord(MemberState.MEMBER))
     enrolled: dict[NodeId, tuple[int, str]] = field(default_factory=dict)
-    """Newer incarnations of other nodes that were granted here, and the attempt that got each of them."""
+    """For each other node, the newer incarnation that this node granted to it, and the attempt that requested it."""
     set_back: bool = False
-    """Whether a fault has restored an old copy that no node has noticed yet. Only the simulation may read this."""
+    """Whether a fault has rolled this disk back, and no node has noticed yet. Only the simulation may read this."""
     attempt: str = ""
     """The name of the last attempt to rejoin."""
     unrestored: bool = False
@@ -105,7 +104,7 @@ class Disk:
         self.applied = self.marked = 0
 
     def is_whole(self, version: int) -> bool:
-        """Whether the disk has all history up to ``version``, and its packs (P3, P13)."""
+        """Whether the disk has all history up to ``version``, and all packs that the register lists (P3, P13)."""
         return (
             len(self.history) >= version
             and all(self.history)
@@ -118,7 +117,7 @@ class Disk:
 
     @property
     def skipped(self) -> int:
-        """The highest version that is missing in history, or 0."""
+        """The highest version that is missing from the history, or 0 if none is missing."""
         return max((version for version, entry in enumerate(self.history, 1) if entry is None), default=0)
 
     def copy(self) -> "Disk":
@@ -144,7 +143,7 @@ class Disk:
         return self.record, self.register
 
     def fsync(self, upto: Pending) -> list[Pending]:
-        """``upto`` and everything before it in the tail become durable. Returns these writes."""
+        """Makes the writes in the tail durable, up to and including ``upto``. Returns these writes."""
         count = next((n for n, pending in enumerate(self.tail, 1) if pending is upto), 0)
         return self._settle(count)
 
@@ -166,7 +165,7 @@ class Disk:
             self._add(done.entry)
 
     def learn(self, record: AcceptorRecord, register: Register, entry: HistoryEntry) -> None:
-        """A rejoining node takes over one committed change, or a snapshot, durably."""
+        """Durably stores a committed change or a snapshot that a rejoining node has fetched."""
         self.record, self.register = record, register
         self._add(entry)
 
@@ -177,13 +176,13 @@ class Disk:
         self.stage.pop(entry.change.position.digest, None)
 
     def cut(self, kept: int) -> list[Pending]:
-        """The node dies. The first ``kept`` writes of the tail have reached the disk, and are returned. The others are lost."""
+        """Simulates a crash. The first ``kept`` writes of the tail survive and are returned. The others are lost."""
         settled = self._settle(kept)
         self.tail = []
         return settled
 
     def lose_loose(self) -> int:
-        """A power cut: stages and refs that were not fsynced are lost."""
+        """Drops the stages and refs that were not fsynced, as a power cut does."""
         lost = len(self.loose) + (self.applied > self.marked)
         for owner in self.loose:
             self.stage.pop(owner, None)

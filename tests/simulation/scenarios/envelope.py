@@ -1,4 +1,4 @@
-"""What travels between test nodes: one envelope, which is lost, late or doubled as a whole (M2)."""
+"""The envelope in which test nodes send messages. It is lost, delayed or duplicated as a whole (M2)."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ Message = TransportRequest | TransportReply
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Envelope:
-    """Messages of one node to another one, in order."""
+    """An ordered batch of messages from one node to another."""
 
     messages: tuple[Message, ...]
     epoch: JournalEpoch | None

@@ -1,30 +1,30 @@
-"""What must hold at every step of a test cluster, whatever its conditions are. ``Broken`` names the violated invariant.
+"""The invariants that must hold at every step of a test cluster, under any conditions. ``Broken`` names a violated one.
 
-* One history: a version is one change everywhere, and no change is in it twice.
-* Every committed change was decided before, by a coordinator that counted a quorum (C4). Two changes are never decided for one
-  version, and at the moment of its decision a change is on a quorum of disks, fsynced.
-* Acknowledged: on a quorum of disks at that moment, and in every voter's history at the end.
-* A transaction id names one change. Aborted: never committed. No request is in history twice, whatever ids its tries had.
-* A record never goes back, and a change is accepted only on the committed version (V2). What a node has told any other (a
-  promise, a yes) is on its disk after any crash of that incarnation.
-* A node never tells an older position than it has committed, even if the journal does not have that commit yet (J1).
-* HEAD names a branch, if there is any.
-* The value that a change names, and that of every replica in service, is the one computed from all history (K6). Joining packs
-  leaves a repository with the same objects (K1). No sweep takes an object that a ref reaches, then or later (K3).
-* A voter that says yes has every pack that its register lists, unless the repository was deleted since.
-* A voter accepts an upload only with its files (L1). No pointer that a ref reaches lacks its file (L5). Nobody takes a lock
-  that another one has.
-* A snapshot changes neither ``promised`` nor ``accepted`` (K9). Skipped history comes back, unless disks were destroyed and no
-  node has it any more (K10).
-* Only the voters in force at its base decide a change (P1). When a handover is decided, a majority of the new voters has
-  its base (P3). Dropping a copy leaves one for each voter (P13). A replaced voter that has lost its disk counts as restored
-  only when a majority of the new voters has the handover (P8).
-* Labels only rise, and no request is committed that was judged by an older list than the label before it (N5).
-* Reads: a served version is committed, and at least every version that was acknowledged or read before the read began.
-  Versions are totally ordered and every change is one version, so this is linearizability of the whole history.
-* A bounded read is no older than it says, and says no more than its bound (B1 to B5).
+* There is one history: a version is the same change on every node, and no change occurs twice.
+* Every committed change was first decided by a coordinator that counted a quorum (C4). Two changes are never decided for one
+  version. When a change is decided, it is fsynced on a quorum of disks.
+* A change is on a quorum of disks when it is acknowledged, and in every voter's history at the end.
+* A transaction id names one change. An aborted one never commits. No request commits twice, even if retried under a new id.
+* An acceptor record never regresses, and a change is accepted only on top of the committed version (V2). Every promise and yes
+  vote that a node has sent is still on its disk after any crash of that incarnation.
+* A node never reports a position older than its last commit, even if that commit is not in the journal yet (J1).
+* If the repository has any branch, HEAD points to one.
+* The value stated in a change, and the value of every serving replica, equal the value computed from the full history (K6). A
+  repack preserves the repository's objects (K1). No sweep removes an object that is or later becomes reachable (K3).
+* A voter that votes yes has every pack that its register lists, unless the repository has since been deleted.
+* A voter accepts an upload only if it has the files (L1). The file of every reachable pointer exists (L5). No client acquires a
+  lock that another client holds.
+* A snapshot changes neither ``promised`` nor ``accepted`` (K9). Skipped history is eventually backfilled, unless all disks that
+  stored it were destroyed (K10).
+* A change is decided only by the voters in force at its base version (P1). When a handover is decided, a majority of the new
+  voters stores its base (P3). After a copy is dropped, every voter still has one (P13). A replaced voter that has lost its disk
+  counts as restored only when a majority of the new voters stores the handover (P8).
+* Labels only increase. A request never commits if it was checked against a list older than the preceding label (N5).
+* A read serves a committed version that is no older than any version acknowledged or read before the read began. Versions are
+  totally ordered and every change is one version, so the whole history is linearizable.
+* A bounded read is no older than the age that it reports, and that age is within the requested bound (B1 to B5).
 
-A disk that a fault destroyed counts as holding its former content: the guarantees say "a minority may be in amnesia".
+A disk that a fault destroyed still counts as storing its former content, because the guarantees allow a minority to lose data.
 """
 
 from collections.abc import Iterable
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 
 
 SLOWEST_CLOCK = 0.8
-"""A clock that drifts understates an age by its rate."""
+"""The rate of the slowest clock. A slow clock understates an age by this factor."""
 
 
 class Broken(AssertionError):
@@ -56,7 +56,7 @@ class Broken(AssertionError):
 
 
 class Invariants:
-    """The invariants: one history, no acknowledged change lost, no aborted change visible, no record going back."""
+    """Checks that there is one history, acknowledged changes survive, aborted ones stay invisible, and no record regresses."""
 
     def __init__(self, sim: "Simulator") -> None:
         self._sim = sim
@@ -81,7 +81,7 @@ class Invariants:
         self.reads = 0
         self.reference = ReferenceModel(sim.voters)
         self.skipped: set[str] = set()
-        """Requests that were in doubt at their node when it skipped their version. Their last answer is ``unknown``."""
+        """Requests that were in doubt when their node's snapshot skipped their version. Their final outcome is ``unknown``."""
         self.judged: dict[str, int] = {}
         """The version of the list against which each request was checked (N5)."""
         self.spoilt = False
@@ -123,8 +123,8 @@ class Invariants:
             self._voted[key] = max(self._voted.get(key, NO_BALLOT), reply.ballot)
 
     def woken(self, node: NodeId, incarnation: int, record: AcceptorRecord, departed: int) -> None:
-        """Checks that the record with which ``node`` starts has every promise and vote that it sent in this incarnation, except
-        in voter sets that it has left."""
+        """Checks that the record with which ``node`` restarts contains every promise and vote that it sent in this incarnation.
+        Voter sets that the node has left are exempt."""
         key = (node, incarnation)
         if (told := self._promised.get(key, NO_BALLOT)) > record.promised and told.set_number >= departed:
             raise Broken(f"{node} promised {told}, and wakes with {record.promised}: a promise fell")
@@ -132,14 +132,14 @@ class Invariants:
             raise Broken(f"{node} voted yes at {told}, and wakes with {record.accepted_ballot}: its vote is forgotten")
 
     def named(self, change: Change) -> None:
-        """A transaction's id is never used for another change (docs/rules.md, Terms)."""
+        """Checks that a transaction's id is never used for another change (docs/rules.md, Terms)."""
         digest = change.position.digest
         for txn in change.txns:
             if self._change_of.setdefault(txn, digest) != digest:
                 raise Broken(f"{txn} names two changes")
 
     def destroyed(self, node: NodeId, disk: Disk) -> None:
-        """A fault destroys the disk of ``node``, or sets it back."""
+        """Records that a fault destroys or rolls back the disk of ``node``."""
         version, accepted = self._destroyed.get(node, (0, set()))
         held = disk.record.accepted
         if held is not None and held.change is not None:
@@ -147,7 +147,7 @@ class Invariants:
         self._destroyed[node] = (max(version, disk.record.committed.version), accepted)
 
     def left(self, node: NodeId, register: Register) -> None:
-        """``node`` has dropped its copy, which had this value."""
+        """Called when ``node`` has dropped its copy, whose value was ``register``."""
         self._sim.occasions[Occasion.LEFT] += 1
         copies = sum(each.disk.is_whole(register.position.version) for each in self._sim.nodes.values())
         if copies < len(register.voters.nodes):
@@ -173,7 +173,7 @@ class Invariants:
         if disk.record.committed.version >= position.version:
             return True
         if disk.departure and disk.departure.committed.version >= position.version:
-            return True  # ``left`` has checked that
+            return True  # ``left`` has verified the departure
         held = disk.record.accepted
         if held is not None and held.change is not None and held.change.position == position:
             return True
@@ -264,7 +264,7 @@ class Invariants:
         self.seen = max(self.seen, position.version)
 
     def kept(self, node: NodeId, disk: Disk) -> None:
-        """At the end: every acknowledged change is in the history of ``node``."""
+        """Checks at the end of a run that every acknowledged change is in the history of ``node``."""
         skipped = disk.skipped
         if skipped and (not self._destroyed or self.anybody_has(skipped, self._sim.nodes)):
             raise Broken(f"{node} has skipped version {skipped}, and never gets it")

@@ -1,7 +1,7 @@
-"""Catch-up of a test node (R2), like ``replica/catch_up.py``: objects first, then proved history, from any holder.
-If a peer is ahead and no history is of use, it takes a snapshot (K9).
+"""Catches up a test node (R2), like ``replica/catch_up.py``. It fetches objects and then verified history from any peer that
+has them. If a peer is ahead but offers no usable history, the node installs a snapshot (K9).
 
-It sees only what is durable on a peer: readers of a WAL see a commit after its fsync.
+The node sees only a peer's durable state, because readers of a WAL see a commit only after its fsync.
 """
 
 from collections.abc import Iterable
@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from tests.simulation.scenarios.cluster_node import Node
 
 PAUSE_S_MAX = 1.0
-"""Pause between tries. A node that is behind never stops trying."""
+"""The longest pause between retries. A node that is behind never stops retrying."""
 
 
 class Learner:
-    """Catches a node up, until it crashes. Concurrent calls are combined."""
+    """Performs a node's catch-up, until the node crashes. Concurrent calls are combined."""
 
     def __init__(self, node: "Node") -> None:
         self._node = node
@@ -35,7 +35,7 @@ class Learner:
         self._known_committed: set[Position] = set()
         self._busy = False
         self.skipping = False
-        """Whether a snapshot is being taken, from the arrival of its pages until its write returns."""
+        """Whether a snapshot is being installed. This is true from the arrival of its pages until its write completes."""
 
     def to(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None) -> None:
         node = self._node
@@ -81,7 +81,7 @@ class Learner:
         return True
 
     def _skip(self, peers: list["Node"], failures: int) -> None:
-        """Takes the first valid snapshot from these peers. Other work continues while its packs are downloaded."""
+        """Installs the first valid snapshot from these peers. Other work continues while its packs are downloaded."""
         node = self._node
         for number, peer in enumerate(peers, 1):
             if node.reaches(peer) and (snapshot := snapshot_of(peer, node.register.position, self._known_committed)):
@@ -107,16 +107,16 @@ class Learner:
 
     def _installed(self, before: Position) -> None:
         self.skipping = False
-        if not self._node.disk.failed:  # else the snapshot may be on the disk at the next start
+        if not self._node.disk.failed:  # after a failed fsync the snapshot may still be on the disk, and needs its packs
             self._node.disk.stage.pop(SNAPSHOT, None)
         self._learned(before)
 
     def _gone(self, packs: Iterable[PackRef]) -> bool:
-        """Whether one of them is on no disk."""
+        """Whether any of the packs is missing from every disk."""
         return any(not any(node.disk.holds((pack,)) for node in self._node.sim.nodes.values()) for pack in packs)
 
     def _learned(self, before: Position) -> None:
-        """Continues with the next page. If the journal accepted nothing, there is a pause first."""
+        """Continues with the next page. Pauses first if the last page did not advance the journal."""
         if self._node.register.position == before:
             self._node.after(0.5, self._page, 1)
         else:

@@ -1,15 +1,15 @@
 """Decides whether a test node may answer, and rejoins it after a lost disk, like ``node/membership/`` (R4). The state machine
 is the real one (``node/protocol/recovery/rejoin.py``).
 
-Without ``Simulator.amnesia`` none of this happens. With it, a starting node asks all others what they have seen of it before it
-sends anything else. A new journal is told that its cluster was founded without it. A node that is older than what was seen of
-it marks itself.
+All of this applies only if ``Simulator.amnesia`` is set. Before a starting node sends anything else, it asks all peers for the
+latest state that they have seen from it. A node with a new journal learns that its cluster was founded without that journal. A
+node whose journal is older than its peers have seen marks itself as rejoining.
 
-Every message of a node carries its state, requests included. Its receiver remembers that until its process ends (a real node
-writes it to its disk every few seconds). If an answering node has received any later message, a disk that was set back must be
-noticed; that is an invariant here. If no reachable node has, nothing is guaranteed: then the operator runs ``rejoin``, as the
-documents demand (``Simulator.unnoticed`` counts these). Of the heartbeats, only those are simulated that tell a node why its
-messages are refused.
+Every message, including a request, carries the sender's state. The receiver remembers that state until its process ends (a real
+node writes it to disk every few seconds). It is an invariant here that a rolled-back disk is detected if any answering peer has
+received a later message from it. If no reachable peer has received one, nothing is guaranteed, and the operator runs ``rejoin``
+as the manual requires (``Simulator.unnoticed`` counts these cases). The only heartbeats that are simulated are those that tell
+a node why its messages are refused.
 """
 
 from dataclasses import replace
@@ -56,9 +56,9 @@ if TYPE_CHECKING:
 
 HELLO_S = 1.0
 HEARTBEAT_S = 0.5
-"""Within this time a node whose messages are refused as too old is told so."""
+"""The time within which a node is told that its messages are refused as outdated."""
 KNOCK_S = 0.5
-"""Pause between hellos of a journal that knows nothing of its cluster yet."""
+"""The pause between the hello messages of a node whose new journal knows nothing about its cluster yet."""
 RESTORE_PAUSE_S = 0.5
 
 
@@ -70,7 +70,7 @@ class Membership:
         self._seen: dict[NodeId, JournalEpoch] = {}
         self._reported: Incarnations = ()
         self._arrived: dict[NodeId, JournalEpoch] = {}
-        """The epoch with the most writes in any message from each node. Only the invariant uses it, not the node."""
+        """For each sender, the highest epoch in any of its messages. Only the invariant check uses this, not the node."""
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
         self.machine: Rejoin | None = None
         self._timer = 0
@@ -95,7 +95,7 @@ class Membership:
             node.after(HELLO_S, self._consider)
 
     def _hello(self) -> None:
-        """Asks every node once for its member record, and for what it has seen of this node."""
+        """Asks every peer once for its member record, and for the latest state that it has seen from this node."""
         sim, node = self._node.sim, self._node
         for peer in self._others:
             sim.after(sim.conditions.direct_delay(), self._greet, peer, node.epoch)
@@ -125,7 +125,7 @@ class Membership:
             self._consider()
 
     def _had_more(self, arrived: JournalEpoch | None) -> bool:
-        """Whether that message was sent before this disk was set back. The simulation knows: it began with fewer writes."""
+        """Whether ``arrived`` counts more writes than this disk had at boot, which means that the disk was rolled back."""
         epoch = self._node.disk.epoch
         return arrived is not None and (arrived.incarnation, arrived.writes) > (epoch.incarnation, epoch.writes_at_boot)
 
@@ -154,7 +154,7 @@ class Membership:
         node.sim.log(node.name, f"must rejoin: {reason}")
         was_open = node.member
         if was_open:
-            node.crash()  # drops its machines with everything that they wait for
+            node.crash()  # drops the state machines and all their pending work
         disk.member_record = replace(disk.member_record, state=MemberState.REJOINING, reason=reason)
         if was_open:
             node.start()
@@ -162,7 +162,7 @@ class Membership:
             self._rejoin()
 
     def accepts(self, sender: "Node", envelope: Envelope) -> bool:
-        """Records the sender's state from an envelope. Returns False if its epoch is outdated, so that it must be ignored."""
+        """Records the sender's state. Returns False if the sender's epoch is outdated, so the envelope must be ignored."""
         self.learn(envelope.known)
         epoch = envelope.epoch
         if epoch is None:
@@ -182,7 +182,7 @@ class Membership:
         return merged(self._node.disk.incarnations, self._reported) if self._reported else self._node.disk.incarnations
 
     def refused(self, peer: "Node") -> bool:
-        """A message of this node was older than what ``peer`` has seen. The next heartbeat says so."""
+        """Called when ``peer`` refuses a message of this node as outdated. Schedules the heartbeat that tells this node so."""
         node = self._node
         if node.member and not self._heartbeat:
             self._heartbeat = True
@@ -194,7 +194,7 @@ class Membership:
         self._greet(peer, self._node.epoch)
 
     def counts(self, peer: NodeId, epoch: JournalEpoch | None) -> bool:
-        """Remembers the state of ``peer``. False for an epoch that is older than was seen."""
+        """Records the epoch of ``peer``. Returns False if a newer epoch has already been seen."""
         return epoch is None or not self._node.sim.amnesia or self.counted(peer, epoch)
 
     def counted(self, peer: NodeId, epoch: JournalEpoch) -> bool:
@@ -212,7 +212,7 @@ class Membership:
     # ------------------------------------------------------------ answers to a rejoining node
 
     def enrol(self, sender: NodeId, message: Enrol) -> Enrolment:
-        """Grants an incarnation once it is durable and known to every machine. A mere query changes nothing."""
+        """Grants an incarnation once it is durable and known to every state machine. A read-only request changes nothing."""
         node, disk = self._node, self._node.disk
         known = disk.enrolled.get(sender, (FIRST, ""))
         if message.incarnation > known[0]:
@@ -228,7 +228,7 @@ class Membership:
     def page(self, sender: NodeId, message: AcceptorRecords) -> AcceptorPage:
         disk = self._node.disk
         enrolment = self.enrol(sender, Enrol(message.incarnation, message.life))
-        # A node that names repositories already has its incarnation from a majority (P14).
+        # A node that asks for specific repositories has already been granted its incarnation by a majority (P14).
         granted = enrolment.newest == message.incarnation if message.repositories else enrolment.granted
         known = disk.record.promised.round > 0 or disk.record.committed.version > 0
         record = disk.record
@@ -299,7 +299,7 @@ class Membership:
             self._feed(Answered(peer.name, answer))
 
     def believes(self, peer: "Node", answer: Enrolment | AcceptorPage) -> bool:
-        """Remembers what the answer says of other nodes. False if it is lost, or from an older epoch."""
+        """Records the other nodes' epochs from the answer. Returns False if the answer is lost or comes from an older epoch."""
         if not self.in_reach(peer):
             return False
         if isinstance(answer, AcceptorPage):
@@ -386,7 +386,7 @@ class Membership:
         return ""
 
     def keep(self, incarnations: Incarnations) -> None:
-        """Adopts the incarnations that the sources know, which include those that this node had granted."""
+        """Adopts the incarnations known to the source nodes. They include those that this node had granted earlier."""
         disk = self._node.disk
         for peer, number in incarnations:
             if peer != self._node.name and number > disk.enrolled.get(peer, (FIRST, ""))[0]:

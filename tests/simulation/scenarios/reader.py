@@ -1,8 +1,8 @@
 """Queries a majority and serves linearizable reads for a test node, like ``node/replica/reads.py`` (R5).
 
-Questions and answers take time over direct HTTP, and any of them may be lost. The first answers that make a majority, the own
-one included, count. A read waits until the version that they name is applied on this node. If a change is only accepted, the
-reader repeats the question from time to time, since the change may end as "no change".
+Queries and answers take time over direct HTTP, and any of them may be lost. A read uses the first answers that form a majority,
+including the node's own. It waits until this node has applied the version in those answers. If a change is accepted but not
+committed, the reader repeats the query periodically, because the change may be settled as "no change".
 """
 
 from collections.abc import Callable
@@ -31,7 +31,7 @@ Answers = list[Status]
 
 @dataclass(slots=True, eq=False)
 class Question:
-    """One question to all nodes. ``then`` gets the answers of a majority, or an empty list."""
+    """A query to all nodes. ``then`` is called with the answers of a majority, or with an empty list if the query fails."""
 
     then: Callable[[Answers], None]
     answers: dict[NodeId, Status]
@@ -180,6 +180,6 @@ class Reader:
         return True
 
     def applied(self) -> None:
-        """The disk has a newer version: serves the reads that have waited for it."""
+        """Called when a newer version has been applied. Serves the reads that were waiting for it."""
         if self._waiting:
             self._waiting = [each for each in self._waiting if not (each.wall and self._serve(each, each.wall.applied))]

@@ -1,6 +1,6 @@
-"""The value at every version, computed from all history with plain dictionaries (K1, K3, K6, L5).
+"""Computes the repository's value at every version from the full history, with plain dictionaries (K1, K3, K6, L5).
 
-It shares no arithmetic with ``Register.applied``: each value gets new tables, so no running sum is carried over.
+It shares no arithmetic with ``Register.applied``. The tables are rebuilt for each value, so no running sum is carried over.
 """
 
 from collections.abc import Iterable, Mapping
@@ -16,7 +16,7 @@ from tests.simulation.scenarios.values import POINTERS
 
 
 class ReferenceModel:
-    """A reference model of the repository. ``apply`` must get every committed change once, in order."""
+    """A reference model of the repository. ``apply`` must be called once for every committed change, in order."""
 
     def __init__(self, voters: VoterSet) -> None:
         self.values: dict[int, Digest] = {}
@@ -30,12 +30,12 @@ class ReferenceModel:
         self._refs: dict[RefName, Ref] = {}
         self._packs: dict[str, Listed] = {}
         self._joined: dict[str, set[str]] = {}
-        """The objects of each joined or swept pack. A pushed pack has one object: its name."""
+        """The objects of each joined or swept pack. A pushed pack contains a single object, which is named after the pack."""
         self._marked = 0
         self._stays: dict[int, set[str]] = {}
         """For each mark, the objects that refs reached at that time."""
         self._had: set[str] = set()
-        """Every object since the creation. Other values of refs stand for no object."""
+        """Every object added since the repository was created. Any other ref value does not stand for an object."""
         self._files: dict[Digest, ListedFile] = {}
         self._dropped = 0
         self._locks: dict[str, Lock] = {}
@@ -88,7 +88,7 @@ class ReferenceModel:
             return "leaves a pointer without its large file"
         if change.kind is ChangeKind.PACK and after != before:
             return "joins packs, and the repository has other objects than before"
-        prepared = change.txns == ("t0",)  # ``values.creation`` names no value
+        prepared = change.txns == ("t0",)  # ``values.creation`` does not state a resulting value
         return "" if prepared or change.value == value else "names another value than all history leads to"
 
     def _hand_over(self, new: VoterSet) -> str:

@@ -1,7 +1,7 @@
 """Restores the repository on a test node that has rejoined. Until then the node has no state machine for it (P6, P14).
 
-The decision is the real one (``node/protocol/recovery/rejoin_repository.py``). Answers are from different moments, and any may
-be lost.
+The decision logic is the real one (``node/protocol/recovery/rejoin_repository.py``). Peers answer at different times, and any
+answer may be lost.
 """
 
 from typing import TYPE_CHECKING

@@ -1,31 +1,31 @@
-"""Golden transcripts: a text of commands and their results, run again and compared (or rewritten with one flag).
+"""Golden transcripts: files of commands and expected results. Tests rerun and compare them, or rewrite them on request.
 
-A file consists of blocks: commands, a line ``----``, then the results, up to an empty line. Lines that begin with ``#`` are for
-readers. Messages take 10 ms, a write to a journal 1 ms, direct questions 5 ms; nothing is random.
+A file consists of blocks: commands, a line ``----``, then the results, up to an empty line. Lines that begin with ``#`` are
+comments. A message takes 10 ms, a journal write 1 ms, and a direct query 5 ms. Nothing is random.
 
-    cluster 3 [all] [amnesia]     three voters, the repository at version 1 everywhere, without an owner; quorum; disks may die
-    placed 5 3 [all] [amnesia]    the same with five members, of which the first three vote
-    handover NODE TXN 1 2 4       node-1, node-2 and node-4 are to vote
-    leave NODE                    it drops its copy, if it may (P13)
+    cluster 3 [all] [amnesia]     three voters at version 1, no owner; "all" sets the quorum, "amnesia" allows disk loss
+    placed 5 3 [all] [amnesia]    like "cluster", but with five members, of which the first three vote
+    handover NODE TXN 1 2 4       make node-1, node-2 and node-4 the voters
+    leave NODE                    the node drops its copy, if that is allowed (P13)
     wipe NODE                     the node dies and its disk is lost; after a start it has to rejoin (R4)
-    snapshot NODE / restore NODE  copy its disk / it dies, and gets the copy: it remembers less than it has said
-    push NODE TXN BRANCH OLD NEW [pack]     a, b … are git commits, - is none
-    branches NODE TXN COUNT       one push that creates so many branches
-    join NODE TXN                 one pack replaces all that the node lists (K1)
-    sweep NODE TXN                a mark; or the sweep, if the node knows a mark that waits for it (K3)
-    revive NODE TXN PUSH          a new branch gets the object that the push PUSH has brought, and the client sends nothing
-    delete|create NODE TXN        the repository
-    spoil NODE                    the value in its memory gets a branch that history does not have
+    snapshot NODE / restore NODE  copy the node's disk / kill the node and roll its disk back to that copy
+    push NODE TXN BRANCH OLD NEW [pack]     a, b … stand for git commits, and - stands for no commit
+    branches NODE TXN COUNT       one push that creates COUNT branches
+    join NODE TXN                 replace all packs that the node lists with one pack (K1)
+    sweep NODE TXN                submit a sweep if the node knows of a pending mark, and otherwise a mark (K3)
+    revive NODE TXN PUSH          create a branch at the object that the earlier push PUSH added, without sending a pack
+    delete|create NODE TXN        delete or create the repository
+    spoil NODE                    corrupt the value in the node's memory by adding a branch that is not in the history
     run SECONDS                   let time pass
-    drop|hold|double KIND FROM TO [COUNT]   the next COUNT (1) messages of that kind are lost, kept back, or come twice
-    release [reversed]            messages that were kept back arrive now
-    crash NODE [before WHAT]      now, or before it performs its next effect of that name (decide, send commit, reply vote …)
+    drop|hold|double KIND FROM TO [COUNT]   lose, hold back or duplicate the next COUNT (default 1) messages of that kind
+    release [reversed]            deliver the messages that were held back
+    crash NODE [before WHAT]      crash now, or just before the next effect named WHAT (decide, send commit, reply vote …)
     start NODE / cut NODE / heal  start a crashed node / cut a node off from all others / reconnect all nodes
-    suspect NODE [NODE …]         the first takes the others for dead (without others: it trusts all again)
+    suspect NODE [NODE …]         the first node suspects that the others are dead; if none are given, it trusts all again
     calm                          drop all rules and reconnect all nodes
-    withhold NODE / supply NODE   the node gets no objects from any other / gets them again
-    read NODE                     a linearizable read
-    state                         every journal
+    withhold NODE / supply NODE   block / unblock the node's object downloads from its peers
+    read NODE                     make a linearizable read
+    state                         print the state of every journal
 """
 
 from collections.abc import Callable

@@ -1,9 +1,8 @@
 """A whole cluster without I/O: nodes, a network and virtual time.
 
-Everything that may vary comes from ``Conditions``: delays, losses, crashes before any effect. ``Invariants`` checks at every
-step what must hold. Nothing here is random, so a seed or a script determines a schedule. The results of two pure functions are
-cached, because every node calls them with the same objects: the value after a change, and whether a certificate proves
-anything.
+All variation comes from ``Conditions``: delays, losses, and crashes before any effect. ``Invariants`` checks every step.
+Nothing here is random, so a seed or a script determines a schedule. Two pure functions are cached, because every node calls
+them with the same objects: one computes the value after a change, and the other verifies a certificate.
 """
 
 import heapq
@@ -27,7 +26,7 @@ from tests.simulation.scenarios.invariants import Broken, Invariants
 from tests.simulation.scenarios.values import REPOSITORY, founding_certificate, genuine
 
 EVENTS_MAX = 100_000
-"""A long schedule has some ten thousand."""
+"""A long schedule has a few tens of thousands of events."""
 
 
 class Simulator:
@@ -45,7 +44,7 @@ class Simulator:
         amnesia: bool = False,
         voters: int = 0,
     ) -> None:
-        """With ``voters``, only so many members vote at first, handovers may follow, and lost disks are restored by P14."""
+        """If ``voters`` is given, only that many members vote at first. Then handovers and restores (P14) are possible."""
         self.now = 0.0
         self.conditions = conditions
         self.timing = timing or Timing()
@@ -53,16 +52,16 @@ class Simulator:
         self.members = VoterSet.of(NodeId(f"node-{n}") for n in range(1, nodes + 1))
         self.placed = voters > 0
         self.voters = VoterSet(self.members.nodes[: voters or nodes])
-        """The first voters."""
+        """The initial voters."""
         self.occasions: Counter[Occasion] = Counter()
         self.invariants = Invariants(self)
         self.on_log = on_log
         self.forgers = False
         """Whether messages may be forged. If so, an invalid certificate is refused instead of failing the test."""
         self.amnesia = amnesia
-        """Whether disks are lost. Then nodes ask each other at every start what was seen of them (R4)."""
+        """Whether disks may be lost. If so, every starting node asks its peers which state they last saw from it (R4)."""
         self.unnoticed = self.rejoined = self.attempts = 0
-        """Disks that were set back unnoticed by any node in reach; nodes that came back; incarnations that were requested."""
+        """Counts of rollbacks that no reachable node noticed, of nodes that rejoined, and of requested incarnations."""
         self._heap: list[tuple[float, int, Callable[..., object], tuple[Any, ...]]] = []
         self._count = 0
         self._values: dict[tuple[int, int], tuple[Register, Change, Register]] = {}

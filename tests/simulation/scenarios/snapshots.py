@@ -1,6 +1,6 @@
-"""What a test node gets from a peer that is ahead, like ``service/cluster/peer_history.py``: history (R2), or a snapshot (K9).
+"""Fetches history (R2) or a snapshot (K9) for a test node from a peer that is ahead, like ``service/cluster/peer_history.py``.
 
-Pages and their proof are the real ones (``protocol/recovery/snapshot.py``). A peer may lie; then its snapshot must be refused.
+Pages are built and verified by the real code (``protocol/recovery/snapshot.py``). A falsified snapshot must be refused.
 """
 
 from collections.abc import Collection
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def history_of(peer: "Node", since: int) -> HistoryPage:
-    """Returns a peer's history up to its first skipped version. The page is empty if a snapshot would be shorter."""
+    """Returns a peer's history up to its first skipped version. The page is empty if the caller needs a snapshot instead."""
     sim, register, rows = peer.sim, peer.disk.register, peer.disk.history[since:]
     entries = tuple(filter(None, takewhile(bool, rows)))
     sim.occasions[Occasion.HISTORY_MISSING] += len(entries) < len(rows)
@@ -31,7 +31,7 @@ def history_of(peer: "Node", since: int) -> HistoryPage:
 
 
 def snapshot_of(peer: "Node", here: Position, known_committed: Collection[Position]) -> Snapshot | None:
-    """The peer's present value, if it is proved and beyond ``here``."""
+    """Returns a snapshot of the peer's current value, if it passes verification and is newer than ``here``."""
     sim, disk = peer.sim, peer.disk
     if disk.register.position.version <= here.version:
         return None

@@ -20,7 +20,7 @@ HOPS = 1500
 
 
 class Uneven(Conditions):
-    """A message takes about ``hop_s``, a write half of it. Messages between two nodes keep their order."""
+    """A message takes about ``hop_s``, and a write takes half as long. Messages between two nodes stay in order."""
 
     fragile = False
 
@@ -46,7 +46,7 @@ class Uneven(Conditions):
 
 @dataclass
 class Crowd:
-    """Each client has a branch of its own, and thinks for about two hops between its pushes."""
+    """Each client has its own branch, and pauses for about two hops between pushes."""
 
     nodes: int
     clients: int

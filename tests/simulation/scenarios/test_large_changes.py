@@ -1,4 +1,4 @@
-"""A change whose prepare outlasts the usual deadline gets an outcome, whatever other clients do meanwhile (C1, C7)."""
+"""A change that takes longer to prepare than the usual deadline still gets an outcome, whatever other clients do (C1, C7)."""
 
 import re
 from functools import partial
@@ -18,7 +18,7 @@ READS = "; ".join(["run 0.5; read node-2; run 0.5; read node-3"] * 20)
 
 
 class Slow(ScriptedConditions):
-    """A message with the large change takes 3 s."""
+    """A message that carries the large change takes 3 s."""
 
     kinds: tuple[type, ...] = (Prepare,)
 
@@ -58,7 +58,7 @@ def test_a_large_change_commits_within_its_extended_deadline(meanwhile: str) -> 
     assert re.search(r"ANSWER large\S* committed", transcript)
 
 
-def test_steady_reads_abort_a_large_change_that_no_other_voter_sees_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_constant_reads_abort_a_large_change_that_reaches_other_voters_too_late(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
     transcript = played(f"{LARGE}; {READS}; run 20; push node-2 small x - a; run 1")
     assert re.search(r"ANSWER large\S* aborted", transcript)

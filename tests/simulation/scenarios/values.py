@@ -21,7 +21,7 @@ def genuine(node: NodeId, message: bytes, signature: bytes) -> bool:
 
 
 def founding_certificate(change: Change, voters: VoterSet) -> Certificate:
-    """For the history that exists at the start: all nodes voted yes, the first one decided."""
+    """Returns a certificate for the initial history, in which all nodes voted yes and the first node decided."""
     ballot, quorum = Ballot(1, voters.nodes[0], 1), voters.majority
 
     def signed(kind: StatementKind, node: NodeId) -> SignedVote:
@@ -41,7 +41,7 @@ def creation(voters: VoterSet) -> Change:
 
 
 def oid(tagged: str) -> Oid:
-    """``a`` stands for a git commit; ``-`` for no object."""
+    """Converts a short name to an object ID. ``a`` stands for a git commit, and ``-`` stands for no object."""
     return ZERO_OID if tagged == "-" else Oid(sha1(tagged.encode()).hexdigest())
 
 
@@ -64,5 +64,5 @@ POINTERS = {pack(word).name: file(word).sha256 for word in FILES}
 
 
 def stem(txn: str) -> str:
-    """``t1.2`` is the second try of ``t1``."""
+    """Strips the attempt number. For example, ``t1.2`` is the second attempt of ``t1``."""
     return txn.partition(".")[0]

@@ -1,4 +1,4 @@
-"""Brokers for transport tests, with one class per source. Each has the real definitions and an administrator.
+"""Brokers for transport tests, with one class per source. Each broker loads the real definitions and has an admin user.
 
 ``DockerBroker`` is testcontainers' RabbitMQ on fixed loopback ports, so that it returns at the same address after ``docker
 kill`` and ``docker start``. ``given_broker.py`` has the class for a broker given by URL.
@@ -24,7 +24,7 @@ from tests.support.cluster.management import Management, word
 
 ONE, TWO, THREE, GHOST = (NodeId(name) for name in ("node-1", "node.2", "node-3", "ghost"))
 MEMBERS = (ONE, TWO, THREE, GHOST)
-"""The ghost is a member that was never started: nothing listens, and it has no queues. ``node.2`` has a dot in its id."""
+"""The ghost is a member that was never started, so it has no listener and no queues. ``node.2`` tests a dot in a node id."""
 ADMIN = "gitquorum-test-admin"
 PASSWORDS = {**{str(node): f"password of {node}" for node in MEMBERS}, OPERATOR: "look", ADMIN: "admin"}
 START_TIMEOUT_S = 180.0
@@ -193,7 +193,7 @@ def _container(folder: Path, image: str, amqp_port: int, management_port: int) -
         from testcontainers.community.rabbitmq import RabbitMqContainer
     from testcontainers.core.config import ConnectionMode, testcontainers_config
 
-    # Its reaper is one more image to pull; the fixtures end what they started, also after a failure.
+    # Its reaper would be one more image to pull. The fixtures stop their own containers, even after a failure.
     testcontainers_config.ryuk_disabled = True
     # Inside a container, testcontainers would use the bridge's gateway, but the ports are bound only to loopback.
     testcontainers_config.connection_mode_override = ConnectionMode.docker_host

@@ -22,7 +22,7 @@ MADE_BY_TESTS = "made by the tests of gitquorum; may be deleted"
 
 
 class GivenBroker(Broker):
-    """A vhost and users on a broker that was given by URL, as its administrator."""
+    """Creates a vhost and users on an external broker, whose URL must belong to an administrator."""
 
     def __init__(self, source: Source) -> None:
         assert source.management is not None
@@ -48,8 +48,8 @@ class GivenBroker(Broker):
 
 
 class GivenVhost:
-    """The vhost for a whole cluster on a broker given by URL. It is a new one if the URL's user may create it. Otherwise it is
-    the URL's own, which must have no gitquorum queues, and is cleaned up afterwards."""
+    """The vhost for a whole cluster on an external broker. A new vhost is created if the URL's user is allowed to. Otherwise
+    the URL's own vhost is used, which must have no gitquorum queues and is cleaned up afterwards."""
 
     NAME = "gitquorum-test-cluster"
 
@@ -76,7 +76,7 @@ class GivenVhost:
                 channel.exchange_delete(exchange.name)
 
     def _ours(self) -> bool:
-        """Whether a cluster uses this vhost, or did."""
+        """Whether a cluster uses or has used this vhost."""
         with closing(pika.BlockingConnection(pika.URLParameters(self.url))) as connection:
             try:
                 connection.channel().exchange_declare(EXCHANGE, passive=True)
@@ -103,7 +103,7 @@ def make_vhost(master: Management, name: str) -> None:
 
 
 def is_ours(master: Management, name: str) -> bool:
-    """Whether there is a vhost of this name that a run of the tests made."""
+    """Whether a vhost of this name exists and was created by a test run."""
     path = f"vhosts/{word(name)}"
     return master.exists(path) and master.api(path).get("description") == MADE_BY_TESTS
 

@@ -1,8 +1,8 @@
 """A whole cluster for tests: real node processes and a real broker, run by the command ``gitquorum``, and used with stock git.
 
-Tests start and end everything as a user would (``up``, ``kill``, ``start``, ``broker kill`` …), in a folder and on ports of
-their own. Every wait has a deadline, and its failure names what did not happen. Processes are found by the cluster's folder on
-their command line and known by their id; ``close`` ends every one of them and fails if one is left.
+Tests start and stop everything as a user would (``up``, ``kill``, ``start``, ``broker kill`` …), in their own folder and on
+their own ports. Every wait has a deadline, and a timeout reports what was awaited. Processes are found by the cluster's folder
+in their command line, and then tracked by pid. ``close`` stops all of them, and fails if any is left.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ UP_TIMEOUT_S = 300.0
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 
 GIT = os.environ.get("GITQUORUM_TEST_GIT", "git")
-"""The client's git. The nodes run the one on the path."""
+"""The git that clients run. The nodes run the git on ``PATH``."""
 
 
 _TXN = re.compile(r"\b\d{8}-[0-9a-f]{20}(?:\.\d+)?\b")
@@ -80,7 +80,7 @@ class Ran:
 
     @property
     def transaction(self) -> str:
-        """The transaction id in its output."""
+        """The transaction id in the program's output."""
         found = _TXN.findall(self.said)
         assert found, f"no transaction id in: {self.said}"
         return str(found[-1])
@@ -102,7 +102,7 @@ def run(
 
 
 def run_gitquorum(arguments: list[str], env: Mapping[str, str], cwd: Path, timeout_s: float, ok: bool) -> Ran:
-    """Like ``run``, for the command ``gitquorum``. Calls it in this process where that is safe, which saves Python's start."""
+    """Like ``run``, for the ``gitquorum`` command. Where it is safe, the command runs in this process to save startup time."""
     if not _may_run_in_process(arguments):
         return run([sys.executable, "-P", "-m", "node", *arguments], env, cwd, timeout_s, ok)
     from node.__main__ import main
@@ -148,13 +148,13 @@ def git_environment(**more: str) -> dict[str, str]:
 
 
 def git(*arguments: str, cwd: Path, ok: bool = True, timeout_s: float = 90.0, stdin: bytes = b"", **env: str) -> Ran:
-    """Stock git with an environment of its own."""
+    """Runs stock git in an isolated environment."""
     settings = ("-c", "init.defaultBranch=main", "-c", "core.fsync=none", "-c", "gc.auto=0", "-c", "maintenance.auto=false")
     return run([GIT, *settings, *arguments], git_environment(**env), cwd, timeout_s, ok, stdin)
 
 
 def refs_of(listing: str) -> dict[str, str]:
-    """``git ls-remote`` and ``git show-ref`` as ref → object name; HEAD and peeled tags left out."""
+    """Parses the output of ``git ls-remote`` or ``git show-ref`` into object IDs by ref. Omits HEAD and peeled tags."""
     pairs = (line.split() for line in listing.splitlines())
     return {ref: oid for oid, ref in pairs if ref != "HEAD" and not ref.endswith("^{}")}
 
@@ -187,14 +187,14 @@ class Work:
         return refs_of(self.git("show-ref", ok=False).out)
 
     def pack(self, new: str, old: str) -> bytes:
-        """The objects that ``new`` has and ``old`` lacks, as deltas on those of ``old`` where that is smaller."""
+        """Returns a pack of the objects in ``new`` but not in ``old``. It may contain deltas against the objects in ``old``."""
         command = [GIT, "pack-objects", "--quiet", "--thin", "--revs", "--stdout"]
         wanted = f"{new}\n^{old}\n".encode()
         done = subprocess.run(command, cwd=self.path, env=git_environment(), input=wanted, capture_output=True, check=True)
         return done.stdout
 
     def hook(self, name: str, script: str) -> None:
-        """A client hook. ``pre-push`` runs after the refs were read and before anything is sent."""
+        """Installs a client hook. ``pre-push`` runs after the refs were read and before anything is sent."""
         path = self.path / ".git" / "hooks" / name
         path.write_text(f"#!/bin/sh\n{script}\n")
         path.chmod(0o755)
@@ -214,11 +214,11 @@ class Cluster:
     """The source of RabbitMQ."""
     base_port: int = 0
     settings: Mapping[str, str] = field(default_factory=dict)
-    """Environment of every command, and so of the nodes."""
+    """Environment variables for every command, which the nodes inherit."""
     broken: bool = False
     """Whether ``heal`` has failed."""
     _tainted: dict[int, str] = field(default_factory=dict)
-    """Nodes that are not as ``up`` made them, and what was done to them."""
+    """The nodes that a test has disturbed since ``up``, and what it did to each."""
     _broker_tainted: bool = False
     _vhost: GivenVhost | None = None
     _marks: dict[int, int] = field(default_factory=dict)
@@ -226,7 +226,7 @@ class Cluster:
     # ------------------------------------------------------------ start and end
 
     def up(self) -> Ran:
-        """Starts the cluster, or what is missing of it. Tries ports until it finds a free range."""
+        """Starts the cluster, or the parts of it that are not running. Tries port ranges until it finds a free one."""
         if (self.home / "cluster.json").exists():
             return self.cli("up", *self._broker_options(), timeout_s=UP_TIMEOUT_S)
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -253,7 +253,7 @@ class Cluster:
         return docker.Container(self.home / "broker")
 
     def close(self) -> None:
-        """Stops everything. Fails if a process is left, or if a log has a secret or a field of an unexpected type."""
+        """Stops everything. Fails if a process is left, or if a log contains a secret or a field of an unexpected type."""
         try:
             self._end_processes()
         finally:
@@ -317,7 +317,7 @@ class Cluster:
         return True
 
     def wait_ready(self) -> None:
-        """Waits until no node suspects a peer, as they do for a while after one has started or resumed."""
+        """Waits until no node suspects a peer. A node stays suspected for a while after it has started or resumed."""
         wait(self.ready, READY_TIMEOUT_S, "every node trusts its peers", 0.1)
 
     # ------------------------------------------------------------ the command
@@ -327,9 +327,9 @@ class Cluster:
         return self.folder / ".gitquorum"
 
     def cli(self, *arguments: str, ok: bool = True, timeout_s: float = 60.0, env: Mapping[str, str] | None = None) -> Ran:
-        """Runs ``gitquorum …`` on this cluster. ``up`` makes an open one, so that tests need no accounts."""
+        """Runs ``gitquorum …`` on this cluster. ``up`` creates it without access control, so that tests need no accounts."""
         kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
-        given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # a given broker may be elsewhere
+        given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # a broker URL may be remote
         given["GITQUORUM_JOIN_PACKS"] = "0"  # a repack left by one test would trigger a later test's fault point
         given["GITQUORUM_TRASH_DAYS"] = "0"  # tests expect a deletion to free the disk
         environment = {**kept, **given, **self.settings, **(env or {})}
@@ -351,7 +351,7 @@ class Cluster:
         self._tainted[node] = "killed"
 
     def kill(self, *nodes: int) -> None:
-        """SIGKILL to all of them at the same moment, as by ``gitquorum kill``."""
+        """Sends SIGKILL to all these nodes at once, as ``gitquorum kill`` does."""
         for node in nodes:
             self._tainted[node] = "killed"
         pids = [self.pid(node) for node in nodes]
@@ -361,7 +361,7 @@ class Cluster:
             wait(lambda pid=pid: not _alive(pid), PATIENCE_S, f"pid {pid} ends")  # type: ignore[misc]
 
     def start(self, *nodes: int) -> None:
-        """Starts killed nodes, several of them in parallel. Returns when they serve."""
+        """Starts killed nodes in parallel, and returns when they are serving."""
         if len(nodes) == 1:
             self.cli("start", str(nodes[0]), timeout_s=UP_TIMEOUT_S)
         else:
@@ -370,11 +370,11 @@ class Cluster:
             self._tainted.pop(node, None)
 
     def arm(self, fault: str, *nodes: int) -> None:
-        """Restarts these nodes with an armed fault point (node/common/fault_points.py), and waits until all is well."""
+        """Restarts these nodes with an armed fault point (node/common/fault_points.py), and waits until all are ready."""
         self.start_with({"GITQUORUM_FAULT_POINTS": json.dumps([fault])}, *nodes)
 
     def start_with(self, env: Mapping[str, str], *nodes: int) -> None:
-        """Restarts these nodes with settings for this test only, and waits until all is well."""
+        """Restarts these nodes with settings for this test only, and waits until the cluster is ready."""
         self.kill(*nodes)
         self.cli("up", *self._broker_options(), env=env, timeout_s=UP_TIMEOUT_S)
         for node in nodes:
@@ -404,19 +404,19 @@ class Cluster:
         )
 
     def will_be_paused(self, *nodes: int) -> str:
-        """A shell command that pauses them; for hooks."""
+        """Returns a shell command that pauses these nodes, for use in a git hook."""
         for node in nodes:
             self._tainted[node] = "paused"
         return "kill -STOP " + " ".join(str(self.pid(node)) for node in nodes)
 
     def will_be_killed(self, *nodes: int) -> str:
-        """A shell command that kills them; for hooks."""
+        """Returns a shell command that kills these nodes, for use in a git hook."""
         for node in nodes:
             self._tainted[node] = "killed"
         return "kill -KILL " + " ".join(str(self.pid(node)) for node in nodes)
 
     def broker_kill(self) -> None:
-        """SIGKILL, as by ``gitquorum broker kill``: to the process, or by ``docker kill``."""
+        """Kills the broker's process or container with SIGKILL, as ``gitquorum broker kill`` does."""
         self._broker_tainted = True
         self.cli("broker", "kill")
 
@@ -429,7 +429,7 @@ class Cluster:
         config = str(self.home / f"node-{node}" / "node.toml")
         found = [process for process in _processes() if config in _command(process)]
         pids = {process.pid for process in found}
-        # A child of the node that has not become a git process yet still has the node's command line. It may have ended since.
+        # A forked child has the node's command line until it executes git. Such a child may also have exited by now.
         own = [process.pid for process in found if _parent(process) not in {0, *pids}]
         assert len(own) == 1, f"node-{node} runs {len(own)} times"
         return own[0]
@@ -457,7 +457,7 @@ class Cluster:
         return request(self.url(node), "GET", path, headers={k.replace("_", "-"): v for k, v in headers.items()}, timeout_s=15)
 
     def local(self, node: int, path: str) -> NodeAnswer:
-        """The node's own state, without asking others."""
+        """Reads ``path`` from the node's local state, without a query to its peers."""
         return request(self.url(node), "GET", path, headers=LOCAL, timeout_s=15)
 
     def post(self, node: int, path: str, body: Mapping[str, Any], headers: Mapping[str, str] | None = None) -> NodeAnswer:
@@ -490,7 +490,7 @@ class Cluster:
         return found
 
     def replicas(self, node: int, name: str) -> dict[int, dict[str, Any]]:
-        """The state of every replica as ``node`` sees it, without asking a majority first; empty before the node knows it."""
+        """Returns each replica's state as ``node`` sees it, without a majority query. It is empty for an unknown repository."""
         try:
             answer = self.local(node, f"/repos/{name}/replicas")
         except NodeSilent:
@@ -534,7 +534,7 @@ class Cluster:
         return len(histories[0])
 
     def agree_on_absence(self, name: str) -> None:
-        """Waits until every node knows by itself that there is no such repository."""
+        """Waits until every node's local state shows that the repository does not exist."""
         for node in NODES:
 
             def gone(node: int = node) -> bool:
@@ -545,7 +545,7 @@ class Cluster:
     # ------------------------------------------------------------ the disk
 
     def bare(self, node: int, name: str) -> Path:
-        """Returns the repository's folder, which may lag by a second (F2). Querying its size makes a running node write it."""
+        """Returns the repository's folder. It may lag by a second (F2), so this first queries its size, which updates it."""
         if self._tainted.get(node) != "paused":
             with suppress(NodeSilent):
                 self.local(node, f"/repos/{name}")
@@ -560,8 +560,8 @@ class Cluster:
         return refs_of(git("show-ref", cwd=self.bare(node, name), ok=False).out)
 
     def leftovers(self, node: int, *, stage: bool = True) -> set[str]:
-        """Files that should be gone when the node is idle: quarantines, trash, temporary files, downloads. The stage of an
-        applied change is kept for a minute on purpose (node/storage/git/packs/stage.py)."""
+        """Returns files that should be gone when the node is idle: quarantines, trash, temporary files and downloads. The
+        staged packs of an applied change are deliberately kept for a minute (node/storage/git/packs/stage.py)."""
         data = self.home / f"node-{node}" / "data"
         places = {".quarantine", ".trash", *([".stage"] if stage else [])}
         found = set()
@@ -574,8 +574,8 @@ class Cluster:
 
     @contextmanager
     def leaving_nothing(self, *, stage: bool = True, timeout_s: float = 20.0) -> Iterator[None]:
-        """Checks that the block leaves no file on any node, except in the repositories. The timeout is well below the minute
-        after which the stage drops a pack by itself."""
+        """Checks that the block leaves no file on any node, except in the repositories. The timeout is well below one minute,
+        because after a minute the stage drops leftover packs anyway."""
         before = {node: self.leftovers(node, stage=stage) for node in NODES}
         yield
         for node in NODES:
@@ -595,7 +595,7 @@ class Cluster:
             return file.read().decode("utf-8", "replace")
 
     def logs(self, lines_max: int = 40) -> str:
-        """The last log lines of all processes, for a failure."""
+        """Returns the last log lines of all processes, for a failure report."""
         parts = [f"---- node-{node} ----\n" + tail(self._log(node), lines_max) for node in NODES]
         if self.source and self.source.kind == "docker":
             command = ["docker", "logs", "--tail", "15", self._container.name]
@@ -617,10 +617,10 @@ def tail(path: Path, lines_max: int) -> str:
 
 
 def free_port_range(count_: int) -> int:
-    """The first of ``count_`` consecutive free ports, below the range from which the kernel picks.
+    """Returns the first of ``count_`` consecutive free ports, below the kernel's ephemeral range.
 
-    Nodes get ports in even thousands. So their metrics ports, a thousand higher, are no other test's nodes. A port is free for
-    seconds before its node listens, and whenever that is killed. So this process keeps a lock on each port that it gives."""
+    Node ports lie in even thousands, so the metrics ports (1000 higher) never collide with another test's nodes. A port is
+    unbound while its node is starting or killed, so this process holds a lock on each port that it hands out."""
     chance = random.SystemRandom()
     while True:
         first = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE) + chance.randrange(METRICS_ABOVE - SSH_ABOVE - count_)
@@ -635,7 +635,7 @@ def free_port_range(count_: int) -> int:
 
 @cache
 def _port_locks() -> int:
-    """A file in which each byte stands for a port."""
+    """Opens the lock file, in which each byte stands for a port."""
     return os.open(f"/tmp/gitquorum-test-ports-{os.getuid()}", os.O_RDWR | os.O_CREAT, 0o600)
 
 

@@ -1,8 +1,8 @@
 """Makes idle repositories in the data directory of a stopped node: each is created, pushed to once, and synced.
 
-Everything goes through the journal's own functions, without votes and without an fsync for each. The store makes the first
-folder, and the others are copies. The changes depend on the repository's number only, so all nodes get the same. Signatures are
-zeros, since no node has to learn these changes from a peer.
+All data is written by the journal's own functions, but without votes and without an fsync per change. The store creates the
+first repository's folder, and the others are copies. The changes depend only on the repository's number, so they are identical
+on all nodes. Signatures are zeros, since no node has to learn these changes from a peer.
 """
 
 import asyncio
@@ -41,13 +41,13 @@ def name_of(number: int) -> str:
 
 
 def seed(cluster: Lab) -> None:
-    """Prepares a running cluster for ``list_idlers``: all nodes must have the same list."""
+    """Prepares a running cluster for ``list_idlers``, which needs the same repository list on all nodes."""
     cluster.create(SEED)
     assert all(request(node.url, "GET", "/-/trash").ok for node in cluster.nodes)
 
 
 async def list_idlers(config: Config, numbers: range) -> None:
-    """Adds them to the list of repositories. They share the blob of ``SEED``, as real entries with its voters do."""
+    """Adds the idle repositories to the list. They share the blob of ``SEED``, as real entries with the same voters do."""
     journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
     try:
         register = (await journal.load(REGISTER.key, config.voters)).register

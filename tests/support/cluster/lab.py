@@ -1,5 +1,5 @@
 """A cluster of any size for benchmarks and long runs. It calls the functions behind ``gitquorum up`` and ``start`` directly and
-pushes without running git, so that its times are the nodes' own. Other tests use the command, through ``harness.Cluster``.
+pushes without running git, so that timings measure only the nodes. Other tests run the command, through ``harness.Cluster``.
 
 Everything is in a temporary folder and on free loopback ports; leaving the context ends every process.
 """
@@ -55,9 +55,9 @@ class Lab:
         return Target(self.node(number).id, self.node(number).url)
 
     def lost(self, number: int, repository: str, pushed: Iterable[Pushed]) -> int:
-        """How many acknowledged pushes this node's own history does not hold, once it has answered a strong read.
+        """Counts the acknowledged pushes that are missing from this node's own history after a strong read.
 
-        A push is acknowledged when a quorum holds it, so this node may be a moment behind; after a strong read it may not."""
+        A push is acknowledged once a quorum stores it, so this node may lag briefly. The strong read forces it to catch up."""
         answer = request(self.node(number).url, "GET", f"/repos/{repository}")
         assert answer.ok, answer
         history = NodeHistory(self.target(number), repository)
@@ -131,8 +131,8 @@ class Lab:
 def lab(
     broker: str = "direct", nodes: int = 3, image: str = docker.IMAGE, access: Literal["tokens", "open"] = "open"
 ) -> Iterator[Lab]:
-    """Yields a new cluster, and removes it afterwards. ``image`` is RabbitMQ's, if the broker runs in Docker. With ``tokens``,
-    requests inside the block are made as an operator."""
+    """Yields a new cluster, and removes it afterwards. ``image`` is the RabbitMQ image, if the broker runs in Docker. If
+    ``tokens`` is set, requests inside the block are made as an operator."""
     with tempfile.TemporaryDirectory(prefix="gitquorum-lab-") as folder:
         home, output = Home(Path(folder) / "state"), Output(as_json=True)
         try:
@@ -157,7 +157,7 @@ def spread(values: Sequence[float]) -> dict[str, float]:
 
 
 def peak_mib(pid: int) -> int:
-    """The most resident memory that the process has had."""
+    """Returns the peak resident memory of the process."""
     return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) // 1024
 
 

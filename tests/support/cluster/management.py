@@ -39,12 +39,12 @@ class Management:
             with urlopen(request, timeout=TIMEOUT_S) as response:
                 text = response.read()
         except HTTPError as error:
-            error.close()  # it holds the connection
+            error.close()  # the error object keeps the connection open
             raise
         return json.loads(text) if text else None
 
     def tags(self) -> list[str]:
-        """Returns the user's tags; a user without any cannot sign in. RabbitMQ 3.10 and 4.x both return a list."""
+        """Returns the user's tags. A user without tags cannot sign in. RabbitMQ 3.10 and 4.x both return a list."""
         try:
             found = self.api("whoami")["tags"]
         except HTTPError as error:

@@ -1,4 +1,4 @@
-"""A closed cluster whose repositories have SSH addresses. Its admin has a key, and ``bin/ssh`` in its folder uses it."""
+"""A cluster with access control, whose repositories have SSH URLs. ``bin/ssh`` in its folder uses the admin's key."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,4 +1,4 @@
-"""Accounts on a real cluster, and histories that they push with stock git. For tests, screenshots and ``bench.pages``."""
+"""Accounts on a real cluster, and histories that they push with stock git. Used by tests, screenshots and ``bench.pages``."""
 
 import random
 from collections.abc import Mapping
@@ -55,7 +55,7 @@ class Person:
 
 
 class History:
-    """Commits for ``git fast-import``. Each is known by its number, from 1."""
+    """Builds commits for ``git fast-import``. They are numbered from 1."""
 
     def __init__(self) -> None:
         self._script: list[bytes] = []

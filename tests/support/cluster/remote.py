@@ -1,4 +1,4 @@
-"""The requests of ``git push`` and ``git ls-remote`` without git's processes, so that their time is the server's."""
+"""Sends the requests of ``git push`` and ``git ls-remote`` without running git, so that timings measure only the server."""
 
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -23,7 +23,7 @@ class Remote:
 
     @property
     def git_options(self) -> list[str]:
-        """The options that make stock git send the same headers, including the token, up front."""
+        """Returns the options that make stock git send the same headers, including the token, with its first request."""
         return [word for name, value in self.headers.items() for word in ("-c", f"http.extraHeader={name}: {value}")]
 
     def push(self, refs: Sequence[str], old: str, new: str, pack: bytes) -> None:

@@ -1,4 +1,4 @@
-"""Where the cluster tests take their RabbitMQ from: a URL that is given, a Docker engine, or this machine's rabbitmq-server.
+"""Chooses the RabbitMQ for cluster tests: an external broker's URL, a Docker engine, or this machine's rabbitmq-server.
 
 The source is chosen once per run, in that order, and printed. A given URL that cannot be used is an error; the other sources
 are skipped with a reason. Some tests kill the broker or inspect it as an administrator. If the URL does not allow that, they
@@ -38,15 +38,15 @@ PULL_TIMEOUT_S = 180.0
 
 
 class SourceRefused(Exception):
-    """A source that was asked for by name and cannot be used; the text says why."""
+    """A source was explicitly requested but cannot be used. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """One place to take brokers from."""
+    """A way to obtain brokers."""
 
     kind: str
-    """``url``, ``docker``, ``local``."""
+    """One of ``url``, ``docker`` and ``local``."""
     title: str
     image: str = ""
     url: str = field(default="", repr=False)
@@ -56,16 +56,16 @@ class Source:
 
     @property
     def killable(self) -> bool:
-        """Whether tests may kill its brokers, and give each node a user of its own by ``gitquorum up``."""
+        """Whether tests may kill this source's brokers, and let ``gitquorum up`` create a broker user for each node."""
         return self.kind != "url"
 
 
 @dataclass(frozen=True, slots=True)
 class Sources:
-    """What this run uses."""
+    """The sources that this test run uses."""
 
     first: Source | None
-    """The preferred source, used by every test that it can serve."""
+    """The preferred source, which every test uses if it can."""
     own: Source | None
     """The source for tests that kill the broker."""
     passed_over: tuple[str, ...]
@@ -80,7 +80,7 @@ class Sources:
         return "no RabbitMQ: " + "; ".join(self.passed_over)
 
     def lines(self) -> list[str]:
-        """What the run prints."""
+        """Returns the lines that describe the sources in the test run's output."""
         if self.first is None:
             return [f"RabbitMQ: none, tests that need one are skipped ({'; '.join(self.passed_over)})"]
         told = [f"RabbitMQ: {self.first.title}"]
@@ -159,7 +159,7 @@ def _is_here(image: str) -> bool:
 
 
 def _not_pulled(image: str) -> str:
-    """Pulls the image. Returns why that failed, or an empty string."""
+    """Pulls the image. Returns the error message, or an empty string on success."""
     if not registry_answers():
         return f"the image {image} is not here, and no registry answers within {REGISTRY_TIMEOUT_S:g} s"
     try:
@@ -170,7 +170,7 @@ def _not_pulled(image: str) -> str:
 
 
 def registry_answers() -> bool:
-    """Returns whether the registry is reachable. Otherwise Docker would retry a pull for over a minute."""
+    """Returns whether the registry is reachable. Without this check, Docker would retry a failing pull for over a minute."""
     try:
         with urlopen(Request(REGISTRY, method="HEAD"), timeout=REGISTRY_TIMEOUT_S):
             return True

@@ -1,4 +1,4 @@
-"""Small clusters of bare transports, over a real RabbitMQ or real loopback HTTP: for the contract tests."""
+"""Small clusters of bare transports for the contract tests. They use a real RabbitMQ or real HTTP on loopback."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -52,7 +52,7 @@ async def nothing(sender: NodeId, message: object) -> None:
 
 
 class MessagingNode:
-    """A node reduced to messaging. It answers requests with its handler, and waits for the replies to its own.
+    """A node that only exchanges messages. It answers requests with its handler, and awaits the replies to its own requests.
 
     Like a real node, it answers all messages of a delivery together, in the next iteration of the event loop."""
 
@@ -182,8 +182,8 @@ class DirectCluster:
 
 @asynccontextmanager
 async def direct_cluster() -> AsyncIterator[DirectCluster]:
-    """Yields a cluster whose message timeouts are longer than any test. A test that depends on a timeout therefore fails, and a
-    stalled machine does not affect the result."""
+    """Yields a cluster whose message timeouts are longer than any test. So a test that depends on a timeout always fails, and a
+    stall of the machine cannot change the result."""
     ports = free_ports(len(MEMBERS))
     cluster = DirectCluster(urls={node: f"http://127.0.0.1:{port}" for node, port in zip(MEMBERS, ports, strict=True)})
     with patch.multiple("broker.direct", HOLD_S=2 * PATIENCE_S, SEND_TIMEOUT_S=3 * PATIENCE_S):

@@ -1,4 +1,4 @@
-"""A library to preload, which gives a process a wall clock of its own."""
+"""Locates the source of an ``LD_PRELOAD`` library that gives a process its own wall clock, and a compiler for it."""
 
 import shutil
 from pathlib import Path

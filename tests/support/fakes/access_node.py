@@ -24,7 +24,7 @@ from tests.support.values.access import NOW, access
 
 
 class AccessNode(Server):
-    """Starts with the access ``records``. ``repositories`` are the names of the repositories that exist."""
+    """Starts with the given access ``records``. ``repositories`` lists the names of the existing repositories."""
 
     def __init__(self, records: Mapping[str, Mapping[str, Any]] | None = None, *repositories: str) -> None:
         super().__init__(otherwise=self._answer)

@@ -27,7 +27,7 @@ class Server:
     answers: dict[str, Answer] = field(default_factory=dict)
     asked: list[Asked] = field(default_factory=list)
     otherwise: Callable[[Asked], Answer] | None = None
-    """Answers what is not in ``answers``."""
+    """Handles the requests that have no entry in ``answers``."""
 
     def answer(self, request: str, status: int, body: Any, **headers: str) -> None:
         self.answers[request] = (status, body, headers)

@@ -1,4 +1,4 @@
-"""A cluster of fake nodes for the tests of the command: real processes, real ports, no broker."""
+"""A cluster of fake nodes for CLI tests. It uses real processes and real ports, but no broker."""
 
 import io
 import sys
@@ -41,7 +41,7 @@ def base_port(count: int = 3) -> int:
 
 
 def fake_home(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
-    """A folder whose nodes are fakes; every process it started is killed at the end."""
+    """Yields a cluster folder whose nodes are fakes. All processes started from it are killed at the end."""
     monkeypatch.setattr(processes, "node_command", fake_command)
     home = Home(folder / "state")
     yield home

@@ -1,4 +1,4 @@
-"""Implements ``ports.Epochs`` for ``MemoryJournal``. It survives its node, and ``next_start`` simulates a restart."""
+"""Implements ``ports.Epochs`` for ``MemoryJournal``. The state survives a node's crash. ``next_start`` simulates a restart."""
 
 import sys
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
@@ -17,7 +17,7 @@ Rows = Callable[[], Iterable[tuple[RepoId, AcceptorRecord, VoterSet | None, bool
 
 
 class MemoryEpochs:
-    """``turn`` lets other tasks run first, as a real write would, and raises the disk's errors."""
+    """Writes await ``turn``, which yields to other tasks as a real write would, and raises any injected disk error."""
 
     def __init__(self, journal: str, rows: Rows, turn: Callable[[], Awaitable[None]], drop: Callable[[RepoId], None]) -> None:
         self.epoch = JournalEpoch(FIRST, journal, 1, f"{journal}, start 1", 0)

@@ -127,7 +127,7 @@ class _RunningNode:
     download: DownloadHandler | None = None
     origins: Origins | None = None
     senders: Container[NodeId] | None = None
-    """The nodes whose keys it knows. ``None`` stands for all."""
+    """The nodes whose keys this node knows. If it is ``None``, the node knows all keys."""
     voucher: Callable[[bytes], Awaitable[bytes | None]] | None = None
 
     def refuses(self, sender: NodeId, origin: Origin | None, message: Message) -> bool:
@@ -146,14 +146,14 @@ class Network:
         self.down: set[NodeId] = set()
         """Nodes without a process: connections to them are refused."""
         self.cut: set[frozenset[NodeId]] = set()
-        """Pairs of nodes that lose all messages between them."""
+        """Pairs of nodes between which all messages are lost."""
         self.brokerless: frozenset[NodeId] = frozenset()
         self.sent: Counter[tuple[NodeId, str]] = Counter()
         self.log: list[tuple[NodeId, NodeId, Message]] = []
         self.places: dict[NodeId, _RunningNode] = {}
 
     def without_broker(self, *nodes: NodeId) -> None:
-        """From now on these nodes, and no others, have lost their broker. Direct HTTP still works."""
+        """Disconnects exactly these nodes from the broker, and reconnects all others. Direct HTTP still works."""
         self.brokerless = frozenset(nodes)
         for place in self.places.values():
             if place.transport is not None:
@@ -165,7 +165,7 @@ class Network:
         place.direct, place.download, place.origins = direct, download, origins
 
     async def carry(self, sender: NodeId, to: NodeId, message: Message) -> _RunningNode:
-        """Returns when the message has arrived; never if it is lost."""
+        """Returns when the message has arrived. If the message is lost, this never returns."""
         if sender in self.down or to in self.down or to not in self.places:
             raise PeerUnreachable(f"{to} refused the connection")
         self.sent[sender, type(message).__name__] += 1
@@ -265,7 +265,7 @@ class FakePeers:
                 await self._network.carry(to, self._me, reply)
         except TransportError:
             raise
-        except NodeError as error:  # the real peer answers 503
+        except NodeError as error:  # a real peer would answer 503
             raise PeerUnreachable(f"{to} refused: {error}") from error
         except TimeoutError as error:
             raise NoAnswer(f"no answer from {to}") from error
@@ -332,7 +332,7 @@ def pack_of(content: bytes) -> tuple[PackRef, InlinePack]:
 
 @dataclass(slots=True)
 class FakeRepository:
-    """What stock git would see."""
+    """The state of a repository as stock git would see it."""
 
     head: RefName
     refs: dict[RefName, Oid] = field(default_factory=dict)
@@ -413,7 +413,7 @@ class FakeSpool:
 
 
 class FakeObjects:
-    """Implements ``ports.ObjectStore`` in memory. Like a disk, it survives its node; ``crash`` drops the volatile state."""
+    """Implements ``ports.ObjectStore`` in memory. Like a disk, it survives a restart. ``crash`` drops the volatile state."""
 
     repacker = obsolete_packs = None
 
@@ -647,7 +647,7 @@ class FakeObjects:
         return [Finding("pack", f"{pack.name} is not here", pack) for pack in packs if pack.sha256 not in here]
 
     async def intact_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-        """Returns no packs, so that each goes through ``verify_pack``, which tests observe."""
+        """Returns no packs, so that every pack goes through ``verify_pack``, whose calls the tests observe."""
         return frozenset()
 
     async def verify_index(self, name: str) -> Finding | None:

@@ -144,7 +144,7 @@ class HttpReceiver:
                 try:
                     super().handle()
                 except ConnectionError:
-                    self.close_connection = True  # the node has given up, or was killed
+                    self.close_connection = True  # the node has timed out, or was killed
 
             def do_POST(self) -> None:
                 body = self.rfile.read(length := int(self.headers["Content-Length"]))

@@ -30,14 +30,14 @@ class Damageable(Protocol):
 
 
 class MemoryIntegrity:
-    """A repair removes the damage, and adds its part to ``repaired``."""
+    """A repair removes the damage, and appends the damaged part to ``repaired``."""
 
     def __init__(self, journal: Damageable) -> None:
         self._journal = journal
         self.repaired: list[DamagedPart] = []
         self.untouched = False
         self.torn = ""
-        """What SQLite reports about the file, until the file is written again."""
+        """The corruption that SQLite reports for the file, until the file is rewritten."""
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
         return [repository for repository in sorted(self._journal._rows) if repository > after][:limit]

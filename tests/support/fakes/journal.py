@@ -1,8 +1,8 @@
-"""Implements ``ports.Journal`` in memory. The simulator crashes it, and the real journal is compared with it as a model.
+"""Implements ``ports.Journal`` in memory. The simulator crashes it, and tests use it as a model for the real journal.
 
-It is written to be simple, not fast: values are computed with ``Register.applied``, and packs in use from their definition each
-time. It outlives its node: after a simulated crash, pass the same object to the next node. ``crash`` drops what the real
-journal may lose, namely notes and commits for which no caller has waited.
+It is simple rather than fast: values are computed with ``Register.applied``, and the packs in use are recomputed on each call.
+It outlives its node: after a simulated crash, pass the same object to the next node. ``crash`` drops what the real journal may
+lose, namely notes, and commits that no caller has awaited.
 """
 
 import asyncio
@@ -48,12 +48,12 @@ class _Write:
 
 
 class MemoryJournal:
-    """Only ``crash`` loses anything. If ``failure`` is set, every write raises it."""
+    """Data is lost only by ``crash``. If ``failure`` is set, every write raises it."""
 
     def __init__(
         self, node: NodeId, cluster: str = "gitquorum", *, transactions_max: int = TRANSACTIONS_MAX, journal: str = ""
     ) -> None:
-        """``journal`` is its uuid, which distinguishes two journals of one node."""
+        """``journal`` is the journal's UUID, which distinguishes two journals of one node."""
         self._identity = Identity(node, cluster, journal or f"journal-of-{node}", 1)
         self.levels = MemoryLevels(self._turn)
         self.epochs = MemoryEpochs(self._identity.journal, self._records, self._turn, self._forget)
@@ -62,7 +62,7 @@ class MemoryJournal:
         self.commits = 0
         """The number of writes that changed something."""
         self.damaged: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
-        """``damages`` returns what a test puts in here."""
+        """The damage that a test injects. ``damages`` reports it."""
         self._integrity = MemoryIntegrity(self)
         self.followed, self.tree = MemoryFollowed(self), MemoryTree(self)
         self._transactions_max = transactions_max
@@ -134,7 +134,7 @@ class MemoryJournal:
         return write.future
 
     def _work_off(self, last: _Write | None = None) -> None:
-        """Performs the writes up to ``last``, or all. A deferred commit that the disk refuses stays first in the queue (J2)."""
+        """Performs the queued writes, up to ``last`` if given. A deferred commit that fails stays first in the queue (J2)."""
         if last is not None and last not in self._queue:
             return
         count = len(self._queue) if last is None else self._queue.index(last) + 1
@@ -421,7 +421,7 @@ class MemoryJournal:
 
 
 def _uses(row: Row) -> frozenset[tuple[str, int]]:
-    """The packs in use: those of the accepted change, and of committed ones that are not synced yet."""
+    """Returns the packs in use, which belong to the accepted change or to committed changes that are not synced yet."""
     change = row.record.accepted.change if row.record.accepted else None
     return row.uses | {(pack.sha256, change.position.version) for pack in change.packs} if change else row.uses
 

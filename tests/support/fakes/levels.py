@@ -6,7 +6,7 @@ from node.protocol.levels import INITIAL, Levels
 
 
 class MemoryLevels:
-    """``turn`` lets other tasks run first, as a real write would, and raises the disk's errors."""
+    """Writes await ``turn``, which yields to other tasks as a real write would, and raises any injected disk error."""
 
     def __init__(self, turn: Callable[[], Awaitable[None]]) -> None:
         self.current = INITIAL

@@ -32,7 +32,7 @@ def attributes(thing: Any) -> dict[str, Any]:
 
 
 class Receiver(ThreadingHTTPServer):
-    """Answers with ``status``, once ``answers`` is set."""
+    """Waits until the event ``answers`` is set, and then responds with ``status``."""
 
     daemon_threads = False
 

@@ -1,4 +1,4 @@
-"""What the journal in memory stores for one repository."""
+"""The data that the in-memory journal stores for one repository."""
 
 from dataclasses import dataclass, field
 
@@ -15,7 +15,7 @@ class Row:
     history: dict[int, HistoryEntry] = field(default_factory=dict)
     skipped: range = range(0)
     uses: frozenset[tuple[str, int]] = frozenset()
-    """(sha256, version) of the packs of committed changes that are not synced."""
+    """The (sha256, version) of each pack that belongs to a committed but unsynced change."""
     sequence: int = 0
     synced: int = 0
     aside: SetAside | None = None

@@ -14,8 +14,8 @@ PAGE = 2
 
 
 class Bucket(ThreadingHTTPServer):
-    """``fault`` is killed, slow, full, damages (on upload), rots (on download), revoked, read-only, or unlisted (403 for a
-    missing key). The next ``overloaded`` requests get 503. Checksums are checked only if ``verifies`` is set."""
+    """``fault`` is one of killed, slow, full, damages (corrupts uploads), rots (corrupts downloads), revoked, read-only, and
+    unlisted (403 for a missing key). The next ``overloaded`` requests get 503. ``verifies`` enables checksum checks."""
 
     request_queue_size = 64
 

@@ -121,8 +121,8 @@ class FakeOutposts:
 
 @dataclass
 class FakeService:
-    """The fake service. ``fate`` is the outcome of the next writes, and ``reads_fail`` simulates a lost majority.
-    It plays most of the services itself."""
+    """The fake service. ``fate`` is the outcome of the next writes, and ``reads_fail`` simulates a lost majority. This one
+    object also stands in for most of the sub-services."""
 
     fate: OutcomeKind = OutcomeKind.COMMITTED
     reads_fail: bool = False
@@ -131,7 +131,7 @@ class FakeService:
     """Raised by every call, if set."""
     calls: list[str] = field(default_factory=list)
     clients: set[str] = field(default_factory=set)
-    """The clients on whose behalf something was read."""
+    """The clients that have made a read."""
     registers: dict[RepoId, Register] = field(default_factory=dict)
     entries: dict[RepoId, list[HistoryEntry]] = field(default_factory=dict)
     records: dict[TxnId, TransactionRecord] = field(default_factory=dict)

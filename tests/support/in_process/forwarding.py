@@ -1,4 +1,4 @@
-"""Four nodes with three copies in one process, each behind a real HTTP server, so that requests can be forwarded."""
+"""Four in-process nodes with three copies per repository. Each has a real HTTP server, so that requests can be forwarded."""
 
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -26,11 +26,11 @@ class ForwardingSite(WebSite):
         self.forwarded = []
         """The receiver of each forwarded request."""
         self.faults = {}
-        """By node, middleware for the requests that are forwarded to it: ``fault(app, scope, receive, send)``."""
+        """For each node, a middleware that handles the requests forwarded to it: ``fault(app, scope, receive, send)``."""
         self.cuts = {node: asyncio.Event() for node in cluster.nodes}
-        """Setting one drops that node's connections and closes its port."""
+        """Setting a node's event drops its connections and closes its port."""
         self.stops = {node: asyncio.Event() for node in cluster.nodes}
-        """Setting one drains that node's server, as SIGTERM does."""
+        """Setting a node's event drains its server, as SIGTERM does."""
         super().__init__(cluster, folder)
 
     def _app(self, node):
@@ -67,7 +67,7 @@ class ForwardingSite(WebSite):
         return self.cluster.config(node).urls[node]
 
     async def places(self, name):
-        """Returns the node without a copy, and the voters in the order in which it tries them."""
+        """Returns the node that has no copy, and the voters in the order in which that node tries them."""
         location, *_ = await self.service.directory.where(
             await self.service.access.resolve(RepositoryName.parse(name), OPERATOR)
         )

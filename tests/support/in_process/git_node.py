@@ -39,11 +39,11 @@ class GitNode:
         self.asked: dict[str, dict[str, Any]] = {}
         """Per method, the named arguments of its last call."""
         self.fails: dict[str, Exception] = {}
-        """Per method, what it raises instead of answering."""
+        """Per method, an exception to raise instead of returning a result."""
         self.consistencies: list[Consistency] = []
         """The consistency level of each read."""
         self.queue: tuple[int, ...] = ()
-        """The queue positions that a fetch is sent before it starts."""
+        """The queue positions that are reported to a fetch before it starts."""
         self.fetches_closed = 0
         self.reads = _Recorded(self, "reads", read=self.read)
         self.fetches = _Recorded(self, "fetches", upload_pack=self.upload_pack)
@@ -132,7 +132,7 @@ class GitNode:
 
 
 class _Recorded:
-    """One service of a ``GitNode``. Methods that are not ``replaced`` are passed on to the real one."""
+    """One service of a ``GitNode``. Calls to methods that are not in ``replaced`` go to the real service."""
 
     def __init__(self, node: GitNode, service: str, **replaced: Any) -> None:
         vars(self).update(replaced, _node=node, _service=service)

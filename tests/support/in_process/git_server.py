@@ -1,6 +1,6 @@
 """The real front end on loopback with a real node behind it, and a stock git to talk to it.
 
-Run as a program, it serves until its standard input closes, so that its memory can be measured in a separate process.
+When run as a program, this module serves until its standard input closes, so that a test can measure the server's memory.
 """
 
 import asyncio

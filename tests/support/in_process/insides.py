@@ -1,7 +1,7 @@
 """Accessors for the private parts of a running node. No other test code should know how to reach them.
 
-Most tests use only what a client or peer can use, but some must inspect or damage an internal part. When parts move, only this
-file changes. A test of one part may use that part's own private names.
+Most tests use only what a client or peer can use, but some must inspect or damage an internal part. When the internals are
+refactored, only this file has to change. A unit test of one part may still use that part's private names.
 """
 
 import asyncio
@@ -101,12 +101,12 @@ def writer(journal: SqliteJournal) -> GroupCommit:
 
 
 def within(journal: SqliteJournal, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
-    """Does ``work`` in one of the journal's own transactions."""
+    """Runs ``work`` in one of the journal's own transactions."""
     return journal._writer.submit(work)
 
 
 def alone(journal: SqliteJournal, statement: str) -> "asyncio.Future[list[Any]]":
-    """Runs a statement that SQLite allows outside of transactions only."""
+    """Runs a statement that SQLite does not allow inside a transaction."""
     return journal._alone(lambda db: db.execute(statement).fetchall())
 
 
@@ -121,7 +121,7 @@ def copy_back_next(journal: SqliteJournal) -> None:
 
 
 async def damage(journal: SqliteJournal, sql: str, *parameters: object) -> None:
-    """Changes rows behind the journal's back."""
+    """Changes rows directly in the database, bypassing the journal."""
     await within(journal, lambda db: db.execute(sql, parameters))
 
 
@@ -139,12 +139,12 @@ def warm_processes(store: DiskObjects) -> MutableMapping[IndexPack, asyncio.Time
 
 
 def held_packs(store: DiskObjects) -> set[str]:
-    """Packs in the stage that a change needs, or needed a moment ago."""
+    """Returns the staged packs that a change needs or has recently needed."""
     return set(store._stage._holders) | set(store._stage._condemned)
 
 
 def remembered_repositories(store: DiskObjects) -> dict[str, int]:
-    """The size of each dictionary that is kept by repository."""
+    """Returns the size of each of the store's per-repository dictionaries."""
     repositories = store._repositories
     parts = (repositories, repositories.locations, repositories.writes, repositories.indexes)
     return {name: len(value) for part in parts for name, value in vars(part).items() if isinstance(value, dict)}

@@ -45,7 +45,7 @@ class Placed(InProcessCluster):
         return self[node].runtime.activity.transfers.progress
 
     def lose(self, which):
-        """Loses the messages for which ``which(sender, to, message)`` holds. Returns their count by kind."""
+        """Drops the messages for which ``which(sender, to, message)`` is true. Returns a counter of them by kind."""
         lost = Counter()
 
         def rule(sender, to, message):

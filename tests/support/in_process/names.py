@@ -1,4 +1,4 @@
-"""Names in an in-process cluster, and races for one name: ``python -m tests.support.in_process.names --rounds 1000``."""
+"""Helpers for repository names, and races for one name: ``python -m tests.support.in_process.names --rounds 1000``."""
 
 import argparse
 import asyncio
@@ -61,7 +61,7 @@ def committed(outcome):
 
 
 async def race(rounds, seed):
-    """Two nodes create, rename or undelete to one name at once, with random delays. Returns who beat whom how often."""
+    """Two nodes race for one name by creating, renaming or undeleting. Returns how often each operation beat each other one."""
     chance, wins = random.Random(seed), Counter()
     async with InProcessCluster(trash_days=7) as cluster:
         cluster.network.rule = lambda *_: chance.uniform(0.0002, 0.003)
@@ -103,7 +103,7 @@ async def main():
     parser = argparse.ArgumentParser(description=race.__doc__)
     parser.add_argument("--rounds", type=int, default=1000)
     rounds, wins = parser.parse_args().rounds, Counter()
-    for first in range(0, rounds, 10):  # the fake disk reads all packs for each record
+    for first in range(0, rounds, 10):  # short runs, because the fake disk reads all packs for each record
         with capture_logs():
             wins += await race(min(10, rounds - first), seed=first)
     sys.stdout.write(f"{wins.total()} races, each with one winner: {dict(sorted(wins.items()))}\n")

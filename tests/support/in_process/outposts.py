@@ -61,7 +61,7 @@ class OutpostRegions:
         return self.lists.get(WEB).outpost_in(region)
 
     def leader(self, region="eu"):
-        """The node that reconciles that outpost."""
+        """Returns the node that reconciles the outpost in ``region``."""
         here, key = self.cluster[self.nodes(region)[0]].runtime.cluster, self.outpost(region).id
         return here.locator.first(key, here.catalog.wanted(key))
 
@@ -83,7 +83,7 @@ class OutpostRegions:
         return await ask(self.site.apps[node], method, path, body, sent, then="silence")
 
     def register(self, region="us"):
-        """Returns the applied register of a voter at home, or of that region's outpost."""
+        """Returns the applied register of a voter in the home region, or of the outpost in ``region``."""
         key = WEB if region == "us" else self.outpost(region).id
         node = self.cluster[A].runtime.cluster.catalog.wanted(key)[0] if region == "us" else self.leader(region)
         return registry(self.cluster[node].runtime).peek(key).applied_register
@@ -109,7 +109,7 @@ class OutpostRegions:
 
     @contextmanager
     def paused(self, region="eu"):
-        """Makes home appear unreachable to the outpost's job, without waiting for a real partition to be detected."""
+        """Makes the home region appear unreachable to the outpost's job, without waiting for a partition to be detected."""
         require_home = Reconciler._require_home
 
         def unless_paused(reconciler):

@@ -8,7 +8,7 @@ from tests.support.in_process.runtime import NAME, A
 
 
 class Regions(Placed):
-    """``first``, ``second`` and ``leaver`` vote in ``us``. In ``eu``, ``replica`` has a read replica and ``neighbor`` none."""
+    """``first``, ``second`` and ``leaver`` vote in ``us``. ``replica`` (a read replica) and ``neighbor`` are in ``eu``."""
 
     def __init__(self, far=2, round_trip_s=0.08, **settings):
         super().__init__(3, **settings)

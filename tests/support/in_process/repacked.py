@@ -1,4 +1,4 @@
-"""Repositories whose packs are repacked: on one store without a quorum, and on a cluster in one process with real git."""
+"""Repositories for repack tests, either in a single store without a quorum or in an in-process cluster with real git."""
 
 import os
 from dataclasses import replace
@@ -16,7 +16,7 @@ from tests.support.values.git import MAIN, NAME, Thing, created, history, pack_o
 
 
 async def with_pushes(objects: DiskObjects, count: int) -> tuple[Register, list[Thing]]:
-    """A repository with one commit in each pack, and all its objects."""
+    """Creates a repository with one commit per pack. Returns its register and all its objects."""
     register, things = await created(objects), history(count)
     for at in range(0, len(things), 3):
         register = await pushed(objects, register, pack_of(*things[at : at + 3]), {MAIN: things[at + 2].oid}, f"push-{at}")

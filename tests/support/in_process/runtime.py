@@ -1,8 +1,8 @@
-"""A cluster of ``Runtime``s on one event loop, on simulated time: journals in memory, objects in memory, a network that obeys.
-With ``disks`` the objects are real git's, and so is the time, but for stalls of the process.
+"""A cluster of ``Runtime``s on one event loop, with simulated time, in-memory journals and objects, and a scriptable network.
+With ``disks``, real git stores the objects and the clock is real, except that it ignores stalls of the process.
 
-Time stands still while anything can run and jumps when everything waits, so a test of minutes takes milliseconds and always
-runs the same way. ``@simulated`` turns an ``async def`` test into one that runs so.
+Simulated time stands still while any task can run, and jumps when all tasks wait. So a test that spans minutes takes
+milliseconds and is deterministic. ``@simulated`` runs an ``async def`` test on simulated time.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ SIMULATED_S_MAX = 36_000.0
 
 
 class _Jumping(selectors.DefaultSelector):
-    """Waits for nothing: time jumps instead."""
+    """A selector that advances the time instead of waiting."""
 
     jumped_s = 0.0
 
@@ -82,12 +82,12 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
         return 1000.0 + self._jumping.jumped_s
 
     def jump(self, seconds: float) -> None:
-        """Time goes by and nothing runs, as if the process had been stopped."""
+        """Advances the time without running anything, as if the process had been stopped."""
         self._jumping.jumped_s += seconds
 
 
 def simulated(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """Run an async test on simulated time; an exception that nobody looked at fails it."""
+    """Runs an async test on simulated time. An exception that is never retrieved fails the test."""
 
     @functools.wraps(test)
     def run(*args: Any, **kwargs: Any) -> None:
@@ -98,7 +98,7 @@ def simulated(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., N
             problems = list(loop.problems)
         assert not problems, problems
 
-    # pytest-asyncio must not take it for a coroutine function.
+    # pytest-asyncio must not mistake the wrapper for a coroutine function.
     del run.__wrapped__  # type: ignore[attr-defined]
     run.__signature__ = inspect.signature(test)  # type: ignore[attr-defined]
     return run
@@ -115,7 +115,7 @@ class MemoryStamp:
 
 
 class MemoryFolder:
-    """``ports.NodeFolder``."""
+    """Implements ``ports.NodeFolder`` in memory."""
 
     writable, founding, nodes = True, None, None
 
@@ -130,7 +130,7 @@ class MemoryFolder:
 
 
 class Box:
-    """One machine: a disk that outlives the processes on it, and the process that runs now."""
+    """A machine, which consists of the running process and a disk that survives restarts."""
 
     def __init__(self, cluster: "InProcessCluster", node: NodeId) -> None:
         self.node = node
@@ -159,7 +159,7 @@ class Box:
 
     @property
     def next_txn(self) -> TxnId:
-        """The transaction that its next write will be."""
+        """Returns the transaction ID that the node's next write will use."""
         return self._entropy.next_txn
 
     async def start(self) -> None:
@@ -200,17 +200,17 @@ class Box:
         await runtime.start()
 
     def release(self) -> Runtime:
-        """The process, for a test that ends it by itself; the cluster does not any more."""
+        """Hands the runtime over to a test that stops it. The cluster will no longer stop it."""
         runtime, self._runtime = self.runtime, None
         return runtime
 
     async def crash(self) -> None:
-        """SIGKILL: nothing more is written or sent, notes are gone, memory is gone."""
+        """Simulates SIGKILL. Nothing more is written or sent, and pending notes and in-memory state are lost."""
         runtime = self.release()
         self._cluster.network.down.add(self.node)
         self.journal.failure = StorageError("killed")
         for replica in runtime._registry._replicas.values():
-            replica._applier._gave_up = True  # a node that is stopped places what waits
+            replica._applier._gave_up = True  # otherwise ``stop`` would write pending changes to the repository
         with contextlib.suppress(StorageError):
             await runtime.stop()
         self.journal.crash()
@@ -218,7 +218,7 @@ class Box:
         self.store.crash()
 
     def wipe(self) -> None:
-        """The disk is lost; the next start finds an empty one."""
+        """Destroys the disk, so that the next start finds an empty one."""
         self._disks += 1
         self.data = MemoryFolder()
         self.journal = MemoryJournal(self.node, journal=f"journal-of-{self.node}-disk-{self._disks}")
@@ -226,7 +226,7 @@ class Box:
         self.marks = MemoryMarks()
 
     def copy_disk(self) -> tuple[MemoryJournal, FakeObjects]:
-        """Of a node that is down: what a snapshot or a clone holds."""
+        """Copies the disk of a stopped node, as a disk snapshot or clone would."""
         return self.journal.copy(), copy.deepcopy(self.store)
 
     async def replica(self, name: RepositoryName = NAME) -> ReplicaHost:
@@ -234,14 +234,14 @@ class Box:
 
 
 class InProcessCluster:
-    """Three nodes (or more), and what a test does to them."""
+    """A cluster of three or more nodes, with the operations that tests perform on it."""
 
     def __init__(self, nodes: tuple[NodeId, ...] = (A, B, C), *, disks: Path | None = None, **settings: Any) -> None:
         self.nodes = nodes
         self.disks = disks
         self.network = Network()
         self.fallback: Network | None = None
-        """The HTTP fallback of the nodes that start from now on."""
+        """The HTTP fallback network for the nodes that are started from now on."""
         self.receiver = FakeReceiver()
         self.epochs = 0
         self.grace_s = 0.0
@@ -295,7 +295,7 @@ class InProcessCluster:
         return node, record
 
     async def add_node(self, through: NodeId = A, **placement: Any) -> NodeId:
-        """Returns when the new node is active. ``placement``: its zone and weight."""
+        """Adds a node, and returns when it is active. ``placement`` sets its zone and weight."""
         node, record = await self.new_machine(**placement)
         await self[through].service.nodes.add("operator", node, record)
         await until(lambda: all(self[each].runtime.nodes.state(node) == "active" for each in (through, node)), 60, 0.05)
@@ -328,7 +328,7 @@ class InProcessCluster:
         name: RepositoryName = NAME,
         progress: Callable[[str], None] = lambda line: None,
     ) -> Outcome:
-        """Move ``ref`` from object number ``old`` (0: it is new) to number ``new`` (0: it goes)."""
+        """Moves ``ref`` from object number ``old`` to ``new``. The number 0 means that the ref does not exist."""
         commands = [Command(ref, oid(old), oid(new))]
         return await self[node].service.pushes.push(name, commands, stream(content), by=Credential(), progress=progress)
 
@@ -347,7 +347,7 @@ class InProcessCluster:
         return number(register.refs[MAIN].oid) if MAIN in register.refs else 0
 
     async def positions(self, name: RepositoryName = NAME) -> set[str]:
-        """The distinct places in history at which the nodes that are up stand, and what is on their disks."""
+        """Returns the distinct states of the running nodes. A state consists of the history position and the refs on disk."""
         found = set()
         for box in self.boxes.values():
             if box.up:
@@ -370,7 +370,7 @@ def number(value: Oid) -> int:
 
 
 async def stream(content: bytes) -> AsyncIterator[bytes]:
-    """As a connection brings it."""
+    """Yields the content as a stream, as a connection would."""
     for at in range(0, len(content), 64 * 1024):
         yield content[at : at + 64 * 1024]
 

@@ -147,7 +147,7 @@ def _data(content: str | bytes) -> bytes:
 
 @asynccontextmanager
 async def site(folder: Path, nodes: tuple[NodeId, ...] = (A,), **settings: Any) -> AsyncIterator[WebSite]:
-    """Yields a site that requires tokens, unless the settings say otherwise."""
+    """Yields a site that requires tokens, unless ``settings`` override that."""
     async with (
         InProcessCluster(nodes, disks=folder / "nodes", **{"access": "tokens", **settings}) as cluster,
         AsyncExitStack() as stack,

@@ -25,7 +25,7 @@ def ignore_stalls() -> None:
     def tick() -> None:
         nonlocal last
         last = now(), time.monotonic()
-        loop.call_at(last[0] + TICK_S, tick)  # after a stall right here, call_later would name a time that never comes
+        loop.call_at(last[0] + TICK_S, tick)  # if the process stalled here, call_later would pick a time that is never reached
 
     loop.time = now  # type: ignore[method-assign]
     tick()

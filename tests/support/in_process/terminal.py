@@ -21,7 +21,7 @@ class Terminal:
         self.url, self.token, self._folder, self._capsys = url, token, folder, capsys
 
     async def run(self, line, *, token=None, code=0):
-        """Returns what the command printed."""
+        """Runs a command and returns its output."""
         self._capsys.readouterr()
         environment = {
             "GITQUORUM_NODE": self.url,
@@ -51,7 +51,7 @@ async def terminal(site, capsys, node=A):
     )
     try:
         await started.wait()
-        with capture_logs():  # the nodes would print among the command's output
+        with capture_logs():  # otherwise the nodes' logs would mix with the command's output
             yield Terminal(f"http://127.0.0.1:{socket.getsockname()[1]}", token, site.folder, capsys)
     finally:
         stop.set()

@@ -1,6 +1,6 @@
 """Builds git commits and packs in memory, so that a client can push without starting a process.
 
-Every commit is unique (it contains a counter and random bytes), so only one push writes its oid.
+Every commit contains a counter and random bytes, so no two pushes write the same object ID.
 """
 
 import hashlib
@@ -17,7 +17,7 @@ _WHO = b"Ada <ada@example.org> 1700000000 +0000"
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """A commit, and a pack that holds it with its tree and blob but not its parent."""
+    """A commit and its pack. The pack contains the commit, its tree and its blob, but not its parent."""
 
     oid: str
     pack: bytes

@@ -29,7 +29,7 @@ REGIONS = {HOME: 3, FAR: 2}
 
 
 class Deployment(Lab):
-    """A two-region cluster. ``headers`` hold an admin's token, which survives clock jumps, unlike an operator's password."""
+    """A two-region cluster. ``headers`` carry an admin's token, because clock jumps invalidate an operator's password."""
 
     def __init__(self, home: Home, environment: Mapping[str, str]) -> None:
         super().__init__(home, home.load())
@@ -39,7 +39,7 @@ class Deployment(Lab):
         self.far = [node for node in self.nodes if node.region == FAR]
         self.headers = {"Authorization": f"Bearer {git_credentials.secrets(home)[0]}"}
         self.keep = False
-        """Whether its folder stays, as it does after an exception."""
+        """Whether the cluster's folder is kept at the end. It is always kept after an exception."""
         self._numbers = count(1)
 
     def cli(self, *arguments: str, ok: bool = True) -> Ran:
@@ -53,7 +53,7 @@ class Deployment(Lab):
         return self.create(f"acme/{label}-{next(self._numbers)}")
 
     def outpost(self, label: str, writes: str, policy: str = "keep-both") -> str:
-        """A new repository with an outpost in Europe."""
+        """Creates a repository with an outpost in Europe."""
         name = self.repository(label)
         url, path = self.at_home[0].url, f"/repos/{name}/outposts"
         answer = request(url, "PUT", f"{path}/{FAR}", body={"writes": writes, "policy": policy})
@@ -101,7 +101,7 @@ class Deployment(Lab):
 def deployment(
     broker: str = "direct", delay: str = "80ms", bandwidth: str = "100Mbit", *, clocks: bool = False
 ) -> Iterator[Deployment]:
-    """``clocks``: each node has a wall clock of its own, which needs a C compiler."""
+    """If ``clocks`` is set, each node gets its own wall clock, which requires a C compiler."""
     folder = Path(tempfile.mkdtemp(prefix="gitquorum-regions-"))
     home, output, nodes, keep = Home(folder / "cluster"), Output(as_json=True), sum(REGIONS.values()), True
     cluster = init(home, nodes=nodes, base_port=free_port_range(nodes), name="regions", regions=REGIONS)
@@ -132,4 +132,4 @@ def _own_clocks(folder: Path, nodes: tuple[ClusterNode, ...]) -> Mapping[str, st
     subprocess.run([compiler() or "cc", "-O2", "-shared", "-fPIC", "-o", str(library), str(WALL_CLOCK)], check=True)
     for node in nodes:
         (node.folder / "clock").write_bytes(bytes(8))
-    return {"LD_PRELOAD": str(library), "WALL_CLOCK_FILE": "clock"}  # a node runs in its own folder
+    return {"LD_PRELOAD": str(library), "WALL_CLOCK_FILE": "clock"}  # relative to each node's own folder

@@ -14,7 +14,7 @@ TIMEOUT_S = 15.0
 PUSH_CAPABILITIES = "report-status side-band-64k atomic object-format=sha1 agent=nemesis/1"
 
 FAILURES = (aiohttp.ClientError, OSError, AssertionError)
-"""No answer, a status other than 200, or an answer that breaks off."""
+"""The errors raised for a missing response, a status other than 200, or a truncated response."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
-"""Pushes to a repository with an outpost, and its law: every acknowledged commit ends in a branch or a conflict ref at home.
+"""Pushes to a repository with an outpost, and checks that every acknowledged commit reaches a branch or conflict ref at home.
 
-Such a repository is not linearizable, so its operations stay out of the run's history. Every push adds one commit to the value
-that its node has just shown. No client removes a commit, so any loss is the cluster's.
+Such a repository is not linearizable, so its operations are left out of the run's history. Every push adds one commit on top of
+the tip that its node has just listed. No client removes a commit, so any lost commit is the cluster's fault.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ class Ledger:
         return outcome
 
     async def unmet(self, home_url: str, far_url: str, timeout_s: float = MEET_TIMEOUT_S) -> list[str]:
-        """After the last push: waits until both ends are equal and home has every commit. Returns what is still wrong."""
+        """After the last push, waits until the outpost equals home and home has every commit. Returns any problems left."""
         give_up_at = time.monotonic() + timeout_s
         async with GitSession(self.headers) as session:
             while (wrong := await self._difference(session, home_url, far_url)) and time.monotonic() < give_up_at:  # noqa: ASYNC110
@@ -74,7 +74,7 @@ class Ledger:
         git("clone", "--quiet", "--mirror", *shown, self.at(url), ".", cwd=folder)
 
     def _commits_at(self, url: str) -> set[str]:
-        """What stock git reaches from branches and conflict refs."""
+        """Returns the commits that stock git can reach from the branches and conflict refs."""
         with tempfile.TemporaryDirectory(prefix="gitquorum-mirror-") as folder:
             self.mirror(url, Path(folder))
             return set(git("rev-list", "--branches", "--glob=refs/conflicts", cwd=Path(folder)).out.split())

@@ -61,7 +61,7 @@ def blob(content: bytes = b"hello\n") -> Thing:
 
 
 def tree(*entries: tuple[bytes, bytes, Thing]) -> Thing:
-    """Entries of (mode, name, object)."""
+    """Builds a tree from (mode, name, object) entries."""
     return Thing(TREE, b"".join(mode + b" " + name + b"\0" + thing.raw for mode, name, thing in entries))
 
 
@@ -145,7 +145,7 @@ def change_of(before: Register, *updates: RefUpdate, packs: Iterable[PackRef] = 
 
 
 def moved(before: Register, refs: Mapping[str, Oid | None], packs: Iterable[PackRef] = (), txn: str = "push") -> Change:
-    """A change that brings ``refs`` from where they are to the values given."""
+    """Returns a change that moves ``refs`` from their current values to the given ones."""
     updates = []
     for ref, new in refs.items():
         old = before.refs.get(RefName(ref))

@@ -21,7 +21,7 @@ def long_history(folder: Path) -> Path:
 
 
 def _generated() -> Iterator[bytes]:
-    """A fast-import stream, the same every time. Every second tag is annotated."""
+    """Yields a deterministic fast-import stream. Every second tag is annotated."""
     chance = random.Random(7)
     for number in range(COMMITS):
         text = b"%d %s\n" % (number, chance.randbytes(450).hex().encode())

@@ -1,4 +1,4 @@
-"""Short ways to write the values that journal tests need."""
+"""Shorthands for the values that journal tests need."""
 
 from dataclasses import replace
 from hashlib import sha256
@@ -14,7 +14,7 @@ from node.protocol.model.quorum import VoterSet
 ME = NodeId("node-1")
 MEMBERS = VoterSet.of([ME, NodeId("node-2"), NodeId("node-3")])
 OTHERS = VoterSet.of([NodeId("node-7"), NodeId("node-8")])
-"""Differs from the configured members, to show that a register takes its voters from the creating change."""
+"""A voter set other than the configured members, to show that a register takes its voters from the change that created it."""
 REPO = RepoId("alice/project")
 MAIN = RefName("refs/heads/main")
 

@@ -17,7 +17,7 @@ FILTER = {
     "GIT_CONFIG_KEY_1": "filter.lfs.required",
     "GIT_CONFIG_VALUE_1": "true",
 }
-"""What ``git lfs install`` sets, as git's environment."""
+"""The settings that ``git lfs install`` makes, as environment variables for git."""
 
 
 def file_of(content: bytes) -> LargeFile:

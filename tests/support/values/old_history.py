@@ -1,4 +1,4 @@
-"""A journal with history that is old enough to be compressed (K7), in blocks of four."""
+"""A journal whose history is old enough to be compressed (K7), in blocks of four versions."""
 
 import pytest
 

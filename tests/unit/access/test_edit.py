@@ -139,7 +139,7 @@ def test_an_account_with_a_full_record_can_still_be_disabled() -> None:
     assert len(encode(disabled)) == edit.RECORD_BYTES_MAX
 
 
-def test_two_records_with_one_secret_can_still_be_disabled() -> None:
+def test_two_records_that_share_a_secret_can_still_be_disabled() -> None:
     world = access({"ada": user("ada"), "bob": user("ada")})
     assert edited(world, {"bob": {"disabled": True}})
     assert edited(world, {"ada": {"tokens": {"all": None}}})
@@ -202,7 +202,7 @@ def test_a_login_can_be_linked_to_only_one_account() -> None:
     assert not needs_cluster_admin(world, edited(world, {"ada": {"links": {"corp": None}}}))
 
 
-def test_one_request_changes_no_more_than_all_nodes_can_read_at_once() -> None:
+def test_the_amount_of_data_that_one_request_changes_is_limited() -> None:
     """Otherwise the owner of 500 repositories could keep every node busy for five seconds with a 13 KB request."""
     large = {"grants": dict.fromkeys((f"account-{number}" for number in range(2000)), "read")}
     world = access({"eve": user("eve"), **{f"eve/{number}": large for number in range(20)}})

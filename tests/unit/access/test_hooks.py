@@ -71,7 +71,7 @@ def test_an_invalid_hook_record_is_unreadable_and_defines_no_hook(fields: dict[s
     assert (snapshot.hooks, list(snapshot.unreadable)) == ({}, ["refs/tags/hook/ci"])
 
 
-def test_a_hook_has_a_tag_of_its_own_and_logs_have_only_its_target() -> None:
+def test_a_hook_has_its_own_tag_and_only_the_origin_of_its_url_is_logged() -> None:
     assert name_of(tag_of("hook:ci")) == "hook:ci"
     snapshot = access({"hook:ci": HOOK, "ci": {"kind": "user"}})
     assert for_logs(snapshot.hooks["hook:ci"])["url"] == "https://ci.example.org"

@@ -1,4 +1,4 @@
-"""Tests how a change of access records is shown, and whom it concerns."""
+"""Tests how a change of access records is shown, and which accounts it affects."""
 
 import json
 

@@ -69,7 +69,7 @@ ADMIN = "protected: force needs admin"
         ("acme/web-write", "push heads/main", f"if rewound, {ADMIN}"),
     ],
 )
-def test_the_default_branch_and_tags_are_protected_from_the_start(who: str, wanted: str, answer: str) -> None:
+def test_the_default_branch_and_tags_are_protected_by_default(who: str, wanted: str, answer: str) -> None:
     assert told({}, who, wanted) == answer
 
 
@@ -108,7 +108,7 @@ _rules = st.dictionaries(
 
 
 @given(_rules, _rules, st.sampled_from(["ada-all", "bob-write", "carol-all", "acme/web-write"]))
-def test_one_more_rule_never_allows_more(some: dict[str, Any], more: dict[str, Any], who: str) -> None:
+def test_adding_a_rule_never_allows_more_updates(some: dict[str, Any], more: dict[str, Any], who: str) -> None:
     wanted = [f"{how} {ref}" for how in UPDATES for ref in ("heads/main", "heads/topic", "tags/v1", "tags/x")]
     assert not ALWAYS.keys() & more.keys()
     for each in wanted:
@@ -117,7 +117,7 @@ def test_one_more_rule_never_allows_more(some: dict[str, Any], more: dict[str, A
         assert few.if_rewound.keys() <= many.if_rewound.keys() | many.anyway.keys()
 
 
-def test_a_rule_covers_the_ref_that_git_would_prefer_to_the_protected_one():
+def test_a_rule_also_covers_a_ref_that_would_shadow_the_protected_ref():
     rules = {pattern: {"push": ["admin"]} for pattern in ("refs/heads/release/*", "refs/meta/*", "refs/heads/tags/*")}
     found = judged(rules, "bob-write", "create release/1", "create meta/config", "delete bugs/1", "create tags/v1")
     assert found.anyway.keys() == {"refs/release/1", "refs/meta/config"}

@@ -1,4 +1,4 @@
-"""What a record may contain, and what its tag is called."""
+"""Tests what a record may contain, and how its tag is named."""
 
 import json
 from types import SimpleNamespace
@@ -86,7 +86,7 @@ def test_invalid_json_is_refused(blob: bytes) -> None:
 
 
 @pytest.mark.parametrize(("name", "tag"), [("ada", "refs/tags/owner/ada"), ("acme/web", "refs/tags/repo/acme/web")])
-def test_a_tag_has_the_name_of_what_it_describes(name: str, tag: str) -> None:
+def test_a_records_tag_is_named_after_the_record(name: str, tag: str) -> None:
     assert tag_of(name) == tag
     assert name_of(tag) == name
 
@@ -107,7 +107,7 @@ def test_other_refs_are_not_records(tag: str) -> None:
         name_of(tag)
 
 
-def test_no_owner_is_named_like_an_address_or_a_role() -> None:
+def test_no_owner_may_be_named_like_a_route_or_a_role() -> None:
     """Otherwise ``/repos/web`` could be either a repository's page or a REST resource."""
     something: Any = SimpleNamespace(public_url=None)
     app = create_app(something, something, integrity=something, rejoins=something, isolation=something)

@@ -99,7 +99,7 @@ def test_a_refusal_says_what_to_do(who: Credential | str, right: Right, on: str,
     assert (decision.answer.value, decision.reason) == (answer, reason)
 
 
-def test_a_repository_that_does_not_exist_is_answered_like_a_hidden_one() -> None:
+def test_a_missing_repository_gets_the_same_answer_as_a_hidden_one() -> None:
     decision = decide(WORLD, shows("eve-all"), NOW, Right.FETCH, RepoId("acme/web"))
     assert decision == hidden(decision.who, RepoId("acme/web"))
 
@@ -110,7 +110,7 @@ def test_an_archived_repository_can_be_read_and_unarchived() -> None:
     assert asked("bob-all", Right.ADMIN, "acme/old") is Ruling.ALLOWED
 
 
-def test_a_client_is_named_in_history_by_its_token() -> None:
+def test_history_identifies_a_client_by_its_token_name() -> None:
     names = [identify(WORLD, each, NOW).name for each in (shows("bob-all"), shows("acme/web-read"), OPERATOR, NOBODY)]
     assert names == ["bob/all", "acme/web/read", "operator/node-1", "anonymous"]
 
@@ -155,7 +155,7 @@ def test_repo_access_lists_each_holder_with_its_role_and_the_reason() -> None:
 
 
 @given(worlds, st.sampled_from(ACCOUNTS), st.sampled_from(REPOSITORIES), st.sampled_from(["read", "write", "all"]))
-def test_rights_are_those_of_the_slow_model(world: World, account: str, repository: str, may: str) -> None:
+def test_rights_agree_with_the_slow_model(world: World, account: str, repository: str, may: str) -> None:
     snapshot, right = access(world), Right.NONE
     if account in world and not world[account]["disabled"]:
         right = Right[weaker(role(world, account, repository), "admin" if may == "all" else may).upper()]
@@ -220,7 +220,7 @@ def test_a_linked_login_acts_as_its_account() -> None:
         assert asked(stranger, Right.FETCH, "bob/x", LOGINS) is Ruling.UNIDENTIFIED
 
 
-def test_an_unlinked_login_shows_what_an_admin_has_to_type() -> None:
+def test_refusing_an_unlinked_login_shows_the_commands_that_an_admin_must_run() -> None:
     told = decide(LOGINS, signed("corp", "auth0|5; rm"), NOW, Right.FETCH, RepoId("bob/x")).reason
     assert "gitquorum user link NAME corp 'auth0|5; rm'" in told
     assert "gitquorum repo job bob/x NAME corp 'auth0|5; rm'" in told

@@ -42,7 +42,7 @@ def test_a_snapshot_never_changes() -> None:
     assert before == access(WORLD)
 
 
-def test_the_keys_tag_is_not_a_record() -> None:
+def test_the_tag_that_stores_the_keys_is_not_a_record() -> None:
     assert Snapshot().updated({KEYS_TAG: b"any"}) == Snapshot()
 
 

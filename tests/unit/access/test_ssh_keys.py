@@ -64,7 +64,7 @@ def test_an_unusable_key_is_refused_with_advice_and_never_echoed() -> None:
         assert blob[:40] not in str(refused.value)
 
 
-def test_a_key_has_one_holder_and_may_move() -> None:
+def test_a_key_has_one_holder_but_can_be_moved_to_another() -> None:
     """A key identifies its holder, so it may be in only one record (S3)."""
     world = access({"ada": user("ada", **DESK), "bob": user("bob")})
     for patch in ({"bob": DESK}, {"bob/web": {"keys": {"ci": {"key": f"{KEY} with a comment"}}}}):
@@ -79,7 +79,7 @@ def test_a_key_has_one_holder_and_may_move() -> None:
     assert keys_of(moved["bob"])["k"].by == "bob/all"
 
 
-def test_a_key_in_two_records_authenticates_as_neither() -> None:
+def test_a_key_that_is_in_two_records_authenticates_nobody() -> None:
     """Its holder would be ambiguous (S3)."""
     world, by = access({"ada": user("ada", **DESK), "bob": user("bob", **DESK)}), Credential(key=fingerprint_of_line(KEY))
     for name in ("ada/web", "bob/web"):

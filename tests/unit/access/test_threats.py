@@ -41,7 +41,7 @@ def test_only_a_secret_authenticates() -> None:
     assert decide(world, shows("ada-all"), NOW, Right.ADMIN).answer is Ruling.ALLOWED
 
 
-def test_nothing_new_inherits_old_rights() -> None:
+def test_a_reused_name_does_not_inherit_old_rights() -> None:
     world = access(
         {
             "ada": user("ada", admin=True),
@@ -50,7 +50,7 @@ def test_nothing_new_inherits_old_rights() -> None:
             "acme/web": {"public": True, "grants": {"bob": "admin"}, "tokens": tokens("acme/web", "write")},
         }
     )
-    # The repository is deleted, its record is still there: bob cannot create it again.
+    # While the deleted repository's record still exists, bob cannot create the repository again.
     assert decide(world, shows("bob-all"), NOW, Right.ADMIN, OwnerId("acme")).answer is Ruling.FORBIDDEN
     # Recreating the repository removes the old record first.
     new = after(world, {"acme/web": None})
@@ -71,7 +71,7 @@ def test_nothing_new_inherits_old_rights() -> None:
     st.sampled_from((*ACCOUNTS, *REPOSITORIES)),
     st.sampled_from(["read", "write", "all"]),
 )
-def test_no_token_creates_a_stronger_one(world: World, maker: str, holder: str, may: str) -> None:
+def test_a_token_cannot_create_a_token_with_more_rights(world: World, maker: str, holder: str, may: str) -> None:
     """A client that may create a token for ``holder`` already has every right that the token gives."""
     before = access(world)
     if decide(before, shows(maker), NOW, Right.ADMIN, check_name(holder)).answer is not Ruling.ALLOWED:
@@ -88,7 +88,7 @@ def test_no_token_creates_a_stronger_one(world: World, maker: str, holder: str, 
 
 @given(worlds, st.sampled_from([*ACCOUNTS, *GROUPS, *REPOSITORIES]), st.sampled_from(list(Right)[1:]))
 def test_access_is_denied_by_default(world: World, on: str, right: Right) -> None:
-    """Without records a client has no rights. Where a name has no record, only its owner and admins have rights."""
+    """Without records a client has no rights. On a repository that has no record, only its owner and admins have rights."""
     name = check_name(on)
     assert decide(access(world), shows("a guess"), NOW, right, name).answer is Ruling.UNIDENTIFIED
     assert decide(Snapshot(), shows("ada-all"), NOW, right, name).answer is Ruling.UNIDENTIFIED

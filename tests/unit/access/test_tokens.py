@@ -18,18 +18,18 @@ def test_any_text_can_be_hashed_as_a_secret() -> None:
     assert len(sha256_of("\udcff é")) == 64
 
 
-def test_a_token_ends_after_its_last_day() -> None:
+def test_a_token_expires_after_its_last_day() -> None:
     assert not Token(OLD, ends=NOW.date()).ended(NOW)
     assert Token(OLD, ends=NOW.date()).ended(NOW + timedelta(days=1))
     assert not Token(OLD).ended(datetime.max.replace(tzinfo=UTC))
 
 
-def test_a_replaced_token_works_until_tomorrow_ends() -> None:
+def test_a_replaced_token_works_until_the_end_of_the_next_day() -> None:
     patch = added("laptop", Token(NEW), Token(OLD, "all", date(2028, 1, 1)), NOW)
     assert patch["laptop~"] == {"sha256": OLD, "may": "all", "ends": date(2027, 6, 2), "by": "", "expires_at": None, "refs": ()}
 
 
-def test_a_replaced_token_never_lives_longer_than_before() -> None:
+def test_replacing_a_token_never_extends_its_lifetime() -> None:
     patch = added("laptop", Token(NEW), Token(OLD, ends=NOW.date()), NOW)
     assert patch["laptop~"] == {"sha256": OLD, "may": "write", "ends": NOW.date(), "by": "", "expires_at": None, "refs": ()}
 

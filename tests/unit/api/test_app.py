@@ -187,7 +187,7 @@ async def test_a_client_that_leaves_is_not_answered_and_nothing_is_created(app: 
     assert (answer.events, service.calls) == ([], [])
 
 
-def test_the_number_of_remembered_keys_is_bounded() -> None:
+def test_the_number_of_remembered_idempotency_keys_is_bounded() -> None:
     memory = KeyMemory(keys_max=3)
     for n in range(10):
         memory.check(f"k{n}", Content(ChangeKind.CREATE, RepoId(f"a/{n}")))
@@ -211,7 +211,7 @@ def test_the_number_of_remembered_keys_is_bounded() -> None:
         ("/a/b/c.git/x", False),
     ],
 )
-async def test_git_paths_go_to_smart_http_and_nothing_else_does(
+async def test_only_git_paths_are_dispatched_to_smart_http(
     service: FakeService, tmp_path: Path, target: str, smart: bool
 ) -> None:
     seen: list[str] = []
@@ -281,7 +281,7 @@ async def test_envelopes_reach_the_direct_endpoint_and_answers_come_back(service
     assert "content-length" not in stream.headers
 
 
-async def test_an_envelope_too_large_is_413(service: FakeService, tmp_path: Path) -> None:
+async def test_an_oversized_envelope_is_413(service: FakeService, tmp_path: Path) -> None:
     app = create_app(service, make_config(tmp_path), direct=FakeDirect())
     answer = await ask(app, "POST", "/replicate/mail", body=[b"x" * (ENVELOPE_BYTES_MAX // 2 + 1)] * 2)
     assert answer.status == 413
@@ -298,5 +298,5 @@ async def test_concurrent_envelopes_are_refused_before_memory_runs_out(
         assert (await ask(app, "POST", "/replicate/mail", body=b"1234")).status == 403
 
 
-async def test_without_a_direct_endpoint_there_is_no_such_path(app: Any) -> None:
+async def test_the_direct_path_does_not_exist_without_a_direct_endpoint(app: Any) -> None:
     assert (await ask(app, "POST", "/replicate/mail", body=b"x")).status == 404

@@ -67,7 +67,7 @@ OK, NO, HIDDEN, ACCOUNT = 0, 403, 404, 401
 def expected(line: str) -> dict[str, int]:
     words = {".": OK, "401": ACCOUNT, "403": NO, "404": HIDDEN}
     row = [words[word] for word in line.split()]
-    return dict(zip(COLUMNS, (*row, row[2]), strict=True))  # a limited token gets as far as a writer
+    return dict(zip(COLUMNS, (*row, row[2]), strict=True))  # the authorizer treats a limited token like a writer
 
 
 # The authorizer's answers. "." admits the request; the handler may still refuse it.
@@ -254,7 +254,7 @@ async def test_git_paths_admit_exactly_the_expected_callers(
 async def test_a_fetch_that_is_held_open_fails_once_its_right_is_revoked(
     service: FakeService, tmp_path: Path, secret: str, repository: str
 ) -> None:
-    """Access is rechecked at the end of the body, which may arrive hours after the headers and would get the current refs."""
+    """Access is rechecked at the end of the body. Otherwise a body that arrives hours late would still get the current refs."""
 
     def body() -> Iterator[bytes]:
         yield pkt(b"command=ls-refs")
@@ -278,7 +278,7 @@ async def test_a_fetch_that_is_held_open_fails_once_its_right_is_revoked(
 
 
 async def test_private_and_absent_repositories_are_indistinguishable(service: FakeService, tmp_path: Path) -> None:
-    """Timing must not differ either, so the node is asked for nothing but the access decision."""
+    """Timing must not differ either, so the API may ask the node only for the access decision."""
     watched = Mock(wraps=service, access=service.access)
     app = app_of(watched, tmp_path)
     for secret in ("", "bob-all"):
@@ -414,7 +414,7 @@ async def test_the_log_has_one_line_when_git_lists_refs(service: FakeService, tm
         ("gqo_", "operator/node-1"),
     ],
 )
-async def test_every_read_names_its_client(service: FakeService, tmp_path: Path, secret: str, client: str) -> None:
+async def test_every_read_is_attributed_to_its_client(service: FakeService, tmp_path: Path, secret: str, client: str) -> None:
     shown = [("Authorization", f"Bearer {secret}")] if secret else []
     for path in ("/repos/acme/open/refs", "/acme/open.git/info/refs?service=git-upload-pack"):
         service.clients.clear()
@@ -479,7 +479,7 @@ async def test_a_node_that_does_not_know_the_rights_is_not_ready(service: FakeSe
 
 
 @pytest.mark.parametrize(("day", "warned"), [(17, False), (18, True), (31, True)])
-async def test_a_push_warns_in_the_last_14_days_of_its_token(
+async def test_a_push_warns_if_its_token_expires_within_14_days(
     service: FakeService, tmp_path: Path, day: int, warned: bool
 ) -> None:
     committed = await service.names.create(RepositoryName("late", "web"), by=Credential(), head=None, key=None)

@@ -140,7 +140,7 @@ async def test_github_api_requests_are_forwarded(site):
     assert [each["name"] for each in (await call(site, "GET", "/api/v3/users/ada/repos")).json] == ["new", "web"]
 
 
-async def test_a_push_fails_over_until_its_body_is_sent_and_never_after(site, monkeypatch):
+async def test_a_push_fails_over_only_before_its_body_is_sent(site, monkeypatch):
     first, second, third = site.voters
     await push(site, [push_body("abandoned")[:-30]], then="hang up")
 
@@ -269,7 +269,7 @@ async def test_a_voter_that_is_catching_up_offers_a_push_the_newest_refs(site):
     assert b"refs/heads/missed" in (await call(site, "GET", f"/{WEB}.git/info/refs?service=git-receive-pack", node=behind)).body
 
 
-async def test_a_signature_is_good_for_one_request_to_one_node(site):
+async def test_a_signature_is_valid_for_only_one_request_to_one_node(site):
     routing, (voter, other, _) = site.cluster[site.outsider].service.routing, site.voters
     context = '{"method": "GET", "scheme": "http", "host": null, "address": "127.0.0.1"}'
 
@@ -289,7 +289,7 @@ async def test_a_signature_is_good_for_one_request_to_one_node(site):
 
 
 @pytest.mark.slow
-async def test_routes_and_roles_hold_through_a_node_without_a_copy(site):
+async def test_access_rules_also_apply_through_a_node_without_a_copy(site):
     async def token(holder, may):
         return (await site.service.edits.create_token(OPERATOR, TokenRequest(holder, may, may, None, False))).secret
 

@@ -98,7 +98,7 @@ KINDS = [
 
 
 @pytest.mark.parametrize(("kind", "told"), KINDS)
-async def test_a_write_counts_as_its_outcome_and_is_logged_with_its_id(front: Front, kind: OutcomeKind, told: str) -> None:
+async def test_a_write_is_counted_by_its_outcome_and_logged_with_its_id(front: Front, kind: OutcomeKind, told: str) -> None:
     front.ends("push", outcome(kind))
     front.ends("delete", outcome(kind))
     with capture_logs() as lines:
@@ -130,7 +130,7 @@ async def test_a_push_counts_as_failed_if_the_pre_receive_hook_cannot_run(tmp_pa
         assert front.told == [("push", "failed")]
 
 
-async def test_a_disconnect_during_a_push_counts_as_left(front: Front) -> None:
+async def test_a_disconnect_during_a_push_is_counted_as_a_client_that_left(front: Front) -> None:
     await front.push(PUSH[:-5], then="hang up")
     assert front.told == [("push", "left")]
 
@@ -195,7 +195,7 @@ async def test_an_interrupted_clone_does_not_count_as_success(front: Front, erro
     assert (answer.status, answer.complete, front.told) == (200, False, [("clone", told)])
 
 
-async def test_a_bug_is_a_failure(front: Front) -> None:
+async def test_an_internal_error_counts_as_a_failure(front: Front) -> None:
     front.node.fails["read"] = ZeroDivisionError()
     assert ((await front.fetch()).status, front.told) == (500, [("clone", "failed")])
 
@@ -252,7 +252,7 @@ async def test_a_flood_of_refusals_is_rate_limited_in_the_log_and_hides_no_failu
     assert sum(line.get("told") == "failed" for line in lines) == 1
 
 
-async def test_an_excess_connection_counts_as_failed_and_garbage_as_refused(front: Front) -> None:
+async def test_an_excess_connection_counts_as_failed_and_garbage_counts_as_refused(front: Front) -> None:
     listener, stop, started = listen("127.0.0.1", 0), asyncio.Event(), asyncio.Event()
     connections = Connections(Limits(connections_max=1, crowded_patience_s=30), front.request_log)
     serving = asyncio.create_task(

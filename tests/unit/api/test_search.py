@@ -15,7 +15,7 @@ FILES = {
 }
 
 
-async def test_search_finds_lines_at_any_revision_and_names_bad_input(tmp_path, capsys):
+async def test_search_finds_lines_at_any_revision_and_explains_bad_input(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         first = await here.create("root/web", FILES)
         await here.commit("root/web", {"a.txt": None})

@@ -21,7 +21,7 @@ ONE, TWO = NodeId("node-1"), NodeId("node-2")
 SAMPLES = {BY_MESSAGE[type(message)].word: message for message in EVERY_KIND if BY_MESSAGE[type(message)] in KINDS}
 
 
-def test_it_is_an_asyncapi_3_document() -> None:
+def test_the_document_is_valid_asyncapi_3() -> None:
     schema = Draft7Validator(json.loads(SCHEMA.read_text()))
     schema.validate(document())
     for broken in ({"asyncapi": "2.0.0"}, {"operations": {"x": {"action": "shout"}}}, {"channels": {"a": {"address": 5}}}):
@@ -53,7 +53,7 @@ def test_every_reference_resolves_and_every_reply_is_on_its_channel() -> None:
             assert all(message["$ref"].startswith(f"{channel}/messages/") for message in side["messages"]), name
 
 
-def test_its_queues_are_those_of_the_definitions() -> None:
+def test_the_documents_queues_match_the_broker_definitions() -> None:
     made = {queue["name"]: queue["arguments"] for queue in definitions([ONE], {"node-1": "x"}, 1000)["queues"]}
     channels = document()["channels"].values()
     told = {each["bindings"]["amqp"]["queue"]["name"]: each["x-arguments"] for each in channels if "x-arguments" in each}
@@ -80,7 +80,7 @@ def test_only_our_headers_and_those_that_rabbitmq_adds_are_allowed() -> None:
                 headers.validate(spoilt)
 
 
-def test_a_dead_letter_may_be_anything() -> None:
+def test_a_dead_letter_may_have_any_payload() -> None:
     assert list(document()["channels"]["deadLetters"]["messages"]) == ["anything"]
     for payload in (None, "bytes", {"v": 2}):
         validator("anything", "payload").validate(payload)

@@ -152,7 +152,7 @@ def test_only_heartbeats_are_accepted_from_an_older_journal_epoch() -> None:
 
 
 def test_an_envelope_carries_the_journal_epoch_at_the_time_of_sealing() -> None:
-    """Whatever a message promises has been written by then, so the write count includes it (M5)."""
+    """Any promise in a message has been written before the envelope is sealed, so the write count includes it (M5)."""
     sender = codec(ONE)
     for writes in (2, 3):
         sender.origins._epochs.epoch = JournalEpoch(1, "journal", 1, "start", writes)  # type: ignore[attr-defined]
@@ -179,7 +179,7 @@ def test_every_field_is_bound_by_the_signature(field: str, value: object) -> Non
     assert reason_of(codec(TWO), changed(data, **{field: value})) == "bad signature"
 
 
-def test_spaces_break_the_signature_since_bytes_are_signed() -> None:
+def test_added_whitespace_breaks_the_signature() -> None:
     assert reason_of(codec(TWO), sealed(QUERY).replace(b'{"repository":', b'{"repository": ')) == "bad signature"
 
 
@@ -189,7 +189,7 @@ def test_a_message_for_another_node_or_cluster_is_refused() -> None:
     assert reason_of(codec(TWO, "other"), data) == "wrong cluster"
 
 
-def test_a_replay_under_another_receiver_is_refused_even_when_the_field_is_rewritten() -> None:
+def test_a_replay_to_another_node_is_refused_even_if_the_receiver_field_is_rewritten() -> None:
     assert reason_of(codec(THREE), changed(sealed(Ping()), receiver="node-3")) == "bad signature"
 
 
@@ -242,7 +242,7 @@ def signed_bytes(before: bytes, by: NodeId = ONE) -> bytes:
 # ---------------------------------------------------------------- malformed envelopes
 
 
-def test_versions_and_kinds_that_are_not_known_are_refused_by_name() -> None:
+def test_unknown_versions_and_kinds_are_refused_with_a_specific_reason() -> None:
     envelope = json.loads(sealed(Ping()))
     assert reason_of(codec(TWO), changed(sealed(Ping()), v=2)) == "wrong version"
     envelope["letters"][0]["kind"] = "gitquorum.ping.v2"
@@ -297,7 +297,7 @@ def test_a_signed_body_still_has_to_be_a_legal_message(body: bytes) -> None:
     assert reason_of(codec(TWO), signed_bytes(changed_body)) in ("bad body", "malformed")
 
 
-def test_oversize_is_refused_by_kind_on_both_sides() -> None:
+def test_sender_and_receiver_both_enforce_the_size_limit_of_each_kind() -> None:
     envelope = json.loads(sealed(Ping()))
     envelope["letters"][0]["body"] = {"pad": "x" * 100_000}
     assert reason_of(codec(TWO), signed(envelope)) == "oversize"
@@ -330,7 +330,7 @@ def test_any_flipped_byte_is_refused(place: int, flip: int) -> None:
 
 @given(st.integers(0, len(SEALED) - 1), st.integers(0, 40))
 @settings(max_examples=200, deadline=None)
-def test_any_piece_cut_out_is_refused(place: int, length: int) -> None:
+def test_an_envelope_with_any_piece_removed_is_refused(place: int, length: int) -> None:
     with pytest.raises(EnvelopeRefused):
         codec(TWO).open(SEALED[:place] + SEALED[place + length + 1 :])
 

@@ -109,10 +109,10 @@ async def test_a_problem_is_reported_with_the_broker_that_caused_it() -> None:
     assert link.user == "a"
 
 
-async def test_a_broker_that_never_answers_the_handshake_is_given_up_every_time(
+async def test_a_handshake_that_is_never_answered_times_out_on_every_attempt(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A paused broker accepts TCP and sends nothing. Our timeout must not race with pika's and trip its assertion."""
+    """A paused broker accepts connections but sends nothing. Our timeout must not race with pika's and trip its assertion."""
     monkeypatch.setattr(connection, "CONNECT_TIMEOUT_S", 1.0)
     monkeypatch.setattr(connection, "HANDSHAKE_TIMEOUT_S", 0.3)
     problems: list[object] = []
@@ -163,7 +163,7 @@ async def test_an_immediate_reset_is_treated_as_a_refusal(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("turns", range(8))
-async def test_a_close_around_the_end_of_the_name_lookup_starts_no_connection(turns, monkeypatch) -> None:
+async def test_closing_just_as_the_name_lookup_ends_starts_no_connection(turns, monkeypatch) -> None:
     loop = asyncio.get_running_loop()
     problems: list[object] = []
     loop.set_exception_handler(lambda _, context: problems.append(context.get("exception")))
@@ -195,7 +195,7 @@ async def silent() -> AsyncIterator[tuple[str, asyncio.Semaphore]]:
 
     async def listen(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(OSError):
-            await reader.read()  # the protocol header, then until EOF
+            await reader.read()  # reads the protocol header, and then waits for EOF
         ended.release()
         writer.close()
 

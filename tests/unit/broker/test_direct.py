@@ -46,7 +46,7 @@ async def test_a_fetch_does_not_wait_for_ever_for_a_connection(monkeypatch: pyte
     peers = HttpPeers(codec(ONE, RINGS), {TWO: f"http://{host}:{port}"})
     try:
         first = peers.download(TWO, Download(REPO, ref, False), stall_s=30.0)
-        got = await anext(first)  # it has the only connection
+        got = await anext(first)  # this download occupies the only connection
         async with asyncio.timeout(10):
             with pytest.raises(PeerUnreachable, match="node-2 cannot be reached"):
                 await anext(peers.download(TWO, Download(REPO, ref, False), stall_s=30.0))
@@ -140,7 +140,7 @@ async def test_a_cancelled_response_carries_no_messages() -> None:
 
 
 @simulated
-async def test_the_oldest_response_ends_when_too_many_wait() -> None:
+async def test_the_oldest_response_ends_when_too_many_responses_are_waiting() -> None:
     transport = await transport_over(Line())
     waiting = [asyncio.create_task(transport.receive(REQUEST)) for _ in range(HELD_MAX + 2)]
     await asyncio.sleep(0.1)

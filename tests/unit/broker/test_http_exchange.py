@@ -21,7 +21,7 @@ OK = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nyes"
 
 
 class Server:
-    """Reads whole requests and answers each with what ``answers`` gives; counts its connections."""
+    """Reads whole requests, responds to each according to ``answers``, and counts the connections."""
 
     def __init__(self, *answers: bytes, then_close: bool = False, wait_s: float = 0.0) -> None:
         self.answers = list(answers)
@@ -94,7 +94,7 @@ async def test_concurrent_exchanges_use_separate_connections_up_to_the_limit() -
     assert (server.connections, len(server.requests)) == (3, 9)
 
 
-async def test_an_idle_connection_is_not_used_when_it_is_old(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_connection_that_was_idle_too_long_is_not_reused(monkeypatch: pytest.MonkeyPatch) -> None:
     server = Server(OK)
     async with peer_of(server) as peer:
         await asyncio.gather(post(peer), post(peer))
@@ -188,7 +188,7 @@ async def test_a_dropped_connection_reports_whether_any_bytes_arrived(sent: byte
     assert dropped.value.silent == silent
 
 
-async def test_when_one_connection_was_dead_the_others_are_not_tried() -> None:
+async def test_one_dead_connection_discards_all_other_idle_connections() -> None:
     """After a peer loses power, a retry would otherwise pick the next dead connection."""
     server = Server(OK, OK, OK, b"", OK, wait_s=0.02)
     async with peer_of(server) as peer:
@@ -212,7 +212,7 @@ async def test_a_refused_connection_is_reported_as_unreachable() -> None:
 
 
 async def test_cancelling_an_exchange_closes_its_connection() -> None:
-    """Otherwise its response would be mistaken for the next one."""
+    """Otherwise the late response would be mistaken for the response to the next request."""
     server = Server(OK.replace(b"yes", b"old"), OK, wait_s=0.1)
     async with peer_of(server, connections_max=1) as peer:
         posting = asyncio.create_task(post(peer))

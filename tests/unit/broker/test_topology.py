@@ -1,4 +1,4 @@
-"""The topology as data: what nodes declare, what definitions.json says, and what a broker user may do."""
+"""The broker topology: what nodes declare, what definitions.json contains, and what a broker user may do."""
 
 import re
 from base64 import b64decode
@@ -57,7 +57,7 @@ def test_definitions_hold_exactly_what_the_nodes_declare(queue_type: QueueType) 
 
 
 @pytest.mark.parametrize("queue_type", ["classic", "quorum"])
-def test_every_queue_is_of_the_kind_asked_for_and_bounded_in_length_bytes_and_age(queue_type: QueueType) -> None:
+def test_every_queue_has_the_requested_type_and_limits_on_length_bytes_and_age(queue_type: QueueType) -> None:
     for queue in definitions(MEMBERS, PASSWORDS, 1000, queue_type=queue_type)["queues"]:
         arguments = queue["arguments"]
         assert arguments["x-queue-type"] == queue_type
@@ -74,7 +74,7 @@ def test_quorum_queues_rely_on_no_defaults_and_inspection_consumes_no_message() 
         assert ("x-dead-letter-strategy" in arguments) == ("x-dead-letter-exchange" in arguments) == (not shelf)
 
 
-def test_users_and_vhost_have_limits_that_the_traffic_fits_in() -> None:
+def test_the_limits_of_users_and_vhost_are_high_enough_for_the_traffic() -> None:
     data = emitted()
     limits = {user["name"]: user["limits"] for user in data["users"]}
     for node in MEMBERS:
@@ -87,13 +87,13 @@ def test_users_and_vhost_have_limits_that_the_traffic_fits_in() -> None:
     assert parameter["value"]["max-queues"] == len(data["queues"]) + SPARE_QUEUES_MAX
 
 
-def test_what_nodes_consume_has_a_dead_letter_exchange() -> None:
+def test_every_queue_that_nodes_consume_has_a_dead_letter_exchange() -> None:
     data = {q["name"]: q["arguments"] for q in emitted()["queues"]}
     for node in MEMBERS:
         assert data[inbox(node)]["x-dead-letter-exchange"] == data[replies(node)]["x-dead-letter-exchange"] == DEAD_EXCHANGE
 
 
-def test_the_length_of_the_inspect_queue_is_a_setting_and_zero_leaves_it_out() -> None:
+def test_the_inspect_queues_length_is_configurable_and_zero_omits_the_queue() -> None:
     (inspect,) = (q for q in definitions(MEMBERS, PASSWORDS, 42)["queues"] if q["name"] == INSPECT_QUEUE)
     assert inspect["arguments"]["x-max-length"] == 42
     without = definitions(MEMBERS, PASSWORDS, 0)
@@ -108,7 +108,7 @@ def matches(binding: str, key: str) -> bool:
     return len(pattern) == len(words) and all(p in ("*", w) for p, w in zip(pattern, words, strict=True))
 
 
-def test_every_message_goes_to_its_receivers_queue_and_to_inspect_and_nowhere_else() -> None:
+def test_every_message_is_routed_only_to_its_receivers_queue_and_the_inspect_queue() -> None:
     topology = for_cluster(MEMBERS, 1000)
     every = (*topology.bindings, *topology.inspect_bindings)
     for sender in MEMBERS:
@@ -136,7 +136,7 @@ def test_a_receiver_without_queues_has_no_inspect_binding_so_mandatory_publishin
     assert not [b for b in every if b.source == EXCHANGE and matches(b.key, key)]
 
 
-def test_a_node_may_do_what_it_declares_and_no_more() -> None:
+def test_a_node_has_permissions_only_for_the_resources_that_it_declares() -> None:
     for node in MEMBERS:
         mine = permissions(node)
         part = for_node(node, 1000)
@@ -155,7 +155,7 @@ def test_a_node_may_do_what_it_declares_and_no_more() -> None:
         assert re.search(mine.read, replies(node))
 
 
-def test_a_dot_in_a_node_id_does_not_stand_for_any_character() -> None:
+def test_a_dot_in_a_node_id_is_not_a_wildcard() -> None:
     assert not re.search(permissions(NodeId("node.2")).read, inbox(NodeId("node-2")))
     assert routing_key(NodeId("a.b"), NodeId("c"), REQUESTS).count(".") == 2
 
@@ -184,14 +184,14 @@ def test_passwords_are_salted_hashes_that_verify() -> None:
     assert not any(secret in str(emitted()) for secret in PASSWORDS.values())
 
 
-def test_only_the_operator_may_look_at_inspect_and_it_may_change_nothing() -> None:
+def test_only_the_operator_may_read_the_inspect_queue_and_it_cannot_change_anything() -> None:
     (entry,) = (p for p in emitted()["permissions"] if p["user"] == OPERATOR)
     assert re.search(entry["read"], INSPECT_QUEUE)
     assert not re.search(entry["read"], inbox(MEMBERS[0]))
     assert entry["configure"] == entry["write"] == "^$"
 
 
-def test_a_member_without_a_password_and_one_named_like_the_operator_are_refused() -> None:
+def test_a_member_is_refused_if_it_has_no_password_or_has_the_operators_name() -> None:
     with pytest.raises(ValueError, match=r"no broker password for node\.2"):
         definitions(MEMBERS, {"node-1": "x", "node-3": "y"}, 10)
     with pytest.raises(ValueError, match="operator"):

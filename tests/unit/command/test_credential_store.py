@@ -78,7 +78,7 @@ def test_a_secret_sent_to_one_node_works_on_no_other(home: Home) -> None:
 
 
 @pytest.mark.parametrize("brought", ["cluster.json", "node.toml"])
-def test_a_folder_that_came_with_a_clone_gets_no_token(
+def test_a_config_folder_inside_a_clone_is_sent_no_token(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], brought: str
 ) -> None:
     """A command run in a hostile clone must not send GITQUORUM_TOKEN to the address in its .gitquorum/node.toml."""
@@ -99,7 +99,7 @@ def test_a_folder_that_came_with_a_clone_gets_no_token(
         assert not hostile.asked
 
 
-def test_a_folder_from_elsewhere_gets_no_secret_of_another_cluster(home: Home, tmp_path: Path) -> None:
+def test_a_foreign_folder_cannot_obtain_another_clusters_secret(home: Home, tmp_path: Path) -> None:
     """A repository can contain a folder with a symbolic link to a key whose path was guessed."""
     bait = Home(tmp_path / "bait")
     bait.make()
@@ -127,14 +127,14 @@ def test_a_token_that_is_invalid_in_a_header_is_reported(home: Home, monkeypatch
     assert refused.value.code is Exit.USAGE
 
 
-def test_what_git_has_stored_for_an_address_is_used_for_that_address(home: Home, tmp_path: Path) -> None:
+def test_a_credential_stored_by_git_is_used_for_its_address(home: Home, tmp_path: Path) -> None:
     (tmp_path / ".gitconfig").write_text("[credential]\n\thelper = store\n")
     (tmp_path / ".git-credentials").write_text("http://bob:gqt_stored@git.example.org\n")
     assert CredentialStore(home).secret(ELSEWHERE) == "gqt_stored"
     assert CredentialStore(home).secret("http://other.example.org") == ""
 
 
-def test_an_open_cluster_is_sent_nothing(tmp_path: Path) -> None:
+def test_an_open_cluster_is_sent_no_secret(tmp_path: Path) -> None:
     home = Home(tmp_path / "state")
     init(home, base_port=4001, access="open")
     assert CredentialStore(home).secret("http://127.0.0.1:4001") == ""
@@ -169,7 +169,7 @@ def test_a_request_carries_the_secret_of_the_active_credential_store(home: Home)
         assert [asked.headers.get("Authorization") for asked in server.asked] == [f"Bearer to {server.url}", None]
 
 
-def test_git_gets_the_secret_where_ps_does_not_show_it(tmp_path: Path) -> None:
+def test_the_secret_is_passed_to_git_without_appearing_in_ps(tmp_path: Path) -> None:
     class Own:
         def secret(self, url: str) -> str:
             return "gqo_secret"
@@ -228,7 +228,7 @@ def test_git_finds_the_token_of_the_first_account_for_every_node(running: Home, 
     assert "gqt_" not in capsys.readouterr().out
 
 
-def test_the_first_account_is_made_once_and_by_an_operator(running: Home) -> None:
+def test_the_first_account_is_created_once_by_an_operator(running: Home) -> None:
     from node.command.local.up import UpOptions, up
 
     wishes = running.load().nodes[0].folder / "wishes"
@@ -252,7 +252,7 @@ def test_an_invalid_login_name_falls_back_to_a_default(tmp_path: Path, monkeypat
         assert up(home, UpOptions(nodes=1, base_port=base_port(1), broker="direct"), Recorder())["account"] == "first"
 
 
-def test_a_lost_token_is_made_again(running: Home) -> None:
+def test_a_lost_token_is_recreated(running: Home) -> None:
     node = running.load().nodes[0]
     before = running.credentials.read_text()
     shell(running)
@@ -262,7 +262,7 @@ def test_a_lost_token_is_made_again(running: Home) -> None:
     assert running.credentials.read_text() != before
 
 
-def test_a_revoked_token_is_made_again(running: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_revoked_token_is_recreated(running: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     before = running.credentials.read_text()
     (running.load().nodes[0].folder / "revoked").write_text(before)
     assert "password=gqt_" in shell(running, fill(running.load().nodes[0].url))
@@ -286,7 +286,7 @@ def test_evaluating_the_environment_twice_changes_nothing(running: Home) -> None
     assert git_credentials.environment(git_credentials.settings(running), once) == once
 
 
-def test_a_cluster_that_is_down_still_gives_an_environment(running: Home) -> None:
+def test_the_environment_is_printed_even_if_the_cluster_is_down(running: Home) -> None:
     from node.command.local.down import down
     from node.command.local.shell import env
 

@@ -1,4 +1,4 @@
-"""Request bodies: decoded, bounded in time and size, whatever the client does."""
+"""Request bodies are decoded, and are limited in time and size whatever the client does."""
 
 import asyncio
 import gzip
@@ -54,18 +54,18 @@ def test_every_encoding_is_decoded_to_the_original_data(data: bytes, size: int, 
     assert asyncio.run(read(body_of(cut_up(packed, size), headers))) == data
 
 
-async def test_a_body_that_goes_beyond_its_bound_is_refused() -> None:
+async def test_a_body_above_the_size_limit_is_refused() -> None:
     with pytest.raises(BodyTooLarge):
         await read(body_of([b"x" * 60, b"x" * 60]), 100)
 
 
-async def test_a_declared_length_beyond_the_bound_is_refused_before_a_byte_is_read() -> None:
+async def test_a_declared_length_above_the_limit_is_refused_before_the_body_is_read() -> None:
     body = body_of([b"x"], {b"content-length": b"101"}, cut="stall")
     with pytest.raises(BodyTooLarge):
         await read(body, 100)
 
 
-async def test_a_bomb_is_refused_by_its_ratio_in_bounded_memory() -> None:
+async def test_a_compression_bomb_is_refused_by_its_ratio_and_uses_bounded_memory() -> None:
     bomb = gzip.compress(bytes(200 * 1024**2))
     pieces = body_of([bomb], {b"content-encoding": b"gzip"}).pieces(1 << 40, "it")
     tracemalloc.start()
@@ -142,6 +142,6 @@ async def test_skipping_a_body_stops_at_its_size_and_time_limits() -> None:
     await body_of([b"x"], cut="hang up").skip(1000, 0.01)
 
 
-def test_a_request_without_a_body_has_ended() -> None:
+def test_a_request_without_a_body_counts_as_fully_read() -> None:
     for headers, ended in (({}, True), ({b"content-length": b"0"}, True), ({b"content-length": b"10"}, False)):
         assert RequestBody(None, headers, CONFIG).ended is ended  # type: ignore[arg-type]

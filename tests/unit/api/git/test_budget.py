@@ -25,7 +25,7 @@ async def test_a_full_budget_refuses_a_large_request_after_a_wait_but_never_a_sm
 
 
 @simulated
-async def test_requests_that_arrive_in_pieces_at_once_do_not_block_each_other() -> None:
+async def test_concurrent_requests_that_arrive_in_pieces_do_not_block_each_other() -> None:
     budget, most_held = Budget(MOST, 100), 0
 
     async def request() -> None:
@@ -42,7 +42,7 @@ async def test_requests_that_arrive_in_pieces_at_once_do_not_block_each_other() 
 
 
 @simulated
-async def test_equal_requests_keep_one_copy_until_the_last_has_ended() -> None:
+async def test_identical_requests_share_one_buffer_until_the_last_of_them_ends() -> None:
     budget = Budget(MOST, 1)
 
     async def gathered(share: Share, size: int) -> bytes:

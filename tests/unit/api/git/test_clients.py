@@ -31,7 +31,7 @@ def filled(server: Server) -> Server:
 PROTOCOLS = ("0", "1", "2")
 
 
-def test_push_is_committed_and_says_so(server: Server) -> None:
+def test_a_push_is_committed_and_reported_as_committed(server: Server) -> None:
     work = server.work()
     ran = server.git("push", "origin", "main", "v1", cwd=work)
     assert "remote: gitquorum: version 2 committed on 1/1 (quorum 1) tx tx-" in ran.err
@@ -48,7 +48,7 @@ def test_the_quarantine_is_removed_soon_after_the_response(server: Server) -> No
         time.sleep(0.01)
 
 
-def test_progress_is_shown_at_a_terminal_only_and_the_outcome_always(server: Server) -> None:
+def test_the_outcome_is_always_shown_but_progress_only_at_a_terminal(server: Server) -> None:
     work = server.work()
     said = {}
     for name, option in (("loud", "--progress"), ("quiet", "--quiet")):
@@ -87,7 +87,7 @@ def test_ls_remote_shows_peeled_tags_and_head(filled: Server, protocol: str) -> 
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_empty_repository_is_cloned_and_its_branch_name_learned(server: Server, protocol: str) -> None:
+def test_cloning_an_empty_repository_sets_its_default_branch(server: Server, protocol: str) -> None:
     server.create("alice/empty", head="refs/heads/trunk")
     ran = server.git("-c", f"protocol.version={protocol}", "clone", server.url("alice/empty"), "empty")
     assert "empty repository" in ran.err
@@ -106,7 +106,7 @@ def test_fetch_brings_only_what_is_new(filled: Server, protocol: str) -> None:
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_shallow_clone_by_depth_and_deepening(filled: Server, protocol: str) -> None:
+def test_a_shallow_clone_by_depth_can_be_deepened(filled: Server, protocol: str) -> None:
     version = ("-c", f"protocol.version={protocol}")
     filled.git(*version, "clone", "--quiet", "--depth=2", filled.url(), "copy")
     copy = filled.folder / "copy"
@@ -118,14 +118,14 @@ def test_shallow_clone_by_depth_and_deepening(filled: Server, protocol: str) -> 
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_shallow_clone_by_date(filled: Server, protocol: str) -> None:
+def test_a_shallow_clone_can_be_limited_by_date(filled: Server, protocol: str) -> None:
     since = "--shallow-since=2026-01-03T12:00:00Z"
     filled.git("-c", f"protocol.version={protocol}", "clone", "--quiet", since, filled.url(), "copy")
     assert filled.git("rev-list", "--count", "HEAD", cwd=filled.folder / "copy").out.strip() == "2"
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_partial_clone_leaves_blobs_and_fetches_them_later(filled: Server, protocol: str) -> None:
+def test_a_partial_clone_omits_blobs_and_fetches_them_later(filled: Server, protocol: str) -> None:
     version = ("-c", f"protocol.version={protocol}")
     filled.git(*version, "clone", "--quiet", "--bare", "--filter=blob:none", filled.url(), "copy")
     copy = filled.folder / "copy"
@@ -134,14 +134,14 @@ def test_partial_clone_leaves_blobs_and_fetches_them_later(filled: Server, proto
     assert filled.git(*version, "cat-file", "-p", "main:file", cwd=copy).out.startswith("commit 4")
 
 
-def test_one_reachable_commit_is_fetched_by_name(filled: Server) -> None:
+def test_a_reachable_commit_can_be_fetched_by_its_id(filled: Server) -> None:
     oid = filled.git("rev-parse", "main~2", cwd=filled.folder / "work").out.strip()
     filled.git("init", "--quiet", "one")
     filled.git("-c", "protocol.version=0", "fetch", "--quiet", filled.url(), oid, cwd=filled.folder / "one")
     assert filled.git("rev-parse", "FETCH_HEAD", cwd=filled.folder / "one").out.strip() == oid
 
 
-def test_push_from_a_shallow_clone(filled: Server) -> None:
+def test_a_shallow_clone_can_push(filled: Server) -> None:
     filled.git("clone", "--quiet", "--depth=1", filled.url(), "copy")
     copy = filled.folder / "copy"
     oid = filled.commit(copy, "from the shallows")
@@ -150,7 +150,7 @@ def test_push_from_a_shallow_clone(filled: Server) -> None:
     assert len(filled.service.asked["push"]["shallow"]) == 1
 
 
-def test_push_in_chunks_when_the_client_buffers_little(server: Server) -> None:
+def test_a_chunked_push_is_accepted(server: Server) -> None:
     work = server.work(commits=1)
     (work / "noise").write_bytes(os.urandom(300_000))
     server.commit(work, "big")
@@ -162,7 +162,7 @@ def test_push_in_chunks_when_the_client_buffers_little(server: Server) -> None:
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_fetch_with_a_gzip_request_body(filled: Server, protocol: str) -> None:
+def test_a_fetch_request_may_be_compressed_with_gzip(filled: Server, protocol: str) -> None:
     filled.git("clone", "--quiet", filled.url(), "copy")
     copy = filled.folder / "copy"
     for number in range(70):
@@ -228,7 +228,7 @@ def test_one_refused_ref_does_not_stop_the_others(filled: Server) -> None:
     assert "refs/replace/1" not in filled.refs()
 
 
-def test_a_push_of_refused_refs_only_starts_nothing(filled: Server) -> None:
+def test_a_push_starts_no_transaction_if_all_its_refs_are_refused(filled: Server) -> None:
     transactions = filled.service.transactions
     oid = filled.commit(filled.folder / "work", "never stored")
     ran = filled.git("push", "origin", "main:refs/changes/1", cwd=filled.folder / "work", ok=False)
@@ -237,7 +237,7 @@ def test_a_push_of_refused_refs_only_starts_nothing(filled: Server) -> None:
     assert filled.git("cat-file", "-e", oid, cwd=filled.service.bare("alice/project"), ok=False).code
 
 
-def test_mirror_push_writes_what_may_be_written(filled: Server) -> None:
+def test_a_mirror_push_writes_the_allowed_refs_and_refuses_the_others(filled: Server) -> None:
     work = filled.folder / "work"
     filled.git("update-ref", "refs/notes/commits", "main", cwd=work)
     ran = filled.git("push", "--mirror", "origin", cwd=work, ok=False)
@@ -266,7 +266,7 @@ def test_the_current_branch_is_not_deleted(filled: Server) -> None:
     assert "[remote rejected] main (deletion of the current branch prohibited)" in ran.err
 
 
-def test_history_is_rewritten_by_force(filled: Server) -> None:
+def test_a_force_push_rewrites_history(filled: Server) -> None:
     work = filled.folder / "work"
     filled.git("reset", "--quiet", "--hard", "main~3", cwd=work)
     oid = filled.commit(work, "another way")
@@ -326,7 +326,7 @@ def test_a_fetch_by_object_id_is_linearizable_although_it_lists_no_refs(filled: 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_git_shows_why_a_read_cannot_be_served(filled: Server, protocol: str) -> None:
-    """This must also work if a later request of the command fails, for which git shows only the status code."""
+    """This must also work if a later request of the command fails, although git then shows only the HTTP status code."""
     why = "an up-to-date read needs 2 of 3 voters; no answer from node-2, node-3"
     filled.service.fails["read"] = ReadUnavailable(why)
     for command in (("ls-remote", filled.url()), ("clone", filled.url(), "copy")):
@@ -413,7 +413,7 @@ def test_a_reader_can_require_a_minimum_version(filled: Server) -> None:
 
 
 def test_a_push_to_a_busy_node_is_refused_early_and_with_a_reason(server: Server) -> None:
-    """The first request gets a status, whose text git shows. Later ones need a report, since git shows only the status code."""
+    """git shows the text of an HTTP error only for its first request, so later requests are refused in the push report."""
     work = server.work()
     why = "64 writes of this repository are running and 128 queued; try again in a second"
     server.service.fails["check"] = Busy(why)

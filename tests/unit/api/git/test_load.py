@@ -1,4 +1,4 @@
-"""Smart HTTP over real sockets: big packs in flat memory, clients that vanish, answers that come before the body's end."""
+"""Smart HTTP over real sockets: large packs in constant memory, clients that vanish, and responses that are sent early."""
 
 import os
 import socket
@@ -115,7 +115,7 @@ def wait_until(condition: object, timeout_s: float = 60) -> None:
         time.sleep(0.01)
 
 
-def test_a_client_that_vanishes_while_sending_leaves_nothing(server: Server) -> None:
+def test_a_client_that_vanishes_while_sending_leaves_no_files_behind(server: Server) -> None:
     pack = b"PACK" + bytes([0, 0, 0, 2, 0, 0, 0, 9]) + bytes(100_000)
     connection = connect(server, push_body([(ZERO, "1" * 40, "refs/heads/x")], pack), 200_000)
     wait_until(server.service.quarantines)

@@ -1,4 +1,4 @@
-"""For a 413, git shows only the status code, so it is sent the limit in the error side-band instead."""
+"""git shows only the status code of a 413, so the node reports the limit in the error side band instead."""
 
 from api.git.pkt import FLUSH_PKT, packets, pkt
 from api.git.smart_http import SmartHttp
@@ -8,7 +8,7 @@ from tests.support.in_process.git_node import git_node
 from tests.support.wire import PUSH_TYPE
 
 
-async def test_an_oversized_list_of_refs_is_refused_with_the_limit(tmp_path):
+async def test_an_oversized_ref_list_is_refused_with_a_message_that_names_the_limit(tmp_path):
     body = b"".join(pkt(f"{ZERO_OID} {'1' * 40} refs/tags/{n}".encode()) for n in range(100)) + FLUSH_PKT
     async with git_node(tmp_path) as node:
         await node.make("alice/project")

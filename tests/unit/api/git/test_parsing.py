@@ -86,7 +86,7 @@ def test_shallow_lines_capabilities_and_options_are_read() -> None:
     assert request.sends_pack
 
 
-def test_deletes_alone_come_without_a_pack() -> None:
+def test_a_push_that_only_deletes_refs_has_no_pack() -> None:
     request, _ = parse(encoded([Command("refs/heads/a", A, ZERO_OID)]))
     assert request
     assert not request.sends_pack
@@ -120,7 +120,7 @@ def test_a_delimiter_packet_is_refused_in_a_push() -> None:
         parse(b"0001")
 
 
-def test_a_command_list_beyond_its_bound_is_refused() -> None:
+def test_a_command_list_above_the_size_limit_is_refused() -> None:
     with pytest.raises(TooManyBytes):
         parse(encoded([Command(f"refs/heads/{n}", A, B) for n in range(100)]), bytes_max=4096)
 
@@ -151,14 +151,14 @@ def test_every_invalid_command_is_refused_with_its_reason() -> None:
     }
 
 
-def test_more_refs_than_a_request_may_carry_are_left_for_the_next_push(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_refs_above_the_limit_per_request_are_left_for_the_next_push(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.write.bad_refs.UPDATES_PER_REQUEST_MAX", 2)
     updates, refused = select([Command(f"refs/tags/{n}", ZERO_OID, A) for n in range(3)], 1)
     assert len(updates) == 2
     assert list(refused) == ["refs/tags/2"]
 
 
-def test_a_report_has_a_line_per_command_and_no_newline_from_a_reason() -> None:
+def test_a_report_has_one_line_per_command_even_if_a_reason_contains_a_newline() -> None:
     commands = (Command("refs/heads/a", A, B), Command("refs/heads/b\udcff", A, B))
     outcome = committed(TxnId("t1"), 42, ((RefName("refs/heads/b\udcff"), "disk\nfull " + "x" * 5000),))
     said = report(commands, outcome, atomic=False, url="")
@@ -227,7 +227,7 @@ def test_an_atomic_push_fails_for_all_refs_when_it_fails_for_one() -> None:
     assert lines_of(outcome, REF, OTHER, atomic=True) == lines
 
 
-def test_the_remark_shows_version_votes_and_quorum_of_a_committed_push() -> None:
+def test_the_message_for_a_committed_push_shows_its_version_votes_and_quorum() -> None:
     assert remark(committed(TxnId("t1"), 42)) == "gitquorum: version 42 committed on 3/3 (quorum 2) tx t1"
     assert remark(Outcome(OutcomeKind.ABORTED, TxnId("t1"))) == ""
 
@@ -251,7 +251,7 @@ def test_well_formed_fetches_are_recognised() -> None:
 
 
 def test_a_client_may_name_its_object_format_before_its_command() -> None:
-    """git 2.30 (Debian 11) does, for fetches."""
+    """git 2.30 (Debian 11) sends fetch requests in this order."""
     old = pkt(b"object-format=sha1") + pkt(b"command=fetch") + pkt(b"agent=git/2.30.2") + b"0001" + pkt(b"done\n") + b"0000"
     assert read_request(old, 2) == read_request(FETCH, 2)
 
@@ -270,7 +270,7 @@ def clone(capabilities: str, *lines: str) -> Objects:
     return asked
 
 
-def test_requests_share_a_key_if_only_the_client_differs() -> None:
+def test_requests_share_a_cache_key_if_they_differ_only_in_the_client() -> None:
     assert fetch("want " + A, "done").same == fetch("want " + A, "done", agent="git/2.47.3").same
     assert clone("ofs-delta agent=git/2.39.5 session-id=7", "done").same == clone("ofs-delta agent=git/2", "done").same
     others = [("want " + B, "done"), ("want " + A,), ("want " + A, "want " + A, "done"), ("want " + A, "ofs-delta", "done")]
@@ -287,7 +287,7 @@ def test_a_crafted_agent_cannot_poison_another_clients_cached_response() -> None
 
 
 def test_a_request_for_fewer_objects_cannot_share_another_requests_key() -> None:
-    """git ignores unknown capabilities, so it does not see a line that is hidden in one."""
+    """git ignores unknown capabilities, so it does not see a request line that is hidden inside a capability."""
     second = pkt(f"want {B}".encode())
     whole = read_request(pkt(f"want {A} ofs-delta\n".encode()) + second + b"0000" + pkt(b"done\n"), 0)
     less = read_request(pkt(f"want {A} ofs-delta{second.decode()}\n".encode()) + b"0000" + pkt(b"done\n"), 0)
@@ -311,7 +311,7 @@ def test_a_request_for_fewer_objects_cannot_share_another_requests_key() -> None
         (clone("side-band-64k"), None),
     ],
 )
-def test_the_opening_that_must_precede_progress_messages_is_known(asked: Objects, opening: bytes | None) -> None:
+def test_each_fetch_knows_which_bytes_must_precede_progress_messages(asked: Objects, opening: bytes | None) -> None:
     assert asked.opening == opening
 
 

@@ -64,7 +64,7 @@ def test_both_readers_agree(data: bytes) -> None:
 @pytest.mark.parametrize(
     "digits", [b"0003", b"fff1", b"ffff", b"00 5", b"+005", b"0x05", b"-001", b"  0a", b"zzzz", b"\xff\xff\xff\xff"]
 )
-def test_a_bad_length_is_refused_before_its_bytes_come(digits: bytes) -> None:
+def test_a_bad_length_is_refused_before_the_payload_arrives(digits: bytes) -> None:
     parser = PktParser(1 << 30)
     parser.feed(digits)
     with pytest.raises(BadPktLine):
@@ -78,7 +78,7 @@ def test_the_longest_line_that_git_allows_is_read() -> None:
     assert parsed([pkt(line)]) == ([line], b"")
 
 
-def test_an_announced_packet_beyond_the_bound_is_refused_before_it_comes() -> None:
+def test_a_packet_above_the_limit_is_refused_before_its_payload_arrives() -> None:
     parser = PktParser(100)
     parser.feed(pkt(b"x" * 50) + b"0060")
     assert parser.next_packet() == b"x" * 50

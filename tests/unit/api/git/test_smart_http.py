@@ -1,4 +1,4 @@
-"""Smart HTTP without a socket: statuses, headers, outcomes, and what garbage costs."""
+"""Smart HTTP without a socket: statuses, headers, outcomes, and the cost of handling garbage."""
 
 import asyncio
 import gzip
@@ -115,7 +115,7 @@ async def test_the_fetch_advertisement_matches_stock_git(
     path = str(service.bare(f"alice/{repository}"))
     # The node uses this setting for its own git processes.
     real = git("-c", "uploadpack.allowSidebandAll=true", "upload-pack", "--http-backend-info-refs", path, env=env)
-    if b" capabilities^{}" in real:  # newer git lists them without refs, to name a hash other than SHA-1; clients accept both
+    if b" capabilities^{}" in real:  # newer git lists capabilities even without refs, to name the hash; clients accept both
         real = b"0000"
     assert answer.body.startswith(b"001e# service=git-upload-pack\n0000")
     assert agentless(answer.body.removeprefix(b"001e# service=git-upload-pack\n0000")) == agentless(real)
@@ -194,7 +194,7 @@ async def test_every_answer_carries_version_digest_and_consistency(app: SmartHtt
         assert answer.headers.get("x-gitquorum-consistency") == consistency
 
 
-async def test_a_refused_read_shows_the_version_this_node_has(app: SmartHttp, service: GitNode) -> None:
+async def test_a_refused_read_shows_the_nodes_current_version(app: SmartHttp, service: GitNode) -> None:
     position = Position(41, digest_of("41"))
     for error, status in ((ReadUnavailable("no majority", position), 503), (RepositoryAbsent("gone", position), 404)):
         service.fails["read"] = error
@@ -248,8 +248,8 @@ async def test_an_invalid_request_is_refused_with_a_problem_document(
 async def test_a_push_gets_no_404_before_the_peers_have_answered(
     app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch, lonely: bool
 ) -> None:
-    """The repository was just created on another node. If the peers answer more slowly than a push normally waits, this node
-    must not fall back on its own knowledge and report the repository as missing."""
+    """The repository was just created on another node. Even if the peers answer later than a push normally waits for them, this
+    node must not fall back on its local state and report the repository as missing."""
 
     async def read(name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
         if consistency is Consistency.LOCAL:
@@ -283,7 +283,7 @@ async def test_a_retryable_error_has_retry_after(
     assert answer.body.decode() == f"{error}\n"
 
 
-async def test_a_busy_upload_pack_is_503_before_anything_was_sent(app: SmartHttp, service: GitNode) -> None:
+async def test_a_busy_upload_pack_gives_503_if_no_data_was_sent_yet(app: SmartHttp, service: GitNode) -> None:
     service.fails["upload_pack"] = Busy("16 fetches are running")
     body = pkt(b"want " + main_of(service).encode() + b" ofs-delta\n") + b"0000" + pkt(b"done\n")
     assert (await ask(app, "POST", UPLOAD, body, [UPLOAD_TYPE])).status == 503
@@ -336,7 +336,7 @@ async def test_a_stall_in_the_middle_of_a_pack_is_408(app: SmartHttp, service: G
     assert (service.transactions, service.quarantines()) == (BEGUN, [])
 
 
-async def test_a_pack_beyond_the_bound_is_413(app: SmartHttp, service: GitNode) -> None:
+async def test_a_pack_above_the_size_limit_is_413(app: SmartHttp, service: GitNode) -> None:
     noise = random.Random(1).randbytes(5_000_000)
     pack = b"PACK" + bytes([0, 0, 0, 2, 0, 0, 0, 1]) + bytes([0xB0, 0xB4, 0x89, 0x13]) + zlib.compress(noise, 0)
     pieces = [push_of(service, "refs/heads/x", pack=b""), *(pack[at : at + 50_000] for at in range(0, len(pack), 50_000))]
@@ -345,7 +345,7 @@ async def test_a_pack_beyond_the_bound_is_413(app: SmartHttp, service: GitNode) 
     assert (service.transactions, service.quarantines()) == (BEGUN, [])
 
 
-async def test_two_hundred_garbage_pushes_are_all_refused_and_cost_nothing(app: SmartHttp, service: GitNode) -> None:
+async def test_two_hundred_garbage_pushes_are_all_refused_cheaply(app: SmartHttp, service: GitNode) -> None:
     chance = random.Random(7)
     bodies = [chance.randbytes(chance.randint(0, 2000)) for _ in range(100)]
     whole = push_of(service, "refs/heads/x", capabilities="report-status push-options", pack=b"")
@@ -512,7 +512,7 @@ async def test_an_atomic_push_with_missing_objects_submits_nothing(app: SmartHtt
     assert service.transactions == BEGUN
 
 
-async def test_one_ref_named_twice_is_refused_and_the_others_go_on(app: SmartHttp, service: GitNode) -> None:
+async def test_a_ref_that_is_named_twice_is_refused_and_the_other_refs_are_updated(app: SmartHttp, service: GitNode) -> None:
     said = bands(await push(app, push_of(service, "refs/heads/x", "refs/heads/y", "refs/heads/x")))[1]
     assert said.count(b"ng refs/heads/x multiple updates for one ref are not allowed\n") == 2
     assert pkt(b"ok refs/heads/y\n") in said
@@ -543,7 +543,7 @@ async def test_a_long_wait_sends_keepalives_and_progress(
 
 async def test_a_client_that_vanishes_after_submission_does_not_cancel_the_push(app: SmartHttp, service: GitNode) -> None:
     async def lost(event: dict[str, Any]) -> None:
-        if event.get("more_body"):  # headers and single-piece responses have no earlier write to wait for
+        if event.get("more_body"):  # do not block on headers, or on a response that is sent in one piece
             await asyncio.Event().wait()  # the client never reads
 
     async def talk(progress: Callable[[str], None]) -> None:
@@ -559,7 +559,7 @@ async def test_a_client_that_vanishes_after_submission_does_not_cancel_the_push(
 # ---------------------------------------------------------------- fetches
 
 
-async def test_a_client_that_hangs_up_ends_its_upload_pack(app: SmartHttp, service: GitNode) -> None:
+async def test_upload_pack_is_stopped_when_its_client_hangs_up(app: SmartHttp, service: GitNode) -> None:
     stuck = asyncio.Event()
 
     async def endless() -> Any:
@@ -593,7 +593,7 @@ async def test_a_client_that_hangs_up_ends_its_upload_pack(app: SmartHttp, servi
     assert service.fetches_closed == 1
 
 
-async def test_a_client_that_does_not_read_is_dropped_and_its_upload_pack_ended(app: SmartHttp, service: GitNode) -> None:
+async def test_a_client_that_does_not_read_is_dropped_and_its_upload_pack_is_stopped(app: SmartHttp, service: GitNode) -> None:
     async def never(event: dict[str, Any]) -> None:
         if event["type"] == "http.response.body":
             await asyncio.Event().wait()

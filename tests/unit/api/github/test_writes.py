@@ -1,4 +1,4 @@
-"""Writes over REST are pushes: bad input moves nothing, rules apply, retries are safe, and unused objects expire."""
+"""Writes over REST behave like pushes: bad input moves no ref, rules apply, retries are safe, and unused objects expire."""
 
 import asyncio
 from dataclasses import replace
@@ -213,4 +213,4 @@ async def test_a_tag_of_the_empty_tree_stores_that_tree(tmp_path):
     async with site(tmp_path, access="open") as here:
         await here.create(WEB)
         await Api(here).create("tags", tag="empty", message="m", type="tree", object=EMPTY_TREE)
-        await Api(here).create("refs", ref="refs/tags/tree", sha=EMPTY_TREE)  # refused unless a pack has it
+        await Api(here).create("refs", ref="refs/tags/tree", sha=EMPTY_TREE)  # refused unless a pack contains the tree

@@ -83,7 +83,7 @@ REQUESTS = [
     ("POST", "locks/verify", {}, 403, 401),
     ("POST", "locks/1/unlock", {}, 403, 401),
 ]
-"""Each request ends with the status for a reader, and for an anonymous client if the repository is public."""
+"""Each entry ends with two expected statuses: for a reader, and for an anonymous client of a public repository."""
 
 
 async def test_every_route_requires_its_right(site: LfsNode) -> None:
@@ -169,7 +169,7 @@ async def test_bad_requests_get_a_status_and_a_message(site: LfsNode) -> None:
     assert (await site.batch("ada", "upload", "acme/other")).json["objects"][0]["error"]["code"] == 507
 
 
-async def test_locks_come_in_pages_and_only_an_admin_breaks_one(site: LfsNode) -> None:
+async def test_locks_are_paginated_and_only_an_admin_can_break_a_lock(site: LfsNode) -> None:
     await site.edit({"acme/web": {"grants": {"bob": "write", "eve": "admin"}}})
     ids = [
         (await site.ask(who, "POST", "locks", {"path": path})).json["lock"]["id"]
@@ -195,7 +195,7 @@ async def test_locks_come_in_pages_and_only_an_admin_breaks_one(site: LfsNode) -
     assert [lock["id"] for lock in (await site.ask("ada", "GET", "locks?path=c")).json["locks"]] == ids[2:]
 
 
-async def test_a_fork_needs_write_on_its_parent_and_is_private(site: LfsNode) -> None:
+async def test_forking_needs_write_access_to_the_parent_and_the_fork_is_private(site: LfsNode) -> None:
     async def fork(who: str, name: str) -> Answer:
         headers = {"Host": "localhost", "Authorization": f"Bearer {site.tokens[who]}"}
         return await ask(site.app, "POST", "/repos", headers=headers, json_body={"repo_id": name, "from": "acme/web"})

@@ -44,7 +44,7 @@ async def test_health_is_200_and_says_degraded_when_a_peer_is_suspected(app: Any
 @pytest.mark.parametrize(
     ("ready", "write_ready", "read", "write"), [(True, True, 200, 200), (True, False, 200, 503), (False, False, 503, 503)]
 )
-async def test_readiness_follows_the_role(
+async def test_readiness_depends_on_the_role_parameter(
     app: Any, service: FakeService, ready: bool, write_ready: bool, read: int, write: int
 ) -> None:
     service.node = replace(service.status.state(), ready=ready, write_ready=write_ready)
@@ -60,7 +60,7 @@ async def test_livez_does_not_depend_on_the_service(app: Any, service: FakeServi
     assert (await ask(app, "GET", "/livez")).json == {"status": "alive"}
 
 
-async def test_the_sampler_renews_its_sample_and_ends_its_task(tmp_path: Path) -> None:
+async def test_the_sampler_refreshes_its_sample_and_stops_cleanly(tmp_path: Path) -> None:
     sampler = Sampler(make_config(tmp_path), interval_s=0.01)
     await sampler.start()
     first = sampler.last

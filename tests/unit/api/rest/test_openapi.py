@@ -21,7 +21,7 @@ def test_the_committed_document_matches_the_code() -> None:
     assert committed.read_text() == openapi.text(bare_app()), "run: python docs/generate_openapi.py"
 
 
-def test_every_public_path_is_there_and_no_internal_one() -> None:
+def test_the_document_lists_all_public_paths_and_no_internal_path() -> None:
     one = "/repos/{owner}/{repo}"
     found = {(method.upper(), path) for path, methods in DOCUMENT["paths"].items() for method in methods}
     assert found == {

@@ -20,7 +20,7 @@ from tests.support.fakes.service import FakeService, make_config
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    """Shares one application between the tests, because building its routes takes longer than most of them."""
+    """Shares one application between the tests, because building its routes takes longer than most tests do."""
     service = FakeService()
     return service, create_app(service, make_config(tmp_path_factory.mktemp("node")))
 
@@ -101,9 +101,7 @@ async def test_a_key_used_with_another_repository_is_422(app: Any, service: Fake
     assert RepoId("alice/other") not in service.registers
 
 
-async def test_a_key_used_with_other_content_is_422_also_on_a_node_that_never_saw_it(
-    service: FakeService, tmp_path: Path
-) -> None:
+async def test_a_key_reused_with_other_content_is_422_even_on_another_node(service: FakeService, tmp_path: Path) -> None:
     await create(create_app(service, make_config(tmp_path)), **{"Idempotency-Key": "k1"})
     other = create_app(service, make_config(tmp_path))
     body = {"repo_id": "alice/project", "head": "refs/heads/trunk"}
@@ -271,7 +269,7 @@ async def test_a_repeated_deletion_with_its_key_gets_the_original_answer(app: An
 
 
 @pytest.mark.parametrize(("fate", "status"), [(OutcomeKind.ABORTED, 503), (OutcomeKind.UNKNOWN, 202)])
-async def test_deletions_have_the_same_outcomes(app: Any, service: FakeService, fate: OutcomeKind, status: int) -> None:
+async def test_a_deletions_status_shows_its_outcome(app: Any, service: FakeService, fate: OutcomeKind, status: int) -> None:
     await create(app)
     service.fate = fate
     assert (await ask(app, "DELETE", "/repos/alice/project")).status == status
@@ -318,7 +316,7 @@ async def test_history_shows_changes_with_their_certificates(app: Any, service: 
     assert rest.json["next"] is None
 
 
-async def test_a_history_page_ends_early_rather_than_list_every_update(app: Any, service: FakeService) -> None:
+async def test_a_history_page_ends_early_if_it_has_too_many_updates(app: Any, service: FakeService) -> None:
     await create(app)
     for batch in range(12):
         updates = [RefUpdate(RefName(f"refs/heads/{batch}/{n}"), ZERO_OID, Oid("ab" * 20)) for n in range(1200)]
@@ -371,7 +369,7 @@ async def test_an_exception_becomes_a_problem_that_does_not_leak_its_text(
     assert "retry-after" in answer.headers
 
 
-async def test_an_answer_from_history_without_votes_counts_the_certificates(service: FakeService, tmp_path: Path) -> None:
+async def test_a_response_rebuilt_from_history_uses_the_certificates_votes(service: FakeService, tmp_path: Path) -> None:
     app = create_app(service, make_config(tmp_path, node_id="node-3"))
     await service.names.create(RepositoryName("a", "b"), by=Credential(), head=None, key="k")
     answer = await create(app, "a/b", **{"Idempotency-Key": "k"})

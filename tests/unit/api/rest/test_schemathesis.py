@@ -78,7 +78,7 @@ OPERATIONS = [f"{method.upper()} {path}" for path, methods in SCHEMA.raw_schema[
 @pytest.mark.xdist_group("openapi")  # each process first scans the application for constants, which takes seconds
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_the_api_conforms_to_its_openapi_document(operation: str) -> None:
-    """With ``SCHEMA.parametrize``, every worker would generate the requests of all operations while it collects."""
+    """``SCHEMA.parametrize`` is not used, because every worker would generate all requests during test collection."""
 
     def check(case: Any) -> None:
         case.call_and_validate(checks=EXPECTED)

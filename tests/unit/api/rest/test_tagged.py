@@ -48,7 +48,7 @@ async def test_a_cached_read_gets_304_with_the_same_headers(app: Any, template: 
 
 
 @pytest.mark.parametrize(("given", "status"), [('"x", W/{}', 304), ("{}", 304), ("*", 304), ('W/"x"', 200), ("", 200)])
-async def test_tags_are_compared_weakly_and_may_come_in_a_list(app: Any, given: str, status: int) -> None:
+async def test_etags_are_compared_weakly_and_may_be_given_as_a_list(app: Any, given: str, status: int) -> None:
     tag = (await ask(app, "GET", REPO)).headers["etag"].removeprefix("W/")
     assert (await ask(app, "GET", REPO, headers={"If-None-Match": given.format(tag)})).status == status
 

@@ -72,7 +72,7 @@ async def test_without_a_majority_no_transaction_is_reported_absent() -> None:
 
 
 @simulated
-async def test_a_grant_that_this_node_has_missed_applies_immediately() -> None:
+async def test_a_grant_applies_immediately_even_on_a_node_that_missed_it() -> None:
     async with InProcessCluster(access="tokens", access_max_age_s=600) as cluster:
         hidden = await furnish(cluster)
         cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}

@@ -1,4 +1,4 @@
-"""A real uvicorn on loopback against raw sockets: framing, sizes, slow and vanishing clients, crowds, draining."""
+"""Tests a real uvicorn on loopback with raw sockets: framing, sizes, slow and vanishing clients, overload, and draining."""
 
 import asyncio
 import contextlib
@@ -104,7 +104,7 @@ FRAMINGS = {
 
 
 @pytest.mark.parametrize("data", FRAMINGS.values(), ids=FRAMINGS.keys())
-async def test_contradictory_framing_is_400_and_closed_and_touches_nothing(server: Server, data: bytes) -> None:
+async def test_contradictory_framing_gets_400_and_a_closed_connection_and_has_no_effect(server: Server, data: bytes) -> None:
     smuggled = b"DELETE /repos/a/b HTTP/1.1\r\nHost: a\r\n\r\n"
     status, received = await server.say(data + smuggled)
     assert status == 400, received
@@ -129,9 +129,9 @@ async def test_well_framed_requests_share_a_connection(server: Server) -> None:
 
 
 async def test_headers_and_body_of_a_response_are_sent_in_one_write(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    """This takes one system call and one packet, and wakes the client once."""
+    """A single write takes one system call and one packet, and wakes the client only once."""
     client = await server.connect()
-    transport = type(client.writer.transport)  # the server's are of the same kind
+    transport = type(client.writer.transport)  # the server's transports have the same type
     plain, alone = transport.write, []
 
     def write(self: Any, data: Any) -> None:
@@ -161,7 +161,7 @@ async def test_a_late_response_does_not_register_a_lost_connection_with_the_loop
     assert not loop.remove_writer(number)
 
 
-async def test_closing_after_a_reset_is_no_error() -> None:
+async def test_closing_after_a_reset_is_not_an_error() -> None:
     """An error would be logged with a traceback, so any client could trigger the Fault alert."""
     loop = asyncio.get_running_loop()
     with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as theirs:
@@ -200,7 +200,7 @@ async def test_headers_are_not_delayed_while_the_application_waits_for_the_clien
         client.writer.close()
 
 
-async def test_an_application_that_fails_after_the_head_ends_the_answer_there(tmp_path: Path) -> None:
+async def test_the_response_ends_after_its_headers_if_the_application_then_fails(tmp_path: Path) -> None:
     async def failing(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
@@ -213,7 +213,7 @@ async def test_an_application_that_fails_after_the_head_ends_the_answer_there(tm
 
 
 @pytest.mark.alone
-async def test_answers_in_pieces_do_not_wait_for_delayed_acknowledgements(tmp_path: Path) -> None:
+async def test_streamed_responses_do_not_wait_for_delayed_acknowledgements(tmp_path: Path) -> None:
     async def pieces(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
@@ -231,7 +231,7 @@ async def test_answers_in_pieces_do_not_wait_for_delayed_acknowledgements(tmp_pa
         client.writer.close()
 
 
-async def test_a_request_in_single_bytes_is_understood(server: Server) -> None:
+async def test_a_request_sent_byte_by_byte_is_parsed(server: Server) -> None:
     client = await server.connect()
     for byte in post(BODY, LENGTH):
         await client.send(bytes([byte]))
@@ -239,7 +239,7 @@ async def test_a_request_in_single_bytes_is_understood(server: Server) -> None:
     client.writer.close()
 
 
-async def test_pipelined_requests_are_answered_once_and_the_connection_closed(server: Server) -> None:
+async def test_only_the_first_pipelined_request_is_answered_before_the_connection_closes(server: Server) -> None:
     one = b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
     status, received = await server.say(one * 10_000)
     assert (status, received.count(b"HTTP/1.1 ")) == (200, 1)
@@ -319,7 +319,7 @@ async def test_a_client_that_goes_on_sending_after_a_refusal_still_gets_the_answ
         await client.send(b"x" * 50_000)
         await asyncio.sleep(0.01)
     client.writer.transport.resume_reading()  # type: ignore[attr-defined]
-    assert (await client.until_closed())[0] == 413  # a reset would have thrown it away unread
+    assert (await client.until_closed())[0] == 413  # a TCP reset would have discarded the unread response
 
 
 async def test_an_oversized_body_is_refused_without_100_continue(server: Server) -> None:
@@ -346,7 +346,7 @@ async def timed(client: Client) -> tuple[int, float]:
     return status, now() - began
 
 
-async def test_headers_that_trickle_are_408(server: Server) -> None:
+async def test_a_client_that_trickles_its_headers_gets_408(server: Server) -> None:
     client = await server.connect()
 
     async def trickle() -> None:
@@ -393,7 +393,7 @@ async def test_a_body_without_progress_is_408(server: Server, every_s: float) ->
     assert server.service.calls == []
 
 
-async def test_an_application_that_does_not_read_yet_does_not_count_against_the_client(tmp_path: Path) -> None:
+async def test_time_before_the_application_reads_does_not_count_against_the_client(tmp_path: Path) -> None:
     async def late(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
@@ -425,7 +425,7 @@ async def test_a_client_that_does_not_read_is_cut_off_and_costs_bounded_memory(t
             return await lifespan(receive, send)
         await send({"type": "http.response.start", "status": 200, "headers": []})
         while not gone.is_set():
-            await asyncio.sleep(0)  # after the cut, send returns at once
+            await asyncio.sleep(0)  # once the connection is closed, send returns immediately
             await send({"type": "http.response.body", "body": b"x" * 65_536, "more_body": True})
             written += 65_536
         ended.set()
@@ -440,11 +440,11 @@ async def test_a_client_that_does_not_read_is_cut_off_and_costs_bounded_memory(t
         before = written
         await asyncio.sleep(0.2)
         assert written == before  # back-pressure blocks the application
-        assert written < 16 * 1024**2  # what the kernel's and our buffers hold
+        assert written < 16 * 1024**2  # at most the capacity of the kernel's buffers and ours
         await asyncio.sleep(2.0)
         gone.set()
         async with asyncio.timeout(5):
-            await ended.wait()  # released by the cut, not by the client
+            await ended.wait()  # ends because the server closes the connection, not the client
         client.writer.transport.abort()
 
 
@@ -509,7 +509,7 @@ class SlowService(FakeService):
         return await super().read(name, consistency)
 
 
-async def test_draining_finishes_what_is_under_way_and_closes_the_idle(tmp_path: Path) -> None:
+async def test_draining_finishes_running_requests_and_closes_idle_connections(tmp_path: Path) -> None:
     service = SlowService()
     app = create_app(service, make_config(tmp_path))
     async with serving(tmp_path, replace(QUICK, keep_alive_s=30, header_timeout_s=30), app=app) as server:
@@ -524,7 +524,7 @@ async def test_draining_finishes_what_is_under_way_and_closes_the_idle(tmp_path:
 
 
 async def test_peers_can_connect_for_as_long_as_a_draining_server_has_a_client(tmp_path: Path) -> None:
-    """The client's request ends only after a peer has connected, as a large push does."""
+    """Like a large push, the client's request can finish only after a peer has connected."""
     begun, fetched = asyncio.Event(), asyncio.Event()
 
     async def app(scope: Any, receive: Any, send: Any) -> None:
@@ -559,7 +559,7 @@ async def test_peers_can_connect_for_as_long_as_a_draining_server_has_a_client(t
     assert (await pushing.until_closed())[0] == 200
 
 
-async def test_an_answer_that_outlasts_the_draining_is_cut_without_a_traceback(
+async def test_a_response_that_outlasts_draining_is_aborted_without_a_traceback(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     begun, ended = asyncio.Event(), asyncio.Event()
@@ -603,7 +603,7 @@ asyncio.run(main())
 """
 
 
-async def test_sigterm_shuts_the_process_down_in_order(tmp_path: Path) -> None:
+async def test_sigterm_shuts_the_process_down_cleanly(tmp_path: Path) -> None:
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-c", PROGRAM, str(tmp_path), stdout=asyncio.subprocess.PIPE, cwd=ROOT
     )
@@ -620,15 +620,15 @@ async def test_sigterm_shuts_the_process_down_in_order(tmp_path: Path) -> None:
             await process.wait()
 
 
-async def test_an_address_in_use_is_an_os_error_for_the_caller(tmp_path: Path) -> None:
+async def test_an_address_in_use_raises_an_os_error(tmp_path: Path) -> None:
     with listen("127.0.0.1", 0) as taken:
         config = make_config(tmp_path, port=taken.getsockname()[1])
         with pytest.raises(OSError, match="in use"):
             await serve(create_app(FakeService(), config), config)
 
 
-async def test_cut_stops_the_server_without_waiting_for_requests(tmp_path: Path) -> None:
-    """``serve`` also returns whether a signal arrived, in which case its caller must not restart it."""
+async def test_setting_the_cut_event_stops_the_server_without_waiting_for_requests(tmp_path: Path) -> None:
+    """``serve`` also returns whether a signal arrived. If one did, the caller must not restart the server."""
 
     async def never(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
@@ -650,7 +650,7 @@ async def test_cut_stops_the_server_without_waiting_for_requests(tmp_path: Path)
         writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
         await asked.wait()
     cut.set()
-    async with asyncio.timeout(5):  # draining would take ten
+    async with asyncio.timeout(5):  # draining would take ten seconds
         assert await task is False
         with contextlib.suppress(ConnectionResetError):
             assert await reader.read() == b""

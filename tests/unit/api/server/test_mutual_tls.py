@@ -1,4 +1,4 @@
-"""Mutual TLS between nodes, on the port that clients use too. Real nodes use it in ``cluster/operations/test_machines.py``."""
+"""Mutual TLS between nodes, on the same port that clients use. ``cluster/operations/test_machines.py`` tests real nodes."""
 
 import asyncio
 import ssl
@@ -77,12 +77,12 @@ def test_a_node_is_accepted_only_while_it_is_listed(nodes):
     assert nodes.connect(nodes.a.client("b"), nodes.b) == "refused"
 
 
-def test_one_node_cannot_answer_for_another(nodes):
+def test_one_node_cannot_impersonate_another(nodes):
     with pytest.raises(ssl.SSLCertVerificationError):
         nodes.connect(nodes.a.client("b"), nodes.c)
 
 
-def test_a_certificate_that_only_names_a_listed_key_is_refused(nodes, monkeypatch):
+def test_a_certificate_with_a_listed_name_but_another_key_is_refused(nodes, monkeypatch):
     name = peer_tls._name(Ed25519PublicKey.from_public_bytes(b64decode(nodes.listed["a"][0])))
     with monkeypatch.context() as patch:
         patch.setattr(peer_tls, "_name", lambda key: name)
@@ -90,7 +90,7 @@ def test_a_certificate_that_only_names_a_listed_key_is_refused(nodes, monkeypatc
     assert nodes.connect(stranger.client("b"), nodes.b) == "refused"
 
 
-def test_the_protocol_name_without_a_certificate_is_refused(nodes):
+def test_a_client_that_offers_the_peer_protocol_without_a_certificate_is_refused(nodes):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.set_alpn_protocols([ALPN])

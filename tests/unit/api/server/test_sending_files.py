@@ -28,7 +28,7 @@ def file(tmp_path: Path) -> Iterator[IO[bytes]]:
 
 
 class Sender:
-    """An application that answers with bytes, the beginning of a file in pieces, and bytes."""
+    """An application whose response consists of some bytes, then the start of a file in several pieces, then more bytes."""
 
     def __init__(self, file: IO[bytes], size: int = len(CONTENT), piece_bytes: int = 256 * 1024) -> None:
         self.file = file
@@ -104,7 +104,7 @@ async def test_a_client_that_stops_reading_is_cut_off_and_the_others_do_not_noti
         await other.send(ASK)
         assert await body(other) == b"first" + CONTENT + b"last"
         other.writer.close()
-        for _ in (other, stuck):  # the kernel's buffers count as progress, so the cut may take several periods
+        for _ in (other, stuck):  # filling the kernel's buffers counts as progress, so this may take several timeouts
             await answers_ended.acquire()
         with pytest.raises(BROKEN_OFF):
             await body(stuck)
@@ -112,7 +112,7 @@ async def test_a_client_that_stops_reading_is_cut_off_and_the_others_do_not_noti
 
 
 async def test_closing_the_file_during_a_response_aborts_the_response(tmp_path: Path, file: IO[bytes]) -> None:
-    """The file that reuses the descriptor number must not be sent."""
+    """If another file reuses the descriptor number, that file must not be sent."""
     async with asyncio.timeout(30), serving(tmp_path, app=Sender(file, piece_bytes=len(CONTENT))) as server:
         client = await slow(server)
         await client.send(ASK)

@@ -17,7 +17,7 @@ from tests.support.values.certificates import certify
 ASK = b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
 
 
-async def test_a_new_certificate_serves_new_connections_and_old_ones_stay(tmp_path: Path) -> None:
+async def test_new_connections_use_a_new_certificate_and_old_connections_stay_open(tmp_path: Path) -> None:
     async with serving(tmp_path, replace(QUICK, keep_alive_s=60), tls=True) as server:
         old = await server.connect()
         await old.send(ASK)

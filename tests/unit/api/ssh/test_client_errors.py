@@ -42,7 +42,7 @@ async def test_too_many_push_options_over_http_are_refused_in_the_report(tmp_pat
         assert LIMIT in answer.body
 
 
-async def test_ssh_clients_read_the_reason(here):
+async def test_ssh_clients_see_the_reason(here):
     want = pkt(f"want {here.tip} multi_ack_detailed filter".encode())
     async with here.connect("ada") as connection:
         for line in MALFORMED:

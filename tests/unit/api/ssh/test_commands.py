@@ -41,7 +41,7 @@ async def test_a_push_ends_with_its_pack_though_the_client_keeps_its_side_open(h
             )
 
 
-async def test_a_push_may_be_silent_before_its_commands_and_its_pack_but_not_within(tmp_path: Path) -> None:
+async def test_a_push_may_pause_before_its_commands_or_pack_but_not_inside_them(tmp_path: Path) -> None:
     """A client may run its hooks or build its pack for a long time, but must not stall within the pack (S6)."""
     async with ssh_site(tmp_path, body_timeout_s=1) as here, here.connect("ada") as connection:
         hook, packing, cut = [await started(connection, "receive-pack") for _ in range(3)]
@@ -56,7 +56,7 @@ async def test_a_push_may_be_silent_before_its_commands_and_its_pack_but_not_wit
 
 
 async def test_a_fetch_that_stays_silent_ends_without_an_error(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    """git may take long to resolve its deltas, and keeps the command open meanwhile (S7)."""
+    """git may need a long time to resolve deltas, and keeps the command open meanwhile (S7)."""
     async with here.connect("ada") as connection:
         process = await started(connection, "upload-pack", env={"GIT_PROTOCOL": "version=2"})
         monkeypatch.setattr(fetch, "SILENT_S", 0.1)
@@ -66,7 +66,7 @@ async def test_a_fetch_that_stays_silent_ends_without_an_error(here: SshSite, mo
 
 
 async def test_v0_negotiation_finds_common_commits_with_few_processes(here: SshSite) -> None:
-    """The client has 5,000 commits of its own on top of what is common, and sends them in about twenty rounds."""
+    """The client has 5,000 commits of its own on top of the common history, and sends their IDs in about twenty rounds."""
     await here.git(*V0, "clone", "--bare", here.url, "copy")
     copy, own = here.folder / "copy", b"commit refs/heads/own\ncommitter A <a@b.c> %d +0000\ndata 1\nx\n"
     git("fast-import", "--quiet", cwd=copy, stdin=b"".join(own % (4_000_000_000 + number) for number in range(5000)))
@@ -111,7 +111,7 @@ async def test_an_archive_prefers_a_tag_to_a_branch_of_the_same_name(here: SshSi
             assert ("later" in archive.getnames()) == (name == "refs/heads/main")
 
 
-async def test_a_key_has_the_rights_of_its_holder_and_its_own_limits(here: SshSite) -> None:
+async def test_a_key_has_its_holders_rights_within_its_own_restrictions(here: SshSite) -> None:
     client = here.site.client(WEB)
     await here.add_key(WEB, "ci", may="read")
     await here.add_key("ada", "old", ends="2020-01-01")
@@ -154,7 +154,7 @@ async def test_a_node_that_stops_finishes_the_push_that_is_under_way(tmp_path: P
 
 
 async def test_a_connection_is_not_idle_while_its_client_still_reads(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The node has written everything, but the last part waits for the client's window."""
+    """The node has written everything, but the last part is still waiting for space in the client's SSH window."""
     tip = await here.site.commit(WEB, {"some": os.urandom(40_000)})
     async with here.connect("ada") as connection:
         process = await started(connection, "upload-pack", window=4096)

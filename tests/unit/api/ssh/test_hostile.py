@@ -134,7 +134,7 @@ async def test_weak_or_costly_algorithms_are_not_offered(here: SshSite) -> None:
         await here.connect(sha1)
 
 
-async def test_an_agent_offers_twenty_keys_and_a_majority_is_asked_once(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_twenty_offered_keys_cause_only_one_majority_query(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     strangers = [asyncssh.generate_private_key("ssh-ed25519") for _ in range(ipc.KEYS_MAX + 1)]
     access, asked, answers = here.site.service.access, [], [True]
 
@@ -177,7 +177,7 @@ async def test_connections_that_never_sign_in_block_no_client(tmp_path: Path, mo
         assert here.listener.load.refused == 2
 
 
-async def test_one_account_cannot_keep_all_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_one_account_cannot_occupy_all_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(listener, "SIGNED_IN_MAX", 3)
     async with ssh_site(tmp_path) as here, AsyncExitStack() as stack:
         await here.site.create("bob/own")
@@ -210,7 +210,7 @@ async def test_a_connection_allows_ten_commands_and_closes_when_idle(here: SshSi
 
 
 async def test_a_client_that_does_not_read_uses_bounded_memory_and_holds_no_fetch_slot(tmp_path: Path) -> None:
-    """The node notices when it disconnects (S10). The client advertises a 2 GB window, as PuTTY does."""
+    """The node must also notice when the client disconnects (S10). The client advertises a 2 GB window, as PuTTY does."""
     async with ssh_site(tmp_path, fetches_max=1, body_timeout_s=600) as here:
         tip = await here.site.commit(WEB, {"large": os.urandom(16 * 1024**2)})
         async with here.connect("ada") as connection:
@@ -241,7 +241,7 @@ async def test_a_crashed_process_ends_only_its_own_connection(here: SshSite) -> 
 
 
 async def test_the_port_is_open_only_while_the_node_serves_and_a_peer_knows_its_keys(here: SshSite) -> None:
-    """Clients must see neither host keys that no peer knows (S8) nor a node that cannot serve them (S9)."""
+    """Clients must not be shown host keys that no peer knows (S8), and must not reach a node that cannot serve them (S9)."""
 
     async def expect(word: str, problem: str = "") -> None:
         await wait_for(
@@ -262,7 +262,7 @@ async def test_the_port_is_open_only_while_the_node_serves_and_a_peer_knows_its_
     assert here.tip in (await here.git("ls-remote", here.url)).out, "with the keys from before"
 
 
-async def test_a_command_ends_with_its_channel_also_while_it_waits(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_closing_a_channel_ends_its_command_even_if_it_is_waiting(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a client could open and close channels, and leave any number of commands running in the node (S10)."""
     waits = asyncio.Event()
 

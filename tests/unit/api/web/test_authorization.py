@@ -101,7 +101,7 @@ async def check(viewer: Visitor, role: str) -> None:
         assert ROLES[role][1] or not re.search(rb"acme/(</span>)?hidden|" + SECRET.encode(), body), (role, path)
 
 
-def test_the_table_has_every_address() -> None:
+def test_the_table_covers_every_url() -> None:
     paths = (*(f"/acme/web{path}" for path in OF_A_REPOSITORY), *OF_THE_SITE)
     met = {found[0] for path in paths if (found := addresses.find("GET", path.partition("?")[0]))}
     assert [each.pattern.pattern for each in addresses.ADDRESSES if each.method == "GET" and each not in met] == []
@@ -124,7 +124,7 @@ async def test_an_expired_or_revoked_session_is_treated_as_anonymous(world: Site
     await asyncio.gather(*(check(world.viewers[role], "stranger") for role in ("reader", "owner", "boss")))
 
 
-async def test_a_browser_is_told_to_drop_a_session_that_has_lost_its_token(world: SiteWithViewers) -> None:
+async def test_a_browser_is_told_to_drop_a_session_whose_token_was_revoked(world: SiteWithViewers) -> None:
     reader = world.viewers["reader"]
     for visitor in (reader, world.here.stranger(), Visitor(reader.app, "of-another-cluster")):
         assert "set-cookie" not in (await visitor.get("/")).headers
@@ -155,7 +155,7 @@ async def test_a_permission_revoked_during_rendering_applies_to_that_page(world:
     assert (await world.viewers["reader"].get("/acme/hidden")).status == 404
 
 
-async def test_a_reused_name_shows_nothing_of_the_deleted_repository(world: SiteWithViewers) -> None:
+async def test_a_reused_name_shows_no_content_of_the_deleted_repository(world: SiteWithViewers) -> None:
     here, boss = world.here, world.viewers["boss"]
     commit = re.search(r"/commit/(\w{40})", (await boss.get("/acme/hidden")).body.decode())[1]  # type: ignore[index]
     paths = [f"/acme/hidden/{page}/{commit}:README.md" for page in ("files", "raw", "raw")]
@@ -195,7 +195,7 @@ async def test_a_partitioned_node_warns_and_later_serves_only_operators(tmp_path
         here.cluster.network.cut = set()
 
 
-async def test_an_open_cluster_says_so_and_checks_the_host(tmp_path: Path) -> None:
+async def test_an_open_cluster_is_labeled_as_open_and_checks_the_host_header(tmp_path: Path) -> None:
     async with site(tmp_path, access="open") as here:
         await here.create("acme/web", {"a": "a\n"})
         assert "Authentication is off: anyone who can reach this port has full access" in await here.stranger().reads(

@@ -72,14 +72,14 @@ async def test_public_archives_need_no_token_within_a_rate_limit(tmp_path, monke
         assert (await ada.get(path)).status == 200
 
 
-async def test_go_finds_the_repository_without_learning_whether_it_exists(tmp_path):
+async def test_go_get_finds_the_url_without_learning_whether_the_repository_exists(tmp_path):
     async with site(tmp_path) as here:
         for package in ("", "/v2", "/raw/sub", "/settings"):
             answer = await ask(here.stranger().app, "GET", f"/{WEB}{package}?go-get=1", headers={"Host": HOST})
             assert f'name="go-import" content="{HOST}/{WEB} git http://{HOST}/{WEB}.git"' in answer.body.decode()
 
 
-async def test_an_owner_may_be_named_like_the_path_of_public_url(tmp_path):
+async def test_an_owners_name_may_equal_the_path_prefix_of_public_url(tmp_path):
     async with site(tmp_path, public_url=f"http://{HOST}/ada") as here:
         ada = await here.account("ada")
         await here.create(WEB, {"a": "1"})

@@ -138,7 +138,7 @@ async def test_the_url_of_an_unknown_outcome_resolves_without_a_record(here: Web
     assert "Give both repo and base" in await ada.reads(f"{ABSENT}?repo=ada/web&base=x", 422)
 
 
-async def test_without_a_majority_a_push_says_who_was_missing(tmp_path: Path) -> None:
+async def test_without_a_majority_the_push_page_lists_the_missing_nodes(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, C), prepare_timeout_s=2.0) as here:
         await here.account("ada")
         await here.create("ada/Web", {"a": "1"})
@@ -162,7 +162,7 @@ async def test_a_node_that_cannot_read_its_history_still_shows_the_nodes(
     assert "cannot list them now: bob/x" in await root.reads("/-/cluster")
 
 
-async def test_admins_see_all_webhooks_without_the_path_of_their_address(tmp_path: Path) -> None:
+async def test_admins_see_all_webhooks_but_not_their_url_paths(tmp_path: Path) -> None:
     async with site(tmp_path, hook_targets=("https://ci.example.org",)) as here:
         ada, root = await here.account("ada"), await here.account("root", admin=True)
         await here.service.hooks.add(Credential.of(ada.token), "ci", "https://ci.example.org/secret", ["ada/*"])
@@ -175,7 +175,7 @@ async def test_the_refresh_interval_grows_with_the_number_of_viewers(here: WebSi
     assert [here.service.overview.pause_s() for _ in range(50)][19::10] == [2, 3, 4, 5]
 
 
-async def test_a_first_push_that_sets_the_default_branch_names_it_once(here: WebSite) -> None:
+async def test_a_first_push_that_sets_the_default_branch_shows_the_branch_once(here: WebSite) -> None:
     ada = await here.account("ada")
     await here.create("ada/Web")
     await here.commit("ada/Web", {"a": "1"}, branch="master")

@@ -38,7 +38,7 @@ async def html(you: Visitor, path: str) -> str:
     return answer.body.decode()
 
 
-async def test_the_front_page_has_files_their_last_changes_and_the_readme(here: WebSite, you: Visitor) -> None:
+async def test_the_front_page_shows_files_their_last_changes_and_the_readme(here: WebSite, you: Visitor) -> None:
     await here.create(WEB)
     assert "git push -u origin HEAD:main" in await you.reads(f"/{WEB}")
     await here.commit(WEB, {"README.md": "# Shop\nHello", "z/a.py": "1", "z/b.py": "1", "a": "1"}, "First")
@@ -100,7 +100,7 @@ async def test_familiar_urls_redirect_to_the_right_page(here: WebSite, you: Visi
     assert (await you.get("/health")).json["ready"], "REST stays REST for a browser"
 
 
-async def test_repositories_are_listed_with_the_last_pushed_first(here: WebSite, you: Visitor) -> None:
+async def test_the_most_recently_pushed_repository_is_listed_first(here: WebSite, you: Visitor) -> None:
     for number in range(52):
         await here.create(f"acme/r{number}")
     await here.commit("acme/r0", {"a": "1"})
@@ -149,7 +149,7 @@ async def test_a_readme_runs_no_script_and_loads_nothing_external(here: WebSite,
     assert "unsafe" not in policy
 
 
-async def test_hostile_names_are_shown_as_they_are_and_their_files_can_be_reached(here: WebSite, you: Visitor) -> None:
+async def test_hostile_names_are_shown_literally_and_their_files_can_be_opened(here: WebSite, you: Visitor) -> None:
     names = [
         "<b>&\"'.txt",
         "a\u202egnp.exe",
@@ -210,7 +210,7 @@ async def test_each_kind_of_file_is_shown_or_explained(here: WebSite, you: Visit
     assert "was not uploaded here" in await you.reads(f"/{WEB}/raw/main:big", 404), "a pointer is not the file"
 
 
-async def test_a_raw_file_is_an_image_text_or_a_download_and_never_a_page(here: WebSite, you: Visitor) -> None:
+async def test_a_raw_file_is_served_as_image_text_or_download_but_never_as_html(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"a.html": "<script>", "a.svg": "<svg/>", "a.js": "x", 'a"ü.bin': b"\0"})
     kinds = {
         "a.html": "text/plain",
@@ -225,8 +225,8 @@ async def test_a_raw_file_is_an_image_text_or_a_download_and_never_a_page(here: 
     assert headers["content-disposition"] == "attachment; filename=\"a__.bin\"; filename*=UTF-8''a%22%C3%BC.bin"
 
 
-async def test_a_file_that_pygments_never_finishes_is_plain_text_and_pushes_go_on(here: WebSite, you: Visitor) -> None:
-    await here.create(WEB, {"slow.html": "<!--" * 100_000})  # the lexer scans to the end of the file for each one
+async def test_a_file_that_hangs_pygments_is_plain_text_and_blocks_no_push(here: WebSite, you: Visitor) -> None:
+    await here.create(WEB, {"slow.html": "<!--" * 100_000})  # for each "<!--", the lexer scans to the end of the file
     page, longest_s = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.html")), 0.0
     await here.commit(WEB, {"b": "1"})
     while not page.done():
@@ -253,7 +253,7 @@ async def test_a_commit_shows_message_parents_refs_and_a_diff(here: WebSite, you
     assert "3 files" in await you.reads(f"/{WEB}/commit/{first}")
 
 
-async def test_a_patch_applies_and_an_archive_has_the_tree(here: WebSite, you: Visitor, tmp_path: Path) -> None:
+async def test_a_patch_can_be_applied_and_an_archive_contains_the_tree(here: WebSite, you: Visitor, tmp_path: Path) -> None:
     first = await here.create(WEB, {"a": "1\n"})
     second = await here.commit(WEB, {"a": "2\n", "src/b": b"\0"})
     git("clone", "--quiet", str(here.client(WEB)), str(work := tmp_path / "work"))
@@ -267,7 +267,7 @@ async def test_a_patch_applies_and_an_archive_has_the_tree(here: WebSite, you: V
     assert zipfile.ZipFile(io.BytesIO((await you.get(f"/{WEB}/archive/main.zip")).body)).read("web-main/a") == b"2\n"
 
 
-async def test_compare_log_and_refs_follow_each_push(here: WebSite, you: Visitor) -> None:
+async def test_the_compare_log_and_refs_pages_reflect_each_push(here: WebSite, you: Visitor) -> None:
     first = await here.create(WEB, {"a": "1\n"})
     await here.commit(WEB, {"b": "1\n"}, "On topic", "topic", onto=first)
     assert "topic is 1 commit ahead of main Swap" in await you.reads(f"/{WEB}/compare/topic")
@@ -287,7 +287,7 @@ async def test_compare_log_and_refs_follow_each_push(here: WebSite, you: Visitor
     assert "n0" not in await you.reads(f"/{WEB}/log/main:a")
 
 
-async def test_find_lists_names_and_then_lines_and_blame_names_each_lines_commit(here: WebSite, you: Visitor) -> None:
+async def test_find_lists_file_names_before_lines_and_blame_shows_each_lines_commit(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"pkt/a.py": "one\nread(PKT)\n", "src/pkt.py": "x\n", "bin": b"pkt\0"})
     await here.commit(WEB, {"pkt/a.py": "eins\nread(PKT)\n"}, "German")
     assert re.search(r"src/pkt.py ?pkt/a.py Lines pkt/a.py 2read\(PKT\)$", await you.reads(f"/{WEB}/find/main:?q=pkt"))

@@ -39,7 +39,7 @@ async def test_markdown_keeps_its_first_heading_and_its_anchors(here):
     assert re.findall('href="([^"]*)"', prose) == ["#md-own", "#md-fn1", "#md-fnref1"]
 
 
-async def test_restructured_text_is_rendered_and_includes_no_file(here, tmp_path):
+async def test_restructured_text_is_rendered_but_cannot_include_files(here, tmp_path):
     (local := tmp_path / "local.svg").write_text("<svg>PRIVATE</svg>")
     blocks = (
         "Title\n=====\nSee Title_, ``x`` and :class:`Y`.",
@@ -82,7 +82,7 @@ async def test_legacy_encodings_are_readable_on_every_page(here):
         assert message in await html(here, path)
 
 
-async def test_the_front_page_names_the_tip_even_if_it_changed_no_file(here):
+async def test_the_front_page_shows_the_tip_commit_even_if_it_changed_no_file(here):
     await here.create(WEB, {"a": "1"})
     assert f"/commit/{await here.commit(WEB, {})}" in await html(here)
 

@@ -1,4 +1,4 @@
-"""Every form that changes state: sent cross-origin, sent twice, racing with another change, and with a stolen cookie."""
+"""Tests every form that changes state: sent cross-origin, sent twice, racing another change, and with a stolen cookie."""
 
 import asyncio
 import re
@@ -182,7 +182,7 @@ async def test_a_new_token_works_and_is_shown_once(world: SignedInSite) -> None:
     assert not reader.cookie
 
 
-async def test_a_refused_form_comes_back_with_what_was_typed(world: SignedInSite) -> None:
+async def test_a_refused_form_is_shown_again_with_the_users_input(world: SignedInSite) -> None:
     before = await world.versions()
     for path, fields, typed, said in (
         ("/-/new", NEW, {"name": '"><b>'}, "must be 1 to 64 letters"),
@@ -204,7 +204,7 @@ async def test_a_refused_form_comes_back_with_what_was_typed(world: SignedInSite
     assert await world.versions() == before
 
 
-async def test_an_old_form_does_not_claim_a_repository_that_was_deleted(world: SignedInSite) -> None:
+async def test_a_resubmitted_form_does_not_report_a_deleted_repository_as_created(world: SignedInSite) -> None:
     await world.ada.post("/-/new", NEW)
     await world.site.service.names.delete(RepositoryName.parse("ada/shop"), by=OPERATOR, key=None)
     answer = await world.ada.post("/-/new", NEW)

@@ -55,7 +55,7 @@ async def test_content_that_git_cannot_display_is_not_a_node_error(tmp_path: Pat
 
 
 async def test_search_terms_are_never_compared_with_private_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise a term repeated a thousand times would take longer if a private name contained it."""
+    """Otherwise timing would leak names: a term repeated a thousand times would take longer if a private name contained it."""
     compared: list[str] = []
     readable = repositories._readable
 
@@ -90,7 +90,7 @@ async def test_a_patch_of_a_tree_bomb_is_refused(tmp_path: Path) -> None:
 
 
 async def test_a_download_that_does_not_start_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A client's disconnect is only detected on a write."""
+    """The timeout is needed because a client's disconnect is only detected on a write."""
 
     async def silent(*_: object, **__: object) -> AsyncIterator[bytes]:
         await asyncio.sleep(3)

@@ -28,7 +28,7 @@ async def test_a_key_is_added_after_confirming_the_token_then_listed_and_removed
             assert "SHA256:" not in await ada.reads(page)
 
 
-async def test_a_token_that_may_only_write_adds_no_key(tmp_path: Path) -> None:
+async def test_a_write_token_cannot_add_a_key(tmp_path: Path) -> None:
     async with site(tmp_path, ssh_port=3021) as made:
         ada = await made.account("ada", may="write")
         fields = {"do": "key", "name": "desk", "key": public_line(), "sure": "1", "token": ada.token}

@@ -1,4 +1,4 @@
-"""No link is dead: in a repository with odd names and kinds of files, and under a path behind nginx."""
+"""There are no dead links, even in a repository with unusual names and file types, or under a path prefix behind nginx."""
 
 import asyncio
 import os

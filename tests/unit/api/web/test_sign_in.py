@@ -37,7 +37,7 @@ async def test_a_session_works_on_every_node_and_ends_with_its_token(tmp_path: P
         assert not await signed_in(elsewhere)
 
 
-async def test_the_cookie_is_for_pages_only_and_no_script_reads_it(here: WebSite) -> None:
+async def test_the_cookie_is_valid_only_for_pages_and_hidden_from_scripts(here: WebSite) -> None:
     ada = await here.account("ada", admin=True)
     await here.create("ada/secret")
     given = (await here.stranger().post("/-/sign-in", {"token": ada.token})).headers["set-cookie"]
@@ -94,7 +94,7 @@ async def test_an_operator_secret_is_valid_for_a_minute_and_only_for_the_web_ui(
     assert (await ask(here.apps[A], "GET", "/access", headers={"Authorization": f"Bearer {word(here)}"})).status == 401
 
 
-async def test_an_expired_or_altered_cookie_is_anonymous(here: WebSite) -> None:
+async def test_an_expired_or_altered_cookie_is_treated_as_anonymous(here: WebSite) -> None:
     signer = here.cluster.signers[A]
     for by, lasts_s in ((Credential("a" * 64), 30 * 86400), (Credential(operator=A), 3600)):
         cookie = sessions.begin(by, "gitquorum", A, 1000, signer.sign)

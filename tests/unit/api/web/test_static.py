@@ -48,7 +48,7 @@ def test_the_stylesheet_and_the_script_stay_short(name: str, most: int) -> None:
     assert len((FOLDER / name).read_text().splitlines()) <= most
 
 
-async def test_a_first_visit_is_three_requests_and_the_icon_in_40_kb(tmp_path: Path) -> None:
+async def test_a_first_visit_loads_three_files_and_the_icon_within_40_kb(tmp_path: Path) -> None:
     """Measured on a front page with this project's README."""
     async with site(tmp_path) as here:
         ada = await here.account("ada")

@@ -1,4 +1,4 @@
-"""``gitquorum user``, ``group``, ``token``, ``repo grant`` and ``access``, checked by the product's own rules for edits."""
+"""Tests ``gitquorum user``, ``group``, ``token``, ``repo grant`` and ``access`` against the real rules for edits."""
 
 import json
 from collections.abc import Iterator
@@ -142,7 +142,7 @@ def test_removal_asks_for_confirmation_and_the_name_is_never_reused(node: Access
         users.add(node.url, "bob", Recorder(), admin=False)
 
 
-def test_the_list_has_states_tokens_and_groups_of_all_pages(node: AccessNode, capsys: Capture) -> None:
+def test_the_user_list_shows_states_tokens_and_groups_from_all_pages(node: AccessNode, capsys: Capture) -> None:
     users.disable(node.url, "bob", Recorder(as_json=True))
     capsys.readouterr()
     users.show_list(node.url, Output())
@@ -230,7 +230,7 @@ def test_a_caller_without_a_token_must_name_the_holder(node: AccessNode) -> None
         whose(node.url, "ada", "alice/project")
 
 
-def test_a_taken_name_is_replaced_only_on_request_and_with_the_same_rights(node: AccessNode) -> None:
+def test_an_existing_token_is_replaced_only_on_request_and_keeps_its_rights(node: AccessNode) -> None:
     bob = Holder("bob")
     with refused(Exit.FAILED, "to replace it: gitquorum token rotate read --user bob"):
         tokens.create(node.url, bob, "read", Recorder(), may="all", days=None)
@@ -278,7 +278,7 @@ def test_a_revocation_that_was_aborted_says_that_the_token_still_works(node: Acc
         tokens.revoke(node.url, Holder("bob"), "read", Recorder())
 
 
-def test_revoking_all_tokens_revokes_those_of_the_caller_last(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_revoking_all_tokens_revokes_the_callers_tokens_last(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(records, "CHANGED_MAX", 1)
     monkeypatch.setattr(Secrets, "secret", Secrets.own)
     tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
@@ -287,7 +287,7 @@ def test_revoking_all_tokens_revokes_those_of_the_caller_last(node: AccessNode, 
     assert not node.snapshot.tokens
 
 
-def test_a_token_that_is_made_while_all_are_revoked_is_named(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_token_created_during_a_mass_revocation_is_reported(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """Holders that already had a token must be checked too."""
 
     def made_meanwhile(url: str, portion: dict[str, Any], failed: str, *, check_with: str) -> None:
@@ -299,7 +299,7 @@ def test_a_token_that_is_made_while_all_are_revoked_is_named(node: AccessNode, m
         tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
 
 
-def test_a_weak_token_is_not_told_that_its_account_does_not_exist(node: AccessNode) -> None:
+def test_a_restricted_token_is_not_wrongly_told_that_its_account_is_missing(node: AccessNode) -> None:
     node.answer("GET /access?limit=1000", 200, {"records": {}, "next": None})
     node.answer("GET /whoami", 200, {"name": "bob/write", "account": "bob"})
     with refused(Exit.FAILED, "the token bob/write may only revoke itself: .*--may all"):
@@ -309,7 +309,7 @@ def test_a_weak_token_is_not_told_that_its_account_does_not_exist(node: AccessNo
 # ---------------------------------------------------------------- repositories
 
 
-def test_a_grant_prints_nothing_and_show_lists_its_reason(node: AccessNode, capsys: Capture) -> None:
+def test_granting_prints_nothing_and_the_grant_is_listed_with_its_reason(node: AccessNode, capsys: Capture) -> None:
     settings.grant(node.url, "Alice/Project", "bob", "admin", Output())
     assert capsys.readouterr().out == ""
     settings.show(node.url, "alice/project", Output())
@@ -323,7 +323,7 @@ def test_a_grant_prints_nothing_and_show_lists_its_reason(node: AccessNode, caps
     assert "grants" not in node.record("alice/project")
 
 
-def test_edit_changes_only_the_given_settings_and_the_default_branch_first(node: AccessNode) -> None:
+def test_edit_sets_the_default_branch_first_and_changes_only_the_given_settings(node: AccessNode) -> None:
     node.answer("PATCH /repos/alice/project", 200, {"version": 3})
     settings.edit(node.url, "alice/project", Recorder(), {"public": True, "about": None, "archived": None}, "develop")
     patches = [(each.path, json.loads(each.body)) for each in node.asked]
@@ -361,7 +361,7 @@ def test_a_job_is_admitted_by_issuer_and_subject_and_its_claims_are_replaced(nod
     assert "jobs" not in node.record(name)
 
 
-def test_a_withdrawal_that_has_less_effect_than_expected_says_so(node: AccessNode) -> None:
+def test_a_revocation_warns_if_it_has_less_effect_than_expected(node: AccessNode) -> None:
     output = Recorder()
     settings.grant(node.url, "carol/old", "bbo", "none", output)
     groups.set_member(node.url, "acme", "bbo", "none", output)
@@ -386,7 +386,7 @@ def test_a_withdrawal_that_has_less_effect_than_expected_says_so(node: AccessNod
         ("release/*", False, []),
     ],
 )
-def test_a_rule_that_still_refuses_is_named(node: AccessNode, pattern: str, off: bool, said: list[str]) -> None:
+def test_another_rule_that_still_applies_is_reported(node: AccessNode, pattern: str, off: bool, said: list[str]) -> None:
     node.answer("GET /repos/alice/project", 200, {"head": "refs/heads/main"})
     output = Recorder()
     settings.protect(node.url, "alice/project", pattern, output, push=(), force=() if off else ["write"], off=off)
@@ -396,7 +396,7 @@ def test_a_rule_that_still_refuses_is_named(node: AccessNode, pattern: str, off:
 # ---------------------------------------------------------------- the access log
 
 
-def test_the_log_says_in_words_what_changed(node: AccessNode, capsys: Capture) -> None:
+def test_the_log_describes_each_change_in_words(node: AccessNode, capsys: Capture) -> None:
     def change(record: str, before: Any, after: Any, problem: str = "") -> dict[str, Any]:
         at, actor = "2027-06-01T08:15:30.123000Z", "ada/laptop"
         return {"at": at, "actor": actor, "record": record, "before": before, "after": after, "problem": problem}
@@ -454,7 +454,7 @@ def test_an_import_restores_what_was_exported(node: AccessNode, capsys: Capture,
     assert node.record("eve") == {"kind": "removed"}
 
 
-def test_an_older_file_disables_users_and_skips_what_no_longer_exists(
+def test_importing_an_older_file_disables_users_and_skips_missing_names(
     node: AccessNode, capsys: Capture, tmp_path: Path
 ) -> None:
     """This happens after restoring a backup. One missing repository must not keep users from being disabled."""
@@ -516,7 +516,7 @@ def test_export_requires_access_to_all_records(node: AccessNode) -> None:
 
 
 @pytest.mark.slow
-def test_many_records_are_sent_in_an_order_that_can_be_written(node: AccessNode, tmp_path: Path) -> None:
+def test_a_large_import_is_sent_in_batches_in_dependency_order(node: AccessNode, tmp_path: Path) -> None:
     people: dict[str, Any] = {f"p{number}": {"kind": "user"} for number in range(2000)}
     wanted = {"alice/project": {"grants": dict.fromkeys(people, "read")}, "all-of-us": group(**dict.fromkeys(people, "read"))}
     (tmp_path / "file").write_text(json.dumps({**wanted, **people, "ada": user("ada", admin=True)}))

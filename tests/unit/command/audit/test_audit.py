@@ -125,7 +125,7 @@ def test_every_change_is_shown_with_who_made_it_and_where(recorded: Recorded, di
     assert "sha256" not in json.dumps(said)
 
 
-def test_only_what_is_asked_for_is_shown(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+def test_only_entries_that_match_the_filters_are_shown(recorded: Recorded, disk: Path, capsys: Capture) -> None:
     def whats(**wanted: Any) -> list[str]:
         return [each["what"] for each in lines(recorded, disk, capsys, **wanted)]
 
@@ -187,7 +187,7 @@ def test_a_change_that_was_downloaded_late_is_shown_after_its_base(recorded: Rec
     assert lines(recorded, disk, capsys) == before
 
 
-def test_a_copy_of_another_change_hides_no_gap(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+def test_a_duplicated_change_cannot_hide_a_gap_in_history(recorded: Recorded, disk: Path, capsys: Capture) -> None:
     with closing(sqlite3.connect(disk / ".journal" / "journal.sqlite")) as db:  # the same rows, without constraints
         db.executescript("CREATE TABLE new AS SELECT * FROM history; DROP TABLE history; ALTER TABLE new RENAME TO history")
     edit(disk, f"DELETE FROM history WHERE {PUSH}")
@@ -203,7 +203,7 @@ def test_a_change_without_a_certificate_is_proven_by_the_next_one(recorded: Reco
     assert run(recorded, disk, Text()) == 1
 
 
-def test_voters_outside_the_member_list_prove_nothing_unless_named(recorded: Recorded, disk: Path) -> None:
+def test_a_voter_set_other_than_the_members_is_trusted_only_if_given(recorded: Recorded, disk: Path) -> None:
     """Otherwise the owner of a machine could let their node decide alone."""
     fewer = recorded.config.model_copy(update={"members": recorded.config.members[:2]})
     with copied(disk) as db:

@@ -1,4 +1,4 @@
-"""``gitquorum audit`` on a founder whose ``members`` setting lacks a later node, after handovers and a rename."""
+"""``gitquorum audit`` after handovers and a rename, on a founding node whose ``members`` setting lacks a node added later."""
 
 import asyncio
 import json
@@ -74,7 +74,7 @@ def test_new_voters_count_only_after_a_proven_handover(recorded, tmp_path, capsy
 
 
 @pytest.mark.parametrize(("first", "joined", "proven"), [(0, False, True), (2, True, True), (2, False, False)])
-def test_only_a_node_that_joined_takes_keys_from_the_audited_disk(recorded, tmp_path, first, joined, proven):
+def test_only_a_node_that_joined_later_trusts_keys_from_the_audited_disk(recorded, tmp_path, first, joined, proven):
     asyncio.run(keep(recorded.entries, tmp_path))
     config = Config(**{**dict(recorded.joined), "members": recorded.joined.members[first:], "existing_cluster": joined})
     proofs = proofs_for(config, recorded.nodes)

@@ -62,7 +62,7 @@ def test_a_folder_with_other_files_is_left_alone(tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["thesis"]
 
 
-def test_a_backup_excludes_every_other_command(tmp_path: Path) -> None:
+def test_a_running_backup_locks_out_every_other_command(tmp_path: Path) -> None:
     with writing(tmp_path) as folder:
         add(folder, snapshot())
         for other in (writing, reading):
@@ -109,7 +109,7 @@ def test_every_changed_byte_of_a_backup_is_noticed(tmp_path: Path) -> None:
                 folder.backup(1)
 
 
-def test_right_checksums_do_not_prove_a_snapshot(tmp_path: Path) -> None:
+def test_a_forged_snapshot_is_refused_despite_correct_checksums(tmp_path: Path) -> None:
     good = snapshot()
     edited = replace(good, register=replace(good.register, name="acme/WEB"))
     with writing(tmp_path) as folder:

@@ -25,7 +25,7 @@ def node(tmp_path_factory):
         yield node
 
 
-def test_an_access_record_is_refused_with_the_reason(node):
+def test_an_access_record_for_an_old_name_is_refused_with_the_reason(node):
     answer = request(node.url, "PATCH", "/access", body={"ada/etc.": {"public": True}})
     assert answer.status == 422, answer
     assert "ends in a dot" in answer.body["detail"]

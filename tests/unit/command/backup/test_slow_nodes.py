@@ -40,7 +40,7 @@ async def test_a_node_without_the_last_certificate_fetches_it_from_a_peer() -> N
         await snapshots.proof(register)
 
 
-async def test_a_pack_that_cannot_be_read_ends_early_so_that_other_repositories_are_saved() -> None:
+async def test_an_unreadable_pack_ends_its_stream_so_that_other_repositories_are_still_saved() -> None:
     parts: Any = Mock()
     parts.store.inline.return_value = ()
     parts.journal.inline_pack = AsyncMock(return_value=None)

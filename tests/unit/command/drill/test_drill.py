@@ -58,7 +58,7 @@ def test_a_report_gives_the_outcome_of_a_push_and_a_truncated_one_is_unknown(bod
     assert meaning(body)[0] is fate
 
 
-def test_a_commit_comes_with_a_pack_that_holds_it() -> None:
+def test_a_generated_commit_is_contained_in_its_pack() -> None:
     first, _ = commit(ZERO, "one\n")
     second, pack = commit(first, "two\n")
     assert first != second
@@ -118,7 +118,7 @@ def test_a_lane_builds_on_acknowledged_pushes_and_changes_branch_after_an_unknow
 
 @dataclass
 class Scene:
-    """What the fake cluster answers."""
+    """The responses of the fake cluster."""
 
     log: list[str] = field(default_factory=list)
     fates: dict[str, Fate] = field(default_factory=dict)
@@ -189,7 +189,7 @@ def test_a_round_in_which_all_goes_well_passes(scene: Scene) -> None:
     assert shown["in_doubt"] == []
 
 
-def test_pushes_that_fail_through_the_others_fail_the_round_and_are_explained(scene: Scene) -> None:
+def test_failed_pushes_through_healthy_nodes_fail_the_round_and_are_explained(scene: Scene) -> None:
     class Worse(Told):
         def begin(self) -> None:
             super().begin()
@@ -207,7 +207,7 @@ def test_pushes_that_fail_through_the_others_fail_the_round_and_are_explained(sc
     ("change", "problem"),
     [({"versions": {"node-1": 3}}, "was not current"), ({"equal": False}, "the replicas are not equal")],
 )
-def test_a_node_that_does_not_come_back_or_differs_fails_the_round(scene: Scene, change: dict[str, Any], problem: str) -> None:
+def test_a_round_fails_if_the_node_stays_down_or_has_diverged(scene: Scene, change: dict[str, Any], problem: str) -> None:
     for name, value in change.items():
         setattr(scene, name, value)
     seen = go(scene)
@@ -283,7 +283,7 @@ def test_a_push_is_settled_by_history_or_by_its_transaction(monkeypatch: pytest.
     assert [doubt.outcome for doubt in doubts.all()] == ["committed", "aborted", ""]
 
 
-def test_a_dead_nodes_push_is_settled_when_no_later_version_can_have_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_dead_nodes_push_is_settled_once_no_later_version_can_contain_it(monkeypatch: pytest.MonkeyPatch) -> None:
     ledger = Ledger(monkeypatch)
     for forgotten, expected in (("n", "never committed"), ("", "")):
         ledger.version = 5
@@ -298,7 +298,7 @@ def test_a_dead_nodes_push_is_settled_when_no_later_version_can_have_it(monkeypa
         assert doubts.all()[0].outcome == expected
 
 
-def test_a_push_in_no_history_counts_as_never_committed_only_if_all_replicas_are_equal(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_push_counts_as_never_committed_only_if_all_replicas_are_equal(monkeypatch: pytest.MonkeyPatch) -> None:
     Ledger(monkeypatch)
     for equal, expected in ((True, "never committed"), (False, "")):
         doubts = Doubts(OTHERS, "a/b")
@@ -327,7 +327,7 @@ def test_no_fault_is_injected_into_a_remote_or_unreachable_node() -> None:
     assert "does not answer" in why_not("partition", target)
 
 
-def test_a_fault_that_is_not_possible_is_left_out_and_refused_when_it_was_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_impossible_fault_is_skipped_by_default_and_refused_if_requested(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(drill, "why_not", lambda kind, target: "no token" if kind == "partition" else "")
     assert drill._possible(OTHERS, ()) == (["kill", "pause"], {"partition": "no token"})
     with pytest.raises(CommandError, match="no partition: no token"):
@@ -371,13 +371,13 @@ def test_a_drill_needs_three_nodes_and_a_confirmation(monkeypatch: pytest.Monkey
         drill.drill(Home(Path("/nonexistent/drill")), (*OTHERS, *OTHERS), drill.Plan(), Recorder(), lambda question: False)
 
 
-def test_one_drill_at_a_time(tmp_path: Path) -> None:
+def test_only_one_drill_runs_at_a_time(tmp_path: Path) -> None:
     home = Home(tmp_path)
     with drill._alone(home), pytest.raises(CommandError, match="another drill"), drill._alone(home):
         pass
 
 
-def test_interrupts_wait_while_something_is_undone() -> None:
+def test_interrupts_are_deferred_during_cleanup() -> None:
     steps = []
 
     def undo() -> None:
@@ -403,7 +403,7 @@ def test_interrupts_wait_while_something_is_undone() -> None:
     assert signal.getsignal(signal.SIGHUP) is before
 
 
-def test_ctrl_c_while_a_fault_is_undone_waits_until_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ctrl_c_is_deferred_until_the_fault_is_undone(monkeypatch: pytest.MonkeyPatch) -> None:
     """Runs the whole drill: a second Ctrl-C must not interrupt the restart of the killed node."""
     undone: list[str] = []
 

@@ -41,7 +41,7 @@ def source_of(node: Server, name: str) -> Path:
     return path
 
 
-def test_branches_tags_notes_and_default_branch_come_in_one_change(node: Server) -> None:
+def test_branches_tags_notes_and_default_branch_are_imported_in_one_change(node: Server) -> None:
     path = source_of(node, "source")
     result = import_(address(node), str(path), "team/web", Recorder())
     wanted = {
@@ -67,7 +67,7 @@ def test_refs_above_the_request_limit_are_imported_in_several_changes(node: Serv
     assert written[-2:] == ["refs/heads/develop", "refs/heads/topic"]
 
 
-def test_the_default_branch_stays_though_another_one_sorts_before_it(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_default_branch_is_kept_even_if_another_branch_sorts_first(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "sorted")
     node.git("branch", "a-feature", cwd=path)
     monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
@@ -138,7 +138,7 @@ def test_a_failed_download_leaves_no_repository(node: Server, monkeypatch: pytes
     assert get(address(node), "/repos/team/half").status == 404
 
 
-def test_a_refused_push_says_why_and_leaves_nothing(node: Server) -> None:
+def test_a_refused_push_is_explained_and_leaves_no_repository(node: Server) -> None:
     """An old repository may have trees that git refuses today."""
     path = node.work("old")
     blob = node.git("rev-parse", "HEAD:file", cwd=path).out.strip()
@@ -152,7 +152,7 @@ def test_a_refused_push_says_why_and_leaves_nothing(node: Server) -> None:
     assert get(address(node), "/repos/team/old").status == 404
 
 
-def test_what_somebody_else_pushed_meanwhile_is_not_deleted(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_repository_is_not_deleted_if_somebody_else_pushed_meanwhile(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "raced")
 
     def overtaken(*arguments: Any) -> Any:
@@ -191,7 +191,7 @@ def test_an_unknown_outcome_is_awaited_and_an_aborted_batch_is_retried_in_halves
     assert node.refs("team/patient") == node.refs("team/first")
 
 
-def test_without_a_quorum_an_import_gives_up_and_leaves_nothing(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_quorum_an_import_gives_up_and_leaves_no_repository(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "alone")
 
     def push(*_: Any) -> None:
@@ -274,7 +274,7 @@ def test_an_invalid_ref_name_is_refused_before_the_download_or_skipped(node, nam
     assert set(node.refs(f"team/{name}")) == {"refs/heads/main", "refs/tags/v1"}
 
 
-def test_shallow_and_sha256_sources_are_refused_by_name(node):
+def test_shallow_and_sha256_sources_are_refused_with_a_specific_reason(node):
     node.git("clone", "--depth=1", node.work("deep").as_uri(), "shallow")
     node.git("init", "--object-format=sha256", "sha256")
     node.commit(node.folder / "sha256", "one")
@@ -291,7 +291,7 @@ def test_a_pack_above_the_limit_is_not_uploaded(tmp_path):
         assert not any("receive-pack" in each["path"] for each in small.requests)
 
 
-def test_a_static_web_server_is_a_source(node):
+def test_a_repository_can_be_imported_from_a_static_web_server(node):
     path = node.work("static")
     node.git("update-server-info", cwd=path)
 

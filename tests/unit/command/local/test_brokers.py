@@ -29,7 +29,7 @@ def cluster(home: Home) -> Cluster:
 
 @pytest.fixture
 def greeting() -> Iterator[tuple[int, list[bytes]]]:
-    """A port that greets like an AMQP broker; it serves until the test ends."""
+    """Yields a port that responds like an AMQP broker until the test ends."""
     seen: list[bytes] = []
     with socket.create_server(("127.0.0.1", 0)) as listener:
 
@@ -85,7 +85,7 @@ def test_a_broker_that_does_not_start_is_skipped_with_a_message(
     assert output.said[-2].startswith("rabbitmq-server was not ready within 60 s; looking for another broker")
 
 
-def test_a_broker_asked_for_by_name_is_not_replaced_by_another(
+def test_an_explicitly_requested_broker_is_not_replaced_by_another(
     home: Home, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rabbitmq_at(monkeypatch, RabbitmqRefused("rabbitmq-server is not installed"))
@@ -96,7 +96,7 @@ def test_a_broker_asked_for_by_name_is_not_replaced_by_another(
         brokers.choose(home, cluster, "docker", Recorder())
 
 
-def test_a_cluster_starts_without_the_broker_that_it_has_used_before(home, cluster):
+def test_a_cluster_starts_even_if_its_previous_broker_is_unreachable(home, cluster):
     (port,) = sockets.free_ports(1)
     url = f"amqp://a:b@127.0.0.1:{port}/"
     cluster, output = home.save_broker(cluster, BrokerChoice("url", url, port)), Recorder()
@@ -112,7 +112,7 @@ def test_without_any_broker_the_direct_transport_is_used(home: Home, cluster: Cl
     assert Config.from_file(cluster.nodes[0].config).transport == "direct"
 
 
-def test_a_given_url_is_given_to_every_node(home: Home, cluster: Cluster, greeting: tuple[int, list[bytes]]) -> None:
+def test_a_broker_url_is_passed_to_every_node(home: Home, cluster: Cluster, greeting: tuple[int, list[bytes]]) -> None:
     port, seen = greeting
     url = f"amqp://app:secret@127.0.0.1:{port}/team"
     chosen = brokers.choose(home, cluster, url, Recorder())
@@ -123,7 +123,7 @@ def test_a_given_url_is_given_to_every_node(home: Home, cluster: Cluster, greeti
     assert seen[0] == b"AMQP\x00\x00\x09\x01"
 
 
-def test_all_brokers_of_a_cluster_are_passed_on_and_one_that_answers_is_enough(
+def test_all_broker_addresses_are_passed_on_and_only_one_must_be_reachable(
     home: Home, cluster: Cluster, greeting: tuple[int, list[bytes]]
 ) -> None:
     dead = sockets.free_ports(1)[0]
@@ -140,7 +140,7 @@ def test_a_url_whose_user_is_a_nodes_name_is_refused(home: Home, cluster: Cluste
         brokers.choose(home, cluster, f"amqp://node-1:x@127.0.0.1:{greeting[0]}/", Recorder())
 
 
-def test_a_url_without_a_broker_behind_it_is_unavailable(home: Home, cluster: Cluster) -> None:
+def test_a_url_with_no_running_broker_is_reported_as_unavailable(home: Home, cluster: Cluster) -> None:
     port = sockets.free_ports(1)[0]
     with pytest.raises(CommandError, match=f"no AMQP broker answers at 127.0.0.1:{port}") as refused:
         brokers.choose(home, cluster, f"amqp://a:b@127.0.0.1:{port}/", Recorder())

@@ -51,7 +51,7 @@ def test_every_node_can_verify_every_other_and_log_in_to_the_broker(project: Pat
         Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
 
 
-def test_no_secret_is_in_env_and_only_the_owner_reads_the_others(project: Path) -> None:
+def test_the_env_file_has_no_secret_and_only_the_owner_can_read_secret_files(project: Path) -> None:
     made(project)
     words = json.loads((project / FOLDER / "passwords.json").read_text()).values()
     assert not any(word in (project / ".env").read_text() for word in words)
@@ -64,7 +64,7 @@ def test_no_secret_is_in_env_and_only_the_owner_reads_the_others(project: Path) 
 
 
 @pytest.mark.parametrize(("caller", "reader"), [(0, IMAGE_UID), (4711, 4711)])
-def test_the_nodes_run_as_whoever_may_read_the_keys_and_never_as_root(
+def test_the_nodes_run_as_the_owner_of_the_keys_and_never_as_root(
     project: Path, monkeypatch: pytest.MonkeyPatch, caller: int, reader: int
 ) -> None:
     given: dict[str, int] = {}
@@ -187,7 +187,7 @@ def test_a_lost_secret_is_not_regenerated_while_files_derived_from_it_exist(proj
     assert everything(project) == before
 
 
-def test_an_existing_env_keeps_every_line_and_gains_the_missing_ones(project: Path) -> None:
+def test_an_existing_env_file_keeps_its_lines_and_gains_the_missing_ones(project: Path) -> None:
     own = "# mine\nGITQUORUM_PORT_2=9002\nexport OTHER='x y'\nRABBITMQ_IMAGE=mine"
     (project / ".env").write_text(own)
     made(project, images={"RABBITMQ_IMAGE": "theirs", "BASE_IMAGE": "local/python"})
@@ -213,7 +213,7 @@ def test_a_broker_cluster_has_quorum_queues_and_nodes_know_all_its_brokers(proje
     assert configs(project)[0].queue_type == "quorum", "it stays what it is without being told again"
 
 
-def test_one_broker_does_not_become_three_unnoticed(project: Path) -> None:
+def test_switching_from_one_broker_to_a_broker_cluster_is_refused(project: Path) -> None:
     made(project)
     before = everything(project)
     with pytest.raises(CommandError, match=r"made for a single broker; docs/containers\.md"):
@@ -238,7 +238,7 @@ def test_invalid_options_are_a_usage_error(project: Path, bad: dict[str, object]
     assert not (project / FOLDER).exists()
 
 
-def test_the_command_says_what_comes_next(
+def test_the_command_prints_the_next_steps(
     project: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The command works in the current folder, regardless of where a local cluster is."""

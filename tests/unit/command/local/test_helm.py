@@ -52,7 +52,7 @@ def public_key(path):
     return public_text(read_private(Path("git-helm", path)))
 
 
-def test_the_pod_of_a_removed_node_gets_a_new_name_and_key_once(capsys):
+def test_the_pod_of_a_removed_node_gets_a_new_name_and_key_only_once(capsys):
     init("dev/git", "--nodes", "4")
     change_values(replicaCount=3)
     first = json.loads(VALUES.read_text())["publicKeys"]
@@ -72,7 +72,7 @@ def test_the_pod_of_a_removed_node_gets_a_new_name_and_key_once(capsys):
 
 @pytest.mark.parametrize("removed", [[], ["git-1"]])
 def test_an_interrupted_run_is_finished_by_the_next_one(removed):
-    """Without ``removed`` it is the first run. With it, the release also grows."""
+    """Without ``removed``, the interrupted run is the first one. With ``removed``, it is a later run that also adds nodes."""
     former = {}
 
     def prepare(_):
@@ -127,7 +127,7 @@ def test_the_updater_restarts_no_ready_pod_while_another_is_down(pods, restarted
     assert getattr(updater["next_to_restart"](listed), "name", None) == restarted
 
 
-def test_a_pod_has_as_long_to_stop_as_a_systemd_service():
+def test_a_pod_has_the_same_stop_timeout_as_the_systemd_service():
     template = (CHART / "templates/statefulset.yaml").read_text()
     grace, pause = (int(re.search(pattern, template)[1]) for pattern in (r"GracePeriodSeconds: (\d+)", r'sleep, "(\d+)"'))
     assert grace - pause >= int(re.search(r"TimeoutStopSec=(\d+)", UNIT)[1])

@@ -31,7 +31,7 @@ def test_every_node_can_verify_every_other(home: Home) -> None:
         assert not any(ring.verify(NodeId("node-9"), b"prepare", signature) for ring in rings)
 
 
-def test_the_configuration_says_where_everything_is(home: Home) -> None:
+def test_the_configuration_contains_all_paths_and_addresses(home: Home) -> None:
     node = init(home, nodes=2, base_port=4001, name="berlin").nodes[1]
     config = Config.from_file(node.config)
     assert (config.node_id, config.port, config.cluster, config.transport) == ("node-2", 4002, "berlin", "direct")
@@ -92,7 +92,7 @@ def test_a_damaged_cluster_file_gives_a_clear_error(home: Home) -> None:
         home.load()
 
 
-def test_two_commands_at_once_wait_for_each_other(home: Home) -> None:
+def test_concurrent_commands_run_one_after_the_other(home: Home) -> None:
     init(home)
     with home.locked(), pytest.raises(CommandError, match="another gitquorum command") as refused, home.locked(wait_s=0.2):
         raise AssertionError("both hold the lock")

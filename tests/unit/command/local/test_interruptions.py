@@ -1,4 +1,4 @@
-"""Commands that make or delete a cluster's files are killed at each step, and run again."""
+"""Commands that create or delete a cluster's files are killed at each step, and then run again."""
 
 import json
 import os
@@ -39,7 +39,7 @@ def clear(folder):
 
 
 def check_keys(folders):
-    """Each node's configuration names its key, and all have the same shared keys."""
+    """Checks that each node's configuration lists the node's own key, and that all nodes have the same shared keys."""
     for folder in folders:
         config = Config.from_file(folder / "node.toml")
         (me,) = (member for member in config.members if member.id == config.node_id)
@@ -53,7 +53,7 @@ def modes(folder):
 
 
 @pytest.mark.parametrize("force", [False, True])
-def test_init_is_finished_by_the_next_one(home, force):
+def test_an_interrupted_init_is_finished_by_the_next_run(home, force):
     def prepare(_):
         clear(home.folder)
         if force:
@@ -67,7 +67,7 @@ def test_init_is_finished_by_the_next_one(home, force):
         assert not home.unfinished.exists()
 
 
-def test_nodes_whose_cluster_file_is_lost_are_not_taken_for_an_unfinished_init(home):
+def test_a_lost_cluster_file_is_not_mistaken_for_an_unfinished_init(home):
     key = init(home).nodes[0].key
     home.file.unlink()
     with pytest.raises(CommandError, match="already has a cluster"):
@@ -75,7 +75,7 @@ def test_nodes_whose_cluster_file_is_lost_are_not_taken_for_an_unfinished_init(h
     assert key.exists()
 
 
-def test_a_purge_leaves_no_half_of_a_cluster_and_is_finished_by_the_next_one(home):
+def test_an_interrupted_purge_leaves_no_partial_cluster_and_is_finished_by_the_next_run(home):
     def prepare(_):
         for_prometheus(home, init(home, nodes=2, regions={"us": 1, "eu": 1}))
         link.configure(home, 10, None)
@@ -88,7 +88,7 @@ def test_a_purge_leaves_no_half_of_a_cluster_and_is_finished_by_the_next_one(hom
 
 
 @pytest.mark.slow
-def test_init_for_compose_is_finished_by_the_next_one(home):
+def test_an_interrupted_init_for_compose_is_finished_by_the_next_run(home):
     project = home.folder
 
     def prepare(_):
@@ -108,7 +108,7 @@ def test_init_for_compose_is_finished_by_the_next_one(home):
         check_keys(Home(project / FOLDER).node_folders)
 
 
-def test_a_growth_uses_the_folder_that_a_killed_one_has_begun(home, monkeypatch):
+def test_adding_a_node_reuses_the_folder_of_an_interrupted_attempt(home, monkeypatch):
     def prepare(_):
         clear(home.folder)
         for_prometheus(home, init(home, nodes=1))
@@ -125,7 +125,7 @@ def test_a_growth_uses_the_folder_that_a_killed_one_has_begun(home, monkeypatch)
         assert "node-2" in (home.folder / "prometheus.yml").read_text()
 
 
-def test_a_growth_spares_a_folder_that_has_data(home):
+def test_adding_a_node_skips_a_folder_that_contains_data(home):
     cluster = init(home, nodes=1)
     (home.folder / "node-2" / "data" / ".journal").mkdir(parents=True)
     assert [place.id for place in grow.new_nodes(home, cluster, 2)] == ["node-3"]
@@ -153,7 +153,7 @@ def test_a_node_is_found_although_its_pid_was_never_recorded(home):
 
 
 @pytest.mark.slow
-def test_the_first_up_is_finished_by_the_next_one(home):
+def test_an_interrupted_first_up_is_finished_by_the_next_run(home):
     options = UpOptions(nodes=1, base_port=base_port(1), broker="direct", admin="ada")
 
     def run(_=None):
@@ -166,7 +166,7 @@ def test_the_first_up_is_finished_by_the_next_one(home):
         assert (home.folder / "rules.yml").exists()
 
 
-def test_down_stops_a_broker_that_a_killed_up_has_not_recorded(home, monkeypatch):
+def test_down_stops_a_broker_that_an_interrupted_up_did_not_record(home, monkeypatch):
     stopped = []
     init(home)
     home.broker_folder.mkdir()
@@ -176,7 +176,7 @@ def test_down_stops_a_broker_that_a_killed_up_has_not_recorded(home, monkeypatch
     assert stopped == [home.broker_folder]
 
 
-def test_node_join_is_finished_by_the_next_one_with_the_same_key(home, monkeypatch):
+def test_an_interrupted_node_join_is_finished_by_the_next_run_with_the_same_key(home, monkeypatch):
     key = Ed25519PrivateKey.generate()
     invitation, joined = InvitationText("node-2", "http://127.0.0.1:1", (public_text(key),)), set()
 

@@ -51,7 +51,7 @@ def test_options_have_defaults_and_units():
         ({"delay": "80ms"}, "need a cluster with regions"),
     ],
 )
-def test_a_wrong_option_is_explained_and_makes_no_file(tmp_path, options, words):
+def test_a_wrong_option_is_explained_and_no_file_is_created(tmp_path, options, words):
     with pytest.raises(CommandError, match=words) as raised:
         up(Home(tmp_path / "new"), UpOptions(**options), Recorder())
     assert raised.value.code is Exit.USAGE
@@ -95,7 +95,7 @@ def test_the_link_process_forwards_traffic_and_handles_cuts_until_down(home):
     assert not home.folder.exists()
 
 
-def test_a_port_in_use_is_named(home):
+def test_a_port_in_use_is_reported(home):
     cluster = home.load()
     address = (regions.link_host(cluster, "eu"), cluster.nodes[0].port)
     with socket.create_server(address), pytest.raises(CommandError, match=f"the link process exited: .*in use.*{address[1]}"):

@@ -1,4 +1,4 @@
-"""``gitquorum init --url``: each folder is a whole node, and nothing is overwritten."""
+"""``gitquorum init --url`` writes a complete folder for each node, and overwrites nothing."""
 
 import errno
 import os
@@ -49,7 +49,7 @@ def test_each_machine_gets_a_node_that_the_others_know(tmp_path: Path) -> None:
         assert stat.S_IMODE(config.private_key.parent.stat().st_mode) == 0o700
 
 
-def test_the_unit_starts_the_node_where_the_page_has_it_copied() -> None:
+def test_the_systemd_unit_uses_the_paths_from_the_deployment_guide() -> None:
     assert init(*URLS) == Exit.OK
     unit = Path("git1.example.org/gitquorum.service").read_text()
     page = (Path(command.__file__).parents[1] / "docs" / "deployment.md").read_text()
@@ -92,7 +92,7 @@ def test_a_command_starts_in_a_directory_that_its_user_cannot_enter(monkeypatch:
     assert command.main(["node", "join", "gqi_invalid"]) == Exit.USAGE
 
 
-def test_doctor_finds_a_unit_that_the_services_user_can_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_doctor_warns_if_the_service_user_can_change_the_unit_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def found(folder: str = machines.NODE_FOLDER) -> list[str]:
         return [check.state for check in installed_unit(Path(folder))]
 
@@ -125,7 +125,7 @@ def test_doctor_finds_a_unit_that_the_services_user_can_change(tmp_path: Path, m
         (("git1.example.org",), "is not an http:// or https:// URL"),
     ],
 )
-def test_urls_that_do_not_fit_are_refused(capsys: pytest.CaptureFixture[str], urls: tuple[str, ...], said: str) -> None:
+def test_unsuitable_urls_are_refused(capsys: pytest.CaptureFixture[str], urls: tuple[str, ...], said: str) -> None:
     assert init(*urls) == Exit.USAGE
     assert said in capsys.readouterr().err
     assert not list(Path().iterdir())

@@ -25,7 +25,7 @@ def remember(node: ClusterNode, pid: int, created_at: float) -> None:
     node.process.write_text(json.dumps({"pid": pid, "created_at": created_at}))
 
 
-def test_a_reused_pid_is_not_taken_for_the_node(node: ClusterNode) -> None:
+def test_a_reused_pid_is_not_mistaken_for_the_node(node: ClusterNode) -> None:
     """Uses the test process itself: its pid and start time match, but its command line lacks the node's configuration."""
     remember(node, os.getpid(), psutil.Process().create_time())
     assert processes.running(node) is None
@@ -49,7 +49,7 @@ def test_a_process_with_the_right_command_line_but_another_start_time_is_not_the
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"pid": "x"}', '{"pid": 1}'])
-def test_a_damaged_process_file_means_not_running(node: ClusterNode, text: str) -> None:
+def test_a_node_with_a_damaged_process_file_counts_as_not_running(node: ClusterNode, text: str) -> None:
     node.process.write_text(text)
     assert processes.running(node) is None
 

@@ -67,7 +67,7 @@ async def stays_silent(waiting):
         await asyncio.wait_for(waiting, SILENCE_S)
 
 
-async def test_a_new_connection_costs_two_round_trips_and_keeps_the_order(line):
+async def test_a_new_connection_costs_two_round_trips_and_delivers_bytes_in_order(line):
     line.there.delay_s = line.back.delay_s = 0.05
     sent, began = os.urandom(1_000_000), time.monotonic()
     reader, writer = await line.connect()
@@ -87,7 +87,7 @@ async def test_connections_share_the_bandwidth(line):
     assert time.monotonic() - began >= 0.3
 
 
-async def test_a_cut_is_silent_and_its_bytes_arrive_after_the_repair(line):
+async def test_a_cut_raises_no_error_and_delayed_bytes_arrive_after_the_repair(line):
     reader, writer = await line.established()
     line.there.set_cut(True)
     writer.write(b"late")

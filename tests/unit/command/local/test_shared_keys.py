@@ -1,4 +1,4 @@
-"""``hook.key``, and the list of targets that needs it."""
+"""Tests ``hook.key``, and the list of webhook targets that requires this key."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from node.crypto.keys import KeyRefused, read_hook_key
 from tests.support.fakes.service import make_config
 
 
-def test_all_nodes_get_one_key_and_a_lost_one_comes_from_the_others(tmp_path: Path) -> None:
+def test_all_nodes_share_one_key_and_a_lost_key_is_copied_from_another_node(tmp_path: Path) -> None:
     nodes = init(Home(tmp_path / "state")).nodes
     paths = [Config.from_file(node.config).hook_key for node in nodes]
     (key,) = {read_hook_key(path) for path in paths}
@@ -24,7 +24,7 @@ def test_all_nodes_get_one_key_and_a_lost_one_comes_from_the_others(tmp_path: Pa
     assert read_hook_key(init(Home(tmp_path / "other")).nodes[0].folder / "hook.key") != key
 
 
-def test_a_key_that_is_short_or_open_to_others_is_refused(tmp_path: Path) -> None:
+def test_a_key_that_is_short_or_readable_by_others_is_refused(tmp_path: Path) -> None:
     path, _ = shared_keys.complete([tmp_path])
     path.write_text("password\n")
     with pytest.raises(KeyRefused, match="too short"):

@@ -32,7 +32,7 @@ def pids(home: Home) -> dict[str, int | None]:
     return {node.id: (process.pid if (process := processes.running(node)) else None) for node in home.load().nodes}
 
 
-def test_up_makes_and_starts_three_nodes_and_says_which_broker(home: Home, options: UpOptions) -> None:
+def test_up_creates_and_starts_three_nodes_and_reports_the_broker(home: Home, options: UpOptions) -> None:
     output = Recorder()
     result = up(home, options, output)
     assert result["started"] == ["node-1", "node-2", "node-3"]
@@ -42,7 +42,7 @@ def test_up_makes_and_starts_three_nodes_and_says_which_broker(home: Home, optio
     assert f":{options.base_port}/alice/project.git" in next_steps(result, "gitquorum")
 
 
-def test_up_when_already_up_says_so_and_starts_nothing(home: Home, options: UpOptions) -> None:
+def test_up_starts_nothing_if_the_cluster_is_already_running(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     before = pids(home)
     output = Recorder()
@@ -53,7 +53,7 @@ def test_up_when_already_up_says_so_and_starts_nothing(home: Home, options: UpOp
     assert output.said[-1].startswith("already up: 3 nodes")
 
 
-def test_up_when_half_up_starts_what_is_missing_only(home: Home, options: UpOptions) -> None:
+def test_up_starts_only_the_nodes_that_are_not_running(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     before = pids(home)
     faults.kill_node(home, "node-2", Recorder())
@@ -64,7 +64,7 @@ def test_up_when_half_up_starts_what_is_missing_only(home: Home, options: UpOpti
     assert after["node-2"] not in (None, before["node-2"])
 
 
-def test_up_with_a_port_in_use_names_the_holder_and_makes_nothing(home: Home, options: UpOptions) -> None:
+def test_up_reports_who_uses_a_taken_port_and_creates_nothing(home: Home, options: UpOptions) -> None:
     assert options.base_port is not None
     with socket.create_server(("127.0.0.1", options.base_port + 1)), pytest.raises(CommandError) as refused:
         up(home, options, Recorder())
@@ -82,7 +82,7 @@ def test_up_shows_the_last_log_line_of_a_node_that_exits(home: Home, options: Up
         up(home, UpOptions(), Recorder())
 
 
-def test_up_that_never_gets_ready_is_unavailable_and_says_why(home: Home, options: UpOptions) -> None:
+def test_up_fails_with_the_reason_if_the_cluster_never_becomes_ready(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     node = home.load().node("node-1")
     (node.folder / "not-ready").touch()
@@ -132,7 +132,7 @@ def test_down_purge_removes_only_the_files_of_the_cluster(home: Home, options: U
     assert [path.name for path in home.folder.iterdir()] == ["notes.txt"]
 
 
-def test_down_without_a_cluster_is_no_error_and_makes_no_folder(home: Home) -> None:
+def test_down_without_a_cluster_succeeds_and_creates_no_folder(home: Home) -> None:
     assert down(home, Recorder())["broker"] == "none"
     assert not home.folder.exists()
 
@@ -145,7 +145,7 @@ def test_kill_is_sigkill_and_start_brings_the_node_back(home: Home, options: UpO
     assert killed == {"node": "node-3", "killed": True, "pid": process.pid}
     assert os.waitid(os.P_PID, process.pid, os.WEXITED).si_status == signal.SIGKILL  # type: ignore[union-attr]
     assert faults.kill_node(home, "3", Recorder())["killed"] is False
-    (home.load().node("3").config.parent / "alone").touch()  # it needs no majority to count as started
+    (home.load().node("3").config.parent / "alone").touch()  # a node counts as started even without a majority
     assert faults.start_node(home, "3", Recorder())["started"] is True
     assert faults.start_node(home, "3", Recorder())["started"] is False
 
@@ -172,7 +172,7 @@ def test_status_distinguishes_a_dead_node_from_one_that_cannot_write(home: Home,
     assert not state["ready"]
 
 
-def test_breaking_a_broker_that_is_not_there_is_a_usage_error(home: Home, options: UpOptions) -> None:
+def test_breaking_a_nonexistent_broker_is_a_usage_error(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     with pytest.raises(CommandError, match="direct transport") as refused:
         faults.kill_broker(home, Recorder())

@@ -41,7 +41,7 @@ def shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captur
     return Shell(capsys)
 
 
-def test_alerts_reach_nobody_until_the_command_that_doctor_names_is_run(shell: Shell) -> None:
+def test_alerts_have_no_receiver_until_the_command_suggested_by_doctor_is_run(shell: Shell) -> None:
     assert "alerts reach nobody" in shell(*COMPOSE)
     (found,) = shell.doctor()
     assert (found["state"], found["detail"]) == ("note", "alerts reach nobody")
@@ -59,7 +59,7 @@ def test_observability_can_be_added_to_an_existing_project(shell: Shell) -> None
     assert '{"cluster": "berlin", "node": "node-3"}' in (FILES / "prometheus/prometheus.yml").read_text()
 
 
-def test_profiles_that_env_has_already_are_left_to_the_user(shell: Shell) -> None:
+def test_existing_profiles_in_the_env_file_are_left_for_the_user_to_edit(shell: Shell) -> None:
     shell("init", "--compose", "--broker-cluster")
     assert "add observability to it" in shell(*COMPOSE, code=Exit.FAILED)
     assert not FILES.exists()
@@ -105,7 +105,7 @@ def test_a_bad_receiver_is_refused_before_anything_is_made(shell: Shell, options
     assert not FILES.parent.exists()
 
 
-def test_options_that_do_not_fit_together_are_refused(shell: Shell) -> None:
+def test_conflicting_options_are_refused(shell: Shell) -> None:
     assert "needs --observability" in shell("init", "--compose", "--alert-to", HOOK, code=Exit.USAGE)
     assert "make the cluster first" in shell("init", "--observability", "--nodes", "5", code=Exit.USAGE)
     assert "gitquorum up" in shell("init", "--observability", code=Exit.NOT_FOUND)
@@ -114,7 +114,7 @@ def test_options_that_do_not_fit_together_are_refused(shell: Shell) -> None:
 @pytest.mark.parametrize(
     ("server", "starttls"), [("example.org:587", True), ("example.org:465", False), ("localhost:25", False)]
 )
-def test_mail_leaves_the_machine_only_encrypted(server: str, starttls: bool) -> None:
+def test_mail_to_a_remote_server_is_always_encrypted(server: str, starttls: bool) -> None:
     receiver = receiver_of("ops@example.org", server, None)
     assert receiver is not None
     assert receiver.settings["require_tls"] is starttls
@@ -127,7 +127,7 @@ def test_neither_a_comment_nor_the_watchdog_counts_as_a_receiver() -> None:
     assert not names_a_receiver(plain.replace("- name: watchdog\n", "- name: watchdog\n" + hook))
 
 
-def test_one_of_three_machines_writes_the_files_for_all(shell: Shell, tmp_path: Path) -> None:
+def test_one_of_three_machines_writes_the_files_for_all_three(shell: Shell, tmp_path: Path) -> None:
     init_machines(tmp_path, [f"https://git{number}.example.org" for number in (1, 2, 3)], "berlin", Recorder())
     here, config = ("-C", "git1.example.org"), Path("git1.example.org/node.toml")
     assert "has no metrics_port" in shell(*here, "init", "--observability", code=Exit.FAILED)
