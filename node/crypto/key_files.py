@@ -6,10 +6,10 @@ from pathlib import Path
 
 
 def replace_file(path: Path, content: bytes, *, public: bool = False, like: Path | None = None) -> None:
-    """Writes a file atomically and durably. One that is already right is left alone, so its folder may be read-only.
+    """Writes a file atomically and durably. An up-to-date file is not rewritten, so its folder may be read-only.
 
-    Only the owner can read the file, unless it is ``public``: then it keeps its mode. It keeps its owner, or gets that of
-    ``like``, or else that of its folder. Raises ``OSError``.
+    Only the owner can read the file, except that a ``public`` file keeps its mode. An existing file keeps its owner. A new file
+    gets the owner of ``like`` if that is given, or the owner of its folder. Raises ``OSError``.
     """
     before = (path if path.exists() else like or path.parent).stat()
     mode = before.st_mode & 0o666 if public and path.exists() else 0o600
@@ -30,7 +30,7 @@ def replace_file(path: Path, content: bytes, *, public: bool = False, like: Path
 
 
 def remove_file(path: Path) -> None:
-    """Removes a file durably. It may be missing. Raises ``OSError``."""
+    """Removes a file durably. A missing file is not an error. Raises ``OSError``."""
     if os.path.lexists(path):
         path.unlink()
         _sync(path.parent)

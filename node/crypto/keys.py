@@ -30,11 +30,11 @@ HOOK_KEY_BYTES_MIN = 32
 
 
 class KeyRefused(ValueError):
-    """A key file or a public key that cannot be used; the text says which and why."""
+    """A key file or a public key cannot be used. The message names the key and the reason."""
 
 
 class Keyring:
-    """Signs with this node's key, verifies with any node's."""
+    """Signs with this node's private key, and verifies signatures with the public key of any node."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class Keyring:
 
 
 def verify_by(keys: Iterable[VerifyKey], message: bytes, signature: bytes) -> bool:
-    """Whether one of these keys has signed it."""
+    """Whether one of these keys has signed the message."""
     for key in keys:
         try:
             key.verify(message, signature)
@@ -113,7 +113,7 @@ def read_private(path: Path) -> Ed25519PrivateKey:
 
 
 def read_hook_key(path: Path) -> bytes:
-    """The key from which webhook secrets are derived. Raises ``KeyRefused``.
+    """Reads the key from which webhook secrets are derived. Raises ``KeyRefused``.
 
     The file is not decoded: a byte order mark is part of the key, and dropping it would invalidate the secrets that receivers
     hold. ``gitquorum doctor`` reports nodes whose keys differ for that reason.

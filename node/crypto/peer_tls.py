@@ -1,9 +1,9 @@
 """Mutual TLS between nodes, pinned to their public keys.
 
-Each process makes a TLS key and certifies it with the node's key. The other end trusts exactly the keys in its list of nodes.
-No authority, host name or date is involved, so there is nothing to renew.
+Each process generates a TLS key and certifies it with the node's key. The other end trusts exactly the keys in its list of
+nodes. No certificate authority, host name or date is involved, so there is nothing to renew.
 
-Nodes share their port with clients. They identify their connections by ALPN, so browsers are never asked for a certificate.
+Peers and clients use the same port. Peers identify themselves by ALPN, so browsers are never asked for a certificate.
 """
 
 import ssl

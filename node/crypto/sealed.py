@@ -1,4 +1,4 @@
-"""Encrypts to a node's Ed25519 key, as a libsodium sealed box. A box does not say who made it, so callers also sign it."""
+"""Encrypts to a node's Ed25519 key with a libsodium sealed box. A box does not identify its sender, so callers also sign it."""
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from nacl.exceptions import CryptoError

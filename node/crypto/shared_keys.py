@@ -1,7 +1,7 @@
 """The keys that all nodes share, as one node stores them: the cluster's CA, the webhook key and the SSH host keys.
 
-A node has one key of each kind, or during a rotation the old one and then the new one. The files are the only state of a
-rotation, so any step can be repeated. The command and a running node both change them through ``KeyFiles``.
+A node has one key of each kind, or two during a rotation: the old key, followed by the new one. The files are the only state of
+a rotation, so any step can be repeated. Both the command and a running node change the files through ``KeyFiles``.
 """
 
 import fcntl
@@ -37,7 +37,7 @@ class SharedKey(msgspec.Struct, frozen=True):
 
 
 class Holding(msgspec.Struct, frozen=True):
-    """What one node has of one kind."""
+    """The keys of one kind that one node stores."""
 
     keys: tuple[SharedKey, ...] = ()
     """Empty if the file is missing or damaged."""
@@ -54,13 +54,13 @@ class Holding(msgspec.Struct, frozen=True):
 
 
 class KeyChange(msgspec.Struct, frozen=True):
-    """Gives a node ``keys``, if it still has the fingerprints in ``expected``."""
+    """Replaces a node's keys with ``keys``, provided that its current keys have the fingerprints in ``expected``."""
 
     kind: Kind
     expected: tuple[str, ...]
     keys: tuple[SharedKey, ...]
     switch: bool = False
-    """For the CA: the node serves a certificate from the new one, although it still lists both."""
+    """Only for the CA: whether the node serves a certificate issued by the new CA, while it still lists both CAs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,11 +92,11 @@ class KeyFiles:
         return self.hook_key if kind == "hook" else self.ssh_host_keys
 
     def read(self) -> dict[Kind, Holding]:
-        """Omits the CA unless the node's certificate comes from the cluster: the key of an operator's own CA never leaves."""
+        """Omits the CA unless the cluster issued the node's certificate. The key of an operator's own CA is never shared."""
         try:
             has_ca = self.tls is not None and issued_by_cluster(self.tls[0].read_bytes())
         except OSError:
-            has_ca = True  # write() reports the certificate
+            has_ca = True  # write() reports the unreadable certificate
         return {kind: self._holding(kind) for kind in KINDS if kind != "ca" or has_ca}
 
     def write(self, change: KeyChange) -> None:

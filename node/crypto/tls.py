@@ -1,7 +1,7 @@
 """TLS: this node's certificate, and how a node checks the certificates of its peers.
 
-The certificate serves clients and peers on the node's one port. Its files are read again when they change; open connections
-keep the old one.
+The certificate serves clients and peers on the node's one port. The certificate's files are read again when they change; open
+connections keep the old certificate.
 """
 
 import math
@@ -32,7 +32,7 @@ log = structlog.get_logger(__name__)
 
 
 class CertificateRefused(ValueError):
-    """The certificate or its key cannot be used; the text says which and why."""
+    """The certificate or its key cannot be used; the message names the file and the reason."""
 
 
 class ServerCertificate:
@@ -61,13 +61,13 @@ class ServerCertificate:
 
     @property
     def ends_at(self) -> datetime:
-        """The expiry time of the certificate that the next connection gets."""
+        """The expiry time of the certificate that the next connection will use."""
         self._reload_if_changed()
         return self._ends_at
 
     @property
     def problem(self) -> str:
-        """What the operator has to do about it soon, or empty."""
+        """The action that the operator must soon take on the certificate, or an empty string."""
         self._reload_if_changed()
         if self._refusal:
             return f"{self._refusal}; the old certificate is still in use"
@@ -82,7 +82,7 @@ class ServerCertificate:
         return self.ends_at <= datetime.now(UTC)
 
     def _reload_if_changed(self) -> None:
-        """Reloads the files if they have changed. While only one is new they do not match, and the old pair stays in use."""
+        """Reloads the files if they have changed. The old pair stays in use until the new certificate and key match."""
         now = time.monotonic()
         if now - self._checked_at < POLL_S:
             return
@@ -109,7 +109,7 @@ class ServerCertificate:
         try:
             first = x509.load_pem_x509_certificates(read_text(self._certificate, errors="replace").encode())[0]
             with _for_openssl(self._certificate) as certificate, _for_openssl(self._key) as key:
-                context.load_cert_chain(certificate, key, password="")  # else OpenSSL asks for it on the terminal
+                context.load_cert_chain(certificate, key, password="")  # without this, OpenSSL prompts on the terminal
         except InvalidFile as error:
             raise CertificateRefused(str(error)) from error
         except ssl.SSLError as error:
@@ -136,7 +136,7 @@ def _for_openssl(path: Path) -> Iterator[Path]:
 
 @contextmanager
 def piped(content: bytes) -> Iterator[Path | None]:
-    """A path from which ``content`` can be read once; ``None`` if it does not fit into a pipe."""
+    """Yields a path from which ``content`` can be read once, or ``None`` if the content does not fit into a pipe."""
     reader, writer = os.pipe()
     with open(reader, "rb"):
         with open(writer, "wb", buffering=0) as pipe:
@@ -146,7 +146,7 @@ def piped(content: bytes) -> Iterator[Path | None]:
 
 
 def unverified_context() -> ssl.SSLContext:
-    """Returns a context for signed messages, public or encrypted, whose other end cannot take part in mutual TLS."""
+    """Returns a context for peers that cannot use mutual TLS. It is only for signed messages that are public or encrypted."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
@@ -161,7 +161,7 @@ def peer_context() -> ssl.SSLContext:
 
 
 def expired_on(certificate: Mapping[str, Any]) -> str:
-    """The date on which a peer's certificate expired, or empty."""
+    """Returns the date on which a peer's certificate expired, or an empty string if it has not expired."""
     ends = certificate.get("notAfter")
     ends_at = ssl.cert_time_to_seconds(ends) if ends else math.inf
     return time.strftime("%Y-%m-%d", time.gmtime(ends_at)) if ends_at <= time.time() else ""

@@ -1,7 +1,8 @@
 """The repositories with undelivered events for one hook, and their order. Callers pass in the time; there is no I/O.
 
-A repository is queued once, however often it is pushed to. After a failure it pauses for a thirtieth of the time that it has
-been failing. If several fail and none succeeds, the receiver is down: the whole hook pauses likewise, and sends one at a time.
+A repository is queued once, however often it is pushed to. After a failure, it pauses for 1/30 of the time since its failures
+began. If several repositories fail and none succeeds, the receiver is considered down. The whole hook then pauses in the same
+way, and sends one event at a time.
 """
 
 from collections import deque
@@ -16,7 +17,7 @@ from node.protocol.model.ids import RepoId
 
 AT_ONCE = 4
 PAUSE_S, PAUSE_S_MAX = 1.0, 600.0
-"""The shortest pause also follows a success: a receiver that pushes cannot cause more than one event a second."""
+"""The shortest pause also applies after a success, so a receiver that pushes back can cause at most one event a second."""
 PAUSE_SHARE = 1 / 30
 
 
@@ -100,8 +101,8 @@ class Backlog:
             self.trouble = ""
 
     def due(self, mine: Callable[[RepoId], bool], now: float, limit: int) -> list[tuple[RepoId, int]]:
-        """Returns which of the next ``limit`` repositories this node should send now. Those without a failure come first, then
-        those that failed longest ago."""
+        """Returns the repositories, among the next ``limit``, whose events this node should send now. Repositories without a
+        failure come first, followed by those whose last failure is the oldest."""
         self._resting = {repository: until for repository, until in self._resting.items() if until > now}
         away = self._failing if self._away else None
         if away and (self.sending or now < away.last_at + PAUSE_S):
@@ -130,7 +131,6 @@ class Backlog:
         return turn
 
     def accepted(self) -> None:
-        """Records that the receiver accepted an event."""
         self._failing, self._away = None, False
 
     def refused(self, repository: RepoId, reason: str, now: float) -> None:

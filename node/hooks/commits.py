@@ -33,7 +33,7 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class Added:
-    """All new commits, oldest first, or none: a receiver that filters by path must not mistake a partial list for all."""
+    """All new commits, oldest first. The list is complete or empty, because a partial list would mislead a path filter."""
 
     commits: Sequence[Commit] = ()
     head: Commit | None = None
@@ -51,7 +51,7 @@ async def added(reader: ObjectReader, name: str, old: Oid, new: Oid, base: Oid) 
 
 
 async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[Commit]:
-    """Returns no commits if a limit is exceeded or garbage collection has removed them. The event is sent anyway."""
+    """Returns no commits if a limit is exceeded or they were garbage collected. The event is sent anyway."""
     output = bytearray()
     with suppress(FetchFailed, TimeoutError):
         async with asyncio.timeout(LOG_S), aclosing(reader.export(name, wanted)) as pieces:

@@ -1,6 +1,6 @@
 """Delivers one webhook event: checks that the hook may receive it, then builds, signs and sends it.
 
-Only ``_post`` reaches a receiver, and it checks ``hook_targets`` each time.
+Only ``_post`` contacts a receiver, and it checks ``hook_targets`` each time.
 """
 
 import heapq
@@ -33,7 +33,7 @@ DELIVERED_MAX = 10_000
 
 
 class AccessRecords(Protocol):
-    """What webhooks need of ``service/access/authorizer.py``, which is in a higher layer."""
+    """The part of ``service/access/authorizer.py`` that webhooks use. That module is in a higher layer."""
 
     snapshot: Snapshot
 
@@ -58,7 +58,7 @@ class Superseded(Exception):
 
 
 class Delivery:
-    """Makes and sends the events of one node."""
+    """Builds and sends the events of one node."""
 
     def __init__(
         self,
@@ -84,11 +84,11 @@ class Delivery:
         return fingerprint(self._edges.keys()[0])
 
     def secret(self, name: str, hook: Hook) -> str:
-        """Returns the secret: during a rotation the new one, except in GitHub's format, which has only one signature."""
+        """Returns the secret. During a rotation this is the new secret, except in GitHub's format, which has one signature."""
         return signatures.secret_of(self._edges.keys()[0 if hook.format == "github" else -1], id_of(name, hook))
 
     def obstacle(self, hook: Hook) -> str:
-        """Why this node sends nothing to this hook, or empty."""
+        """Returns why this node cannot send events to this hook, or an empty string."""
         config = self._config
         return "" if hook.target in config.hook_targets else f"the target {hook.target} is not in hook_targets of {config.me}"
 
@@ -98,11 +98,11 @@ class Delivery:
         return rules.decide(access.snapshot, Credential(maker=hook.by), access.now, Right.READ, RepoId(on)).answer
 
     async def deliver(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> DeliveryResult | None:
-        """Sends the changes after ``taken`` (0: since the hook was created). Returns ``None`` if there is nothing to send.
+        """Sends the changes after version ``taken`` (0 means since the hook's creation). Returns ``None`` if there are none.
 
-        The caller has read the access rights from a majority after this node had ``version``. The repository is then read from
-        a majority. If it was not deleted in between, the rights are those of this repository, and not of an earlier or a later
-        one with the same name.
+        The caller has read the access rights from a majority after this node reached ``version``. This method then reads the
+        repository from a majority. If the repository was not deleted in between, the rights apply to it, and not to an earlier
+        or later repository with the same name.
 
         Raises:
             Superseded, NodeError: nothing was sent.
@@ -127,7 +127,7 @@ class Delivery:
             raise Superseded
         if not moved.is_event or not self._may_read(hook, repository):
             return None
-        if hook.format == "github":  # this format cannot say that changes are left out, so they follow
+        if hook.format == "github":  # this format cannot flag omitted changes, so they are sent later
             return DeliveryResult(await self._send_each_ref(name, hook, register, moved), version - moved.changes_left_out)
         shown, url = self._cluster.catalog.lists.shown(register), self._config.client_url
         body = (
@@ -148,7 +148,8 @@ class Delivery:
         return await self._post(name, hook, "ping", secrets.token_hex(16), body)
 
     async def _reports_deletion(self, past: EventHistory, repository: RepoId, moved: Movement) -> bool:
-        """Whether to report a deletion: only once, and not if the name is reused, or receivers would discard its new holder."""
+        """Whether to report a deletion. It is reported once, and never if the name is reused, because receivers would then
+        discard the new repository."""
         listing = self._cluster.catalog.get(repository)
         if listing is None or self._cluster.catalog.lists.holder(listing.name):
             return False
@@ -165,7 +166,7 @@ class Delivery:
         return ruling is Ruling.ALLOWED and not set(hook.repos).isdisjoint(patterns_of(name))
 
     async def _send_each_ref(self, name: str, hook: Hook, register: Register, moved: Movement) -> Reception:
-        """Sends a GitHub event for each branch and tag, the default branch first, until one fails."""
+        """Sends a GitHub event for each branch and tag, starting with the default branch. Stops at the first failure."""
         config, key, head = self._config, register.repository, register.head
         refs = (ref for ref, (old, new) in moved.refs.items() if old != new and ref.startswith(("refs/heads/", "refs/tags/")))
         reception = Reception(204, "there was nothing to send")

@@ -16,10 +16,10 @@ from node.protocol.model.names import HIDDEN_PREFIX
 CHANGES_MAX, UPDATES_MAX = 1000, 100_000
 """How much history is read for one event."""
 NAMES_MAX = 100
-"""How many refs, and how many accounts, an event lists."""
+"""The maximum number of refs, and of accounts, that an event lists."""
 PAGE = 64
 DISORDER_MS = 600_000
-"""How far a change's request time may precede the previous change's, because it was large or its node's clock is behind."""
+"""How much earlier a change's request time may be than the previous change's, due to a large push or a slow clock."""
 
 
 @dataclass(slots=True)
@@ -39,7 +39,7 @@ class Movement:
     last: dict[RefName, tuple[str, int]] = field(default_factory=dict)
     """Who moved each ref last, and when, in milliseconds."""
     previous: str = ""
-    """Its name at ``start``, if it was renamed or undeleted."""
+    """The repository's name at ``start``, if it was renamed or undeleted."""
     trashed: bool = False
 
     @property
@@ -66,7 +66,7 @@ class Movement:
                 self.last[update.ref] = pushed
 
     def _label(self, event: Event) -> None:
-        """Applies a label. An erasure is ignored here, because the deletion that follows its label reports it."""
+        """Applies a label. The label of an erasure is ignored, because the deletion that follows it is reported instead."""
         if event.action == "trashed":
             self.exists, self.trashed = False, True
         elif event.action != "erased":
@@ -103,7 +103,7 @@ class EventHistory:
 
     async def version_at(self, at_ms: int, newest: int) -> int:
         """Returns the version before the first change requested at or after this time. Timestamps in history are not strictly
-        ordered, so the page before the search result is read too."""
+        ordered, so this also reads the page before the version that the search finds."""
         early = await self._search(at_ms - DISORDER_MS, newest)
         found = newest if early == newest else await self._search(at_ms, newest)
         async for change in self._changes(max(early, found - PAGE), found):

@@ -19,13 +19,13 @@ log = structlog.get_logger()
 
 
 class Exchange:
-    """Follows every peer's marks from the last one that was read."""
+    """Reads each peer's new marks, continuing from the last mark that was read."""
 
     def __init__(self, peers: Peers, merge: Callable[[Iterable[HookMark]], None], pause: Callable[[HookPause], None]) -> None:
         self.versions: dict[NodeId, str] = {}
         """The version that each peer last reported. Versions without webhooks report none."""
         self.troubles: dict[NodeId, dict[str, str]] = {}
-        """Why events fail on the peers that answered last, by hook."""
+        """For each peer that answered the last query, why its events fail, by hook."""
         self._peers = peers
         self._merge = merge
         self._pause = pause
@@ -33,7 +33,7 @@ class Exchange:
 
     @property
     def able(self) -> frozenset[NodeId]:
-        """The peers that are known to have webhooks."""
+        """The peers that are known to support webhooks."""
         return frozenset(peer for peer, version in self.versions.items() if version) & self._peers.others
 
     def check_all_able(self) -> None:
@@ -42,7 +42,7 @@ class Exchange:
             raise RecordRefused(f"all nodes need a version with webhooks first: start or upgrade {', '.join(missing)}")
 
     def begin_again(self) -> None:
-        """Rereads all marks from the start, because marks of hooks that this node did not know have been ignored."""
+        """Rereads all marks from the start, because earlier reads ignored the marks of hooks that were unknown at the time."""
         self._next.clear()
 
     async def fetch_marks(self, peers: Collection[NodeId], hooks: str) -> set[NodeId]:
@@ -52,7 +52,7 @@ class Exchange:
         return {peer for peer, page in zip(peers, pages, strict=True) if page and page.hooks == hooks}
 
     async def waiting(self) -> list[tuple[str, RepoId, float]]:
-        """Collects ``HookMarkPage.waiting`` from all live peers. It needs level 2."""
+        """Collects ``HookMarkPage.waiting`` from all live peers. Requires cluster level 2."""
         pages = await asyncio.gather(*(self._fetch(peer, with_waiting=True) for peer in self.able - self._peers.silent))
         return [each for page in pages if page for each in page.waiting or ()]
 

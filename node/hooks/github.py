@@ -1,5 +1,5 @@
 """GitHub's ``push`` and ``ping`` events. Fields for features that gitquorum lacks are present, because typed receivers require
-them: counts are zero, and their URLs answer 404."""
+them: their counts are zero, and their URLs return 404."""
 
 import hmac
 from datetime import UTC, datetime

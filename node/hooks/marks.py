@@ -1,6 +1,6 @@
 """Marks record each hook's delivery progress for each repository. Nodes exchange them, and the higher version wins.
 
-A mark is set only after the receiver has answered. So a mark that is lost repeats an event, and never drops one.
+A mark is set only after the receiver has answered. So losing a mark can repeat an event, but can never drop one.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ class Marks:
         self._file = file
         self._hooks: Collection[str] = ()
         self._marks: dict[tuple[str, RepoId], tuple[int, HookMark]] = {}
-        """Each mark with the sequence number of its last change, in that order."""
+        """Each mark with the sequence number of its last change, ordered by that number."""
         self._run = secrets.token_hex(8)
         """Identifies this process, because the sequence numbers are valid only within it."""
         self._number = self._saved = 0

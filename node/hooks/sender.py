@@ -1,11 +1,11 @@
-"""Sends the events of all hooks, in rounds. On a node without hooks it sleeps until there is one.
+"""Sends the events of all hooks, in rounds. On a node without hooks the sender sleeps until a hook is added.
 
 A round reads the changed repositories from the journal, and the delivery progress (marks) from the peers. Each repository's
 preferred voter (C7) sends the remaining events, once a majority of the voters has reported its marks. If two nodes both
 consider themselves preferred, an event is sent twice. Marks are keyed by id, and patterns match the current name.
 
-A receiver can pause its hook: for a time with ``Retry-After``, or with 410 until a test succeeds. Events wait meanwhile. Nodes
-report pauses to each other, and keep them in memory only.
+A receiver can pause its hook: ``Retry-After`` pauses it for the given time, and status 410 until a test event succeeds. Events
+wait meanwhile. Nodes report pauses to each other, and keep them in memory only.
 """
 
 import asyncio
@@ -36,12 +36,12 @@ from node.replica.registry import Registry
 
 ROUND_S = 0.5
 AT_ONCE, FAILING_AT_ONCE = 16, 8
-"""Limits on concurrent events: for all hooks, and for failing hooks, so that hanging receivers leave room for the others."""
+"""Limits on concurrent events, in total and for failing hooks. The second keeps hanging receivers from using every slot."""
 SUMMARY_PAGE = 256
 EXAMINED_MAX = 1000
-"""The most waiting repositories that one round examines across all hooks, so that it does not block the event loop."""
+"""The maximum number of waiting repositories examined per round, over all hooks, so that the event loop is not blocked."""
 COUNTED_MAX, COUNTED_TOTAL_MAX = 100, 10_000
-"""The most waiting repositories that a list of hooks counts: per hook, and in total."""
+"""The maximum number of waiting repositories that are counted when hooks are listed: per hook, and in total."""
 
 log = structlog.get_logger()
 
@@ -125,7 +125,7 @@ class Sender:
         )
 
     async def copy_marks(self, voters: Collection[NodeId]) -> bool:
-        """Fetches the marks for a repository that is moving to this node. Returns whether one of its voters answered."""
+        """Fetches the marks for a repository that is moving to this node. Returns whether any of its voters answered."""
         live = self.exchange.able.intersection(voters) - self._cluster.peers.silent
         if not self._access.snapshot.hooks:
             return True
@@ -134,7 +134,7 @@ class Sender:
         return bool(answered)
 
     async def test(self, name: str, hook: Hook) -> Reception:
-        """Sends a test event, also to a paused hook. Success ends the pause."""
+        """Sends a test event, even if the hook is paused. Success ends the pause."""
         reception = await self.delivery.test(name, hook)
         if reception.ok and (backlog := self.backlogs.get(id_of(name, hook))):
             backlog.set_pause(self._now_ms(), 0, "")
@@ -174,7 +174,7 @@ class Sender:
         more = sequence < journal.sequence
         while more:
             sequence, rows = await journal.changed(sequence, SUMMARY_PAGE)
-            if self._cluster.catalog.enabled:  # names must be as new as these changes; a later rename brings another change
+            if self._cluster.catalog.enabled:  # load names as new as these changes; a later rename is another change
                 await self._cluster.catalog.refresh()
             for row in rows:
                 self._moved(row)
@@ -214,7 +214,7 @@ class Sender:
             return
         alive = self.exchange.able - self._cluster.peers.heartbeats.unanswering
         due = self._due(alive, await self.exchange.fetch_marks(alive, self._marks.hooks_digest))
-        if any(due.values()) and await self._access.try_refresh():  # after the journal was read: see ``Delivery.deliver``
+        if any(due.values()) and await self._access.try_refresh():  # must follow the journal read: see ``Delivery.deliver``
             for backlog, turns in due.items():
                 backlog.turns.extend(turns)
             self._start()

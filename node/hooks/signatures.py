@@ -1,4 +1,4 @@
-"""Signs events by Standard Webhooks 1.0, scheme ``v1``. A hook's secret is derived from ``hook_key``, and never stored."""
+"""Signs events per Standard Webhooks 1.0, scheme ``v1``. A hook's secret is derived from ``hook_key``, and never stored."""
 
 import hmac
 from base64 import b64encode
@@ -11,8 +11,8 @@ def secret_of(key: bytes, hook: str) -> str:
 
 
 def headers_of(keys: Sequence[bytes], hook: str, event: str, at_s: int, body: bytes) -> dict[str, str]:
-    """Returns the headers, with one signature for each key. ``event`` identifies the event within this hook: it has the same
-    ``webhook-id`` each time that it is sent, until the first key is replaced."""
+    """Returns the headers, with one signature for each key. ``event`` identifies the event within this hook. A resent event
+    keeps its ``webhook-id``, until the first key is replaced."""
     secrets = [_secret(key, hook) for key in keys]
     name = f"hook_{hmac.digest(secrets[0], f'id {event}'.encode(), 'sha256').hex()[:32]}"
     signed = f"{name}.{at_s}.".encode() + body

@@ -1,12 +1,12 @@
-"""Decides whether this node may serve repositories (R4). It is a member, new, rejoining, or permanently stopped.
+"""Decides whether this node may serve repositories (R4). A node is either a member, new, rejoining, or stopped for good.
 
-Other components read ``refusal``, which is empty or the reason why the node answers nothing. It depends on
+Other components read ``refusal``: the reason why the node refuses all requests, or an empty string. It depends on:
 
-    the journal's record        new until its cluster is founded; rejoining until it has learned what it lost
+    the journal's record        the node is new until its cluster is founded, and rejoining until it has relearned lost data
     the others, at the start    before this node serves, each peer has a second to report what it has seen of this node
     the others, at any time     every heartbeat reports what its sender has seen of this node. If that is newer than this node's
-                                journal, the node marks itself, drops its machines and rejoins, without restart or operator
-    the journal's files         what is written must be readable again. If the files are gone, there is no place for a mark:
+                                journal, the node marks itself, drops its state machines and rejoins unaided, without a restart
+    the journal's files         written data must be readable again. If the files are gone, the mark cannot be stored, so
                                 this object ends, and the process starts over with another journal (``serve.py``)
 
 Two processes with one identity (a cloned disk) replace each other in turn: one learns that it is outdated and takes a newer
@@ -50,10 +50,10 @@ AGAIN_S = 5.0
 MARK_PAUSE_S = 1.0
 """The pause between attempts to write the mark after a disk error. The node answers nothing meanwhile."""
 MARK_WAIT_S = 0.1
-"""How long the answer to a voucher waits for the mark."""
+"""How long to wait for the rejoin mark to be written before answering a voucher."""
 CLUSTER_POLL_S = 0.1
 JOINING = "it has been added to the cluster"
-"""The reason in the mark of a new node, which takes an incarnation like one that has lost its disk."""
+"""The reason stored in a new node's rejoin mark. A new node obtains an incarnation like a node that has lost its disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,12 +98,12 @@ class Membership:
         """Peers whose ``members`` differ from this node's. A new node founds no cluster with them."""
         self._peers_queried = False
         self._losing = ""
-        """The reason for the mark that is being written, or empty."""
+        """The reason for the mark that is being written, or an empty string."""
         self._before_learning = False
-        """Whether the ``first`` step of ``lose`` is pending. Until it is done, no attempt begins, not even an operator's."""
+        """Whether the ``first`` step of ``lose`` is pending. Until it is done, not even an operator can start a rejoin."""
         self._stopped = ""
         self.wants = "a new journal"
-        """What a node whose journal is gone waits for."""
+        """What this node is waiting for, if its journal is gone."""
         self._deciding = False
         self._rejoined = False
         self._obstacle = ""
@@ -119,7 +119,7 @@ class Membership:
 
     @property
     def refusal(self) -> str:
-        """The reason why this node answers nothing for any repository, or empty."""
+        """Why this node refuses all requests for repositories, or an empty string."""
         unsaid = self._losing or self._storage.journal.gone or self._stopped
         if self._peers_queried and not unsaid and self._epochs.member_record.state is MemberState.MEMBER:
             return ""
@@ -165,7 +165,7 @@ class Membership:
         if message.seen is not None:
             self._on_outdated(peer, self._epochs.epoch.behind(message.seen))
         if message.granted > self._epochs.epoch.incarnation:
-            # Perhaps no process ever used that number. Still, none of this node's answers count until it rejoins.
+            # Possibly no process ever used that incarnation. Even so, this node's answers do not count until it rejoins.
             mine = self._epochs.epoch.incarnation
             self._on_outdated(peer, f"incarnation {message.granted} of it was granted, this one is {mine}")
         if isinstance(message, Pong) and message.others:
@@ -189,7 +189,7 @@ class Membership:
     # ------------------------------------------------------------ the start
 
     async def start(self) -> None:
-        """Queries every peer once, directly or else through the others. Returns when each has answered or timed out."""
+        """Queries every peer once, directly or through other peers. Returns when each has answered or timed out."""
         await self._identity.save()
         if self._epochs.member_record.state is MemberState.REJOINING:
             self._begin(None)
@@ -231,7 +231,7 @@ class Membership:
         return pong
 
     async def query_on_behalf(self, starting: NodeId, unreached: tuple[NodeId, ...]) -> None:
-        """Learn what these peers have seen of a starting node that cannot reach them."""
+        """Queries these peers for what they have seen of a starting node that cannot reach them itself."""
         ping = self._cluster.peers.heartbeats.ping
         peers = (peer for peer in self._others if peer in unreached)
         await asyncio.gather(*(self._hello(peer, replace(ping(peer), about=starting), RELAY_S) for peer in peers))
@@ -277,7 +277,7 @@ class Membership:
         self._open()
 
     async def _confirmed(self, verdict: Found) -> bool:
-        """Queries all members again, because a cluster may have come and gone since the first answers (I2)."""
+        """Queries all members again, because a cluster may have been founded and lost since the first answers (I2)."""
         await self._grace()
         pongs = await self._hello_all()
         fresh = {peer: (pong.journal, pong.member_record) for peer, pong in pongs.items() if pong and pong.member_record}
@@ -300,7 +300,7 @@ class Membership:
             self.lose(f"{peer} has seen more of it: {reason}")
 
     async def _rolled_back(self, reason: str) -> bool:
-        """Returns whether the journal is no longer a member's. If it still is, the next voucher tries again."""
+        """Starts a rejoin, and returns whether the journal has left the member state. If not, the next voucher retries."""
         if self._epochs.member_record.state is MemberState.MEMBER:
             self.lose(reason)
             await asyncio.sleep(MARK_WAIT_S)
@@ -345,7 +345,7 @@ class Membership:
         if first is not None:
             await first()
         self._losing, self._before_learning = "", False
-        if self._task is None:  # an operator may have started one meanwhile: never two attempts at once
+        if self._task is None:  # an operator may have started a rejoin meanwhile, and only one may run
             self._begin(None)
 
     async def abandon_journal(self) -> bool:
@@ -375,7 +375,7 @@ class Membership:
             return self._plan_rest(sources, accept_loss=accept_loss)
         members = grantors(self._cluster.nodes)
         majority, voters = members.majority, len(members.nodes)
-        if len(sources) >= majority and not (accept_loss and self._cluster.nodes.listed):  # they may be no voters
+        if len(sources) >= majority and not (accept_loss and self._cluster.nodes.listed):  # the sources might not be voters
             raise RejoinRefused("these nodes are a majority: the node rejoins from them by itself as soon as they answer")
         if not accept_loss:
             raise RejoinRefused(
@@ -396,7 +396,7 @@ class Membership:
         return f"{waiting}; it restores them from the nodes that answer{named}; whatever only other nodes held is lost"
 
     async def rejoin_from(self, sources: frozenset[NodeId]) -> None:
-        """Rejoins from the members that an operator chose, however few, and accepts the loss of everything else.
+        """Rejoins from the members that an operator chose, however few they are. Data that they lack is lost.
 
         Raises:
             RejoinRefused, StorageError: the mark could not be written.
@@ -456,7 +456,7 @@ class Membership:
                 break
         self._rejoined, self.restorer.sources = not joining, sources
         self._rejoining = self._task = None
-        if self._cluster.nodes.current.grown:  # the earlier record may be about a journal that is lost
+        if self._cluster.nodes.current.grown:  # the earlier record may describe a lost journal
             self._tasks.spawn(self._identity.record_growth())
         if joining:
             log.info("joined the cluster")

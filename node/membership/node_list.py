@@ -1,7 +1,7 @@
 """Reads and writes the list of nodes in ``gitquorum/access``, and makes the changes that need no operator.
 
-One node, the first active one that is alive, activates joining and returning nodes and marks silent ones as gone. These are
-only hints about where copies should be, so it does no harm if two nodes act at once. Each node publishes its own keys.
+The first live, active node activates joining and returning nodes and marks silent ones as gone. These states are only hints
+about where copies should be, so it does no harm if two nodes act at once. Each node publishes its own keys.
 """
 
 import asyncio
@@ -65,10 +65,10 @@ class NodeListKeeper:
         await self._adopt()
 
     async def change(self, actor: str, edit: Callable[[NodeList], NodeList]) -> None:
-        """Edits the list by compare-and-set, so ``edit`` may run several times. Raises its errors, and ``NodeError``."""
+        """Edits the list by compare-and-set, so ``edit`` may run several times. Raises ``NodeError`` or ``edit``'s errors."""
 
         def write(lists: Lists) -> Mapping[str, bytes]:
-            # Peers may remember a later list than the repository has, if an operator has accepted a loss of its history.
+            # Peers may know a later list than the one in the repository, if an operator has accepted a loss of its history.
             stored = decode_nodes(lists.cluster.get(NODES_KEY, b""))
             before = self._nodes.current if self._nodes.current.supersedes(stored) else stored
             if (after := edit(before)) == stored:
@@ -115,7 +115,6 @@ class NodeListKeeper:
     # ------------------------------------------------------------ without an operator
 
     async def run(self) -> None:
-        """Runs until cancelled."""
         told = ""
         while True:
             self._changed.clear()
@@ -136,7 +135,7 @@ class NodeListKeeper:
     async def _check_peers(self) -> None:
         current, now = self._nodes.current, self._env.clock.now()
         heard = self._cluster.peers.heartbeats.heard
-        # If no peer answers, this node is the one cut off. If no node of a region answers, that region is only cut off.
+        # If no peer answers, this node itself is cut off. If no node of a region answers, that region is cut off, not gone.
         reached = {current.region_of(node) for node in (*heard, self._env.config.me)} if heard else ()
         silent = {node for node in self._nodes.others if node not in heard and current.region_of(node) in reached}
         self._silent_since = {node: self._silent_since.get(node, now) for node in silent}
@@ -154,7 +153,7 @@ class NodeListKeeper:
                     log.warning("node marked as gone", peer=node)
 
     async def _publish_keys(self) -> None:
-        """Spreads a key rotation in this node's ``members`` to the nodes whose ``members`` do not name it."""
+        """Publishes a key rotation from this node's ``members`` setting, for the nodes whose own setting omits this node."""
         me = self._env.config.me
         listed, own = self._nodes.current.nodes.get(me), self._nodes.records[me]
         if listed is not None and listed.public_keys and listed != (wanted := replace(own, url=listed.url)):

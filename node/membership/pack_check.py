@@ -1,7 +1,7 @@
 """Checks that every pack which the journal counts as stored is on disk, before the rejoin mark is removed (R4.4).
 
-``rm -rf data`` takes a while. The node notices that its journal is missing and rejoins, while ``rm`` goes on to remove what was
-learned. Without this check the node would count as a copy until the next scrub, hours later.
+``rm -rf data`` takes a while. The node notices that its journal is missing and rejoins, while ``rm`` goes on to remove the
+newly learned data. Without this check the node would count as a copy until the next scrub, hours later.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Compares a starting node's journal with the files in its data directory and beside its key, before it sends anything.
 
 An operator may have emptied the data directory, restored an old copy of it, or failed to mount it. The key usually lives on
-another volume, so the files beside it show what the data directory has forgotten (I3, I5).
+another volume, so the files beside the key reveal what the data directory has lost (I3, I5).
 """
 
 from contextlib import suppress
@@ -62,7 +62,7 @@ async def recall(
 
 
 def _merged(record: FoundingRecord | None, key_record: FoundingRecord | None) -> FoundingRecord:
-    """Merges both records. If they differ, the one beside the key is newer, unless that folder has become read-only."""
+    """Merges both records. If they differ, the record beside the key is newer, unless the key's folder has become read-only."""
     first, second = record or FoundingRecord(), key_record or FoundingRecord()
     grown_at = second.grown_at.later(first.grown_at) if second.grown_at else first.grown_at
     return FoundingRecord((), {**first.vouchers, **second.vouchers}, grown_at, first.wanted_id)
@@ -71,8 +71,8 @@ def _merged(record: FoundingRecord | None, key_record: FoundingRecord | None) ->
 def _lacks_growth(
     config: Config, epoch: JournalEpoch, grown_at: JournalEpoch | None, nodes: NodeList | None, key_nodes: NodeList | None
 ) -> bool:
-    """Whether the journal is from before a growth. Earlier releases did not record ``grown_at``, so the lists count too: the
-    one beside the key is written second, and has admitted more nodes only if the data directory was rolled back."""
+    """Whether the journal predates a cluster growth. Earlier releases did not record ``grown_at``, so node lists are compared
+    too. The list beside the key is written last, so it has admitted more nodes only if the data directory was rolled back."""
     if grown_at and epoch.behind(grown_at):
         return True
     if key_nodes and nodes:
@@ -89,6 +89,6 @@ async def _save_nodes(data: NodeFolder, key: NodeFolder, nodes: NodeList) -> Non
 
 
 async def _drop_list(folder: NodeFolder) -> None:
-    """Removes another cluster's list of nodes. This must happen before the file that identifies it as foreign is replaced."""
+    """Removes another cluster's list of nodes. Call this before replacing the file that shows the list to be foreign."""
     if folder.writable:
         await folder.save_nodes(None)

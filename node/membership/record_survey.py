@@ -1,4 +1,4 @@
-"""Queries all other nodes for their acceptor records of some repositories, since any may have become a voter (P14)."""
+"""Queries all other nodes for their acceptor records of some repositories, since any node may now be a voter (P14)."""
 
 import asyncio
 from collections.abc import Mapping
@@ -34,7 +34,7 @@ async def survey(
     If ``sources`` is given, an operator has decided that the answers of these nodes are enough.
 
     Raises:
-        StorageError: what the sources know of other nodes could not be stored.
+        StorageError: the sources' records of other nodes could not be stored.
     """
     me, question = config.me, AcceptorRecords(incarnation, "", repositories=tuple(first_voters))
     pages: dict[NodeId, AcceptorPage] = {}
@@ -66,7 +66,7 @@ async def survey(
 
 
 async def _remember(config: Config, journal: Journal, peers: Peers, pages: Mapping[NodeId, AcceptorPage]) -> None:
-    """Stores the sources' incarnations and epochs, because the lost journal may have been the only other one to know them."""
+    """Stores the sources' incarnations and epochs, because the lost journal may have held their only other copy."""
     epochs = journal.epochs
     for node, incarnation in merged(*(page.incarnations for page in pages.values())):
         if node != config.me and incarnation > newest(epochs.incarnations, node):

@@ -43,13 +43,13 @@ from node.replica.registry import Registry
 log = structlog.get_logger()
 
 INTERNAL_ERROR = "internal error, see this node's log"
-"""The problem reported after an internal error. The machine needs an event, or it would wait forever; it then starts over."""
+"""The problem reported after an internal error. It makes the state machine start over instead of waiting forever."""
 RESTORE_PAUSE_S = 0.5
 """Pause before a repository that could not be learned is tried again."""
 
 
 class Rejoining:
-    """One run of the state machine. ``sources`` are the members that an operator chose to learn from, however few."""
+    """One run of the state machine. ``sources`` are the members that an operator chose as sources, even a minority."""
 
     def __init__(
         self,
@@ -92,7 +92,7 @@ class Rejoining:
         return self._contradiction or self._machine.waits_for
 
     async def run(self) -> None:
-        """Returns when the mark is removed."""
+        """Returns when the rejoin mark has been removed."""
         try:
             self._feed(Begin())
             while self._machine.step is not RejoinStep.DONE:
@@ -155,7 +155,7 @@ class Rejoining:
             self._events.put_nowait(Answered(to, answer))
 
     def _other_members(self, sender: NodeId, page: AcceptorPage) -> str:
-        """Detects a wrong ``members`` setting. This node has no data to compare it with, so it uses a peer's first page."""
+        """Detects a wrong ``members`` setting. This node has no data to compare it with, so it uses a peer's first reply."""
         voters = self._env.config.voters
         stored = [record.voters for record in page.records if record.committed.version]
         if not stored or voters in stored or self._cluster.nodes.listed:
@@ -163,8 +163,8 @@ class Rejoining:
         return f"an operator: {MembersChanged(voters.nodes, stored[0].nodes, f'the data of {sender}')}"
 
     def _counts(self, sender: NodeId, answer: Enrolment | AcceptorPage) -> bool:
-        """Whether the answer counts. What its sender has seen of the others is learned first: this node may have been the only
-        other one to know. A member that answers from an older epoch is no source, unless an operator accepted a loss."""
+        """Whether the answer counts. First records the epochs that the sender has seen, since this node may have held their
+        only other copy. An answer from an older epoch of its sender does not count, unless an operator accepted a loss."""
         if isinstance(answer, AcceptorPage):
             members = self._cluster.nodes.others
             self._seen.learn((node, epoch) for node, epoch in answer.seen if node in members)
@@ -186,7 +186,7 @@ class Rejoining:
             self._events.put_nowait(Kept(incarnation, epoch, problem))
 
     async def _end_restores(self) -> None:
-        """End the restores of an abandoned attempt: one that ended later could drop what the next attempt has learned."""
+        """Stops the restores of an abandoned attempt. If one finished later, it could drop data learned by the next attempt."""
         restores = list(self._restores)
         for restore in restores:
             restore.cancel()
@@ -206,7 +206,7 @@ class Rejoining:
         except Exception:
             await self._restored(wanted, INTERNAL_ERROR)
             raise
-        await self._restored(wanted, problem)  # not after a cancellation: its attempt is over
+        await self._restored(wanted, problem)  # skipped on cancellation, because the attempt is then over
 
     async def _restored(self, wanted: Restore, problem: str) -> None:
         if problem:
@@ -225,11 +225,11 @@ class Rejoining:
                 problem = failure
                 return
             for damage in list(self._storage.journal.damages):
-                if damage.repository is not None and damage.part is DamagedPart.RECORD:  # no other node remembers it
+                if damage.repository is not None and damage.part is DamagedPart.RECORD:  # no other node has this record
                     await self._storage.journal.epochs.forget(damage.repository)
                     self._storage.journal.repaired(damage)
             await self._registry.replay_once()
-            await self._storage.journal.integrity.erase_deleted()  # history has brought back small packs that were swept (K3)
+            await self._storage.journal.integrity.erase_deleted()  # restored history includes small packs that were swept (K3)
             await check_packs(self._env.config, self._storage)
             await self._seen.keep_all()
             await self._storage.journal.epochs.clear_rejoining(
@@ -254,5 +254,5 @@ class Rejoining:
 
 
 def grantors(nodes: Nodes) -> VoterSet:
-    """The members of which a majority grants an incarnation."""
+    """Returns the members that grant incarnations. A grant needs a majority of them."""
     return VoterSet.of(nodes.current.having("active", "draining") or nodes.members)

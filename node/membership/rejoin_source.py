@@ -39,7 +39,7 @@ class RejoinSource:
 
     async def records(self, node: NodeId, message: AcceptorRecords) -> AcceptorPage:
         """Returns acceptor records, but only to an enrolled incarnation (R4, step 2). The check is repeated because another
-        process may have enrolled meanwhile. A node that names repositories already has its incarnation from a majority."""
+        process may have enrolled meanwhile. A node that asks for specific repositories is already enrolled by a majority."""
         epochs = self._epochs
         enrolment = await self.enrol(node, message.incarnation, message.life)
         granted = enrolment.newest == message.incarnation if message.repositories else enrolment.granted
@@ -69,6 +69,6 @@ class RejoinSource:
         return replace(page, records=tuple(records), more=more)
 
     def _as_it_answers(self, record: HeldRecord) -> HeldRecord:
-        """Flags the record of a replica that is set aside in memory only, because writing that to disk failed."""
+        """Flags the record of a replica that is set aside in memory only, because storing that state failed."""
         replica = self._registry.peek(record.repository)
         return replace(record, set_aside=True) if replica is not None and replica.aside else record

@@ -1,7 +1,7 @@
 """Restores one repository of a rejoining node (R4.3): history, objects, and the acceptor record that the other voters remember.
 
-It has no machine meanwhile, and answers no request. Every step can be repeated after a crash at any point: history is only
-added, and the record is only raised. What is already on the disk, from an old copy or from a journal that lost a row, is used.
+The repository has no state machine meanwhile, and answers no request. Every step can be repeated after a crash, because history
+only grows and the record only advances. Data already on disk, from an old copy or a journal that lost a row, is reused.
 """
 
 import asyncio
@@ -51,10 +51,10 @@ class Restoring:
         self._packs = Packs(env.config, storage, cluster, activity.transfers, wanted.repository)
         self._register: Register
         self._deleted_at_version = 0
-        """Version of the last known deletion: changes before it have no objects any more."""
+        """The version of the last known deletion. The objects of earlier changes no longer exist."""
 
     async def restore(self) -> str:
-        """Returns an empty string once the record is durable, or else the reason why it is not. It can be retried."""
+        """Returns an empty string once the record is durable, or the reason for a failure. It is safe to retry."""
         try:
             loaded = await self._load()
             self._register = loaded.register
@@ -82,8 +82,8 @@ class Restoring:
 
     @property
     def _has_replaced_voters(self) -> bool:
-        """Whether the others have voters that this history lacks. If it is also longer than theirs, it was written by voters
-        that had forgotten their handover, such as a founder that was restored from before its cluster grew (I6)."""
+        """Whether the other nodes report voters that the local history lacks. If the local history is also longer, it was
+        written by voters that had forgotten their handover, such as a founder restored from before its cluster grew (I6)."""
         own, wanted = self._register.voters, self._wanted.voters
         return own.number < wanted.number or (own.number == wanted.number and own.nodes != wanted.nodes)
 
@@ -101,15 +101,15 @@ class Restoring:
             return await journal.load(self._repository, members)
 
     async def _keep_copy(self) -> None:
-        """Keeps a copy of the folder, which may hold the last copy of pushes that are given up. Their packs would otherwise be
-        removed as obsolete (K4)."""
+        """Keeps a copy of the folder, which may hold the last copy of abandoned pushes. Their packs would otherwise be removed
+        as obsolete (K4)."""
         store, label = self._storage.store, f"before-loss-{self._storage.journal.identity.incarnation}"
         for name in await store.cleanup.namesakes(self._repository):
             if kept := await store.cleanup.keep_copy(name, self._register.packs, label):
                 log.warning("repository kept aside", repository=name, kept=kept)
 
     async def _learn_history(self, synced: int) -> None:
-        """Catches up one page at a time (R2). Each is applied before the next is requested, so only one is in memory."""
+        """Catches up one page at a time (R2). Each page is applied before the next is requested, to bound memory use."""
         committed = self._wanted.committed
         here = self._register.position
         if here.version == committed.version and here != committed:
@@ -130,7 +130,7 @@ class Restoring:
                         await self._learn(part.steps)
             except SnapshotNeeded:
                 if version and not self._register.voters.number and self._has_replaced_voters:
-                    # A snapshot would overwrite the refs before anything shows whether these voters went on alone.
+                    # A snapshot would overwrite the refs before it is known whether the old voters diverged.
                     raise HistoryRefused("it predates its first handover, and is too old to compare", divergent=True) from None
                 await self._skip(holders)
             if self._register.position.version == version:
@@ -141,21 +141,21 @@ class Restoring:
             await self._apply(synced)
 
     def _notify_maintenance(self) -> None:
-        """Notifies maintenance, because an old disk copy or early history may have brought packs since replaced (K3, K4)."""
+        """Notifies maintenance, because an old disk copy or early history may hold packs that were later replaced (K3, K4)."""
         if self._register.marked:
             self._storage.dirty.changed(self._register, None, mine=False)
         else:
             self._storage.dirty.checked(self._register)
 
     async def _unsorted(self, synced: int) -> bool:
-        """Whether a folder may mix packs from before and after a deletion. Only the final value determines which stay."""
+        """Whether a folder may mix packs from before and after a deletion. Only the final value shows which packs to keep."""
         return synced < self._register.deleted_at_version and bool(
             await self._storage.store.cleanup.namesakes(self._repository)
         )
 
     async def _apply(self, synced: int) -> int:
-        """Apply what was learned. Returns the version up to which all is on stable storage. A file of the wrong kind, or
-        objects that no node has, do not keep the node out: once it is a member, the scrub repairs and the replica downloads."""
+        """Applies the learned changes, and returns the last version that is durable. A file of the wrong kind, or objects that
+        no node has, do not block the rejoin. Once the node is a member, the scrub and the replica's downloads handle them."""
         try:
             done = await replay_one(self._env.config, self._storage.journal, self._storage.store, self._repository, synced)
         except WrongKind as error:
@@ -205,10 +205,10 @@ class Restoring:
         self._register = register
 
     async def _adopt_record(self) -> str:
-        """Take over ``promised`` and ``accepted``, with their ballots. No vote is sent for them."""
+        """Adopts ``promised`` and ``accepted``, with their ballots. No vote is sent for them."""
         wanted = self._wanted
         if self._env.config.me not in wanted.voters.nodes:
-            return ""  # its history now shows that it votes in neither this set nor an earlier one
+            return ""  # the history now shows that this node votes in neither this set nor an earlier one
         accepted = wanted.accepted
         change = accepted.change if accepted is not None else None
         packs: tuple[InlinePack, ...] = ()
@@ -238,7 +238,7 @@ class Restoring:
         return f"{reason}; the local copy is kept in {kept}, and the repository is downloaded again"
 
     async def _set_aside(self, reason: str) -> str:
-        """Sets this divergent replica aside, since it never counts as newer. The node rejoins with its other replicas."""
+        """Sets this replica aside, since divergent data never counts as newer. The node rejoins with its other replicas."""
         log.error("alarm", repository=self._repository, reason=reason, set_aside=True)
         self._activity.alarms.record(self._repository, reason)
         await self._storage.journal.set_aside(self._repository, SetAside(Cause.HISTORY, reason))

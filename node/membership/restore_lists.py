@@ -1,7 +1,7 @@
-"""The first step of rejoining by repository: restores ``gitquorum/access``, and records which repositories must follow (P6).
+"""The first step of a per-repository rejoin: restores ``gitquorum/access``, and records which repositories remain (P6).
 
-A repository is listed before any node votes on it (N1), so the lost journal knew no others. A node that is still listed as
-``joining`` has never been a voter, and has nothing to restore.
+A repository is listed before any node votes on it (N1), so the lost journal held only listed repositories. A node that is still
+listed as ``joining`` has never been a voter, and has nothing to restore.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ async def restore_lists(
     incarnation: int,
     sources: frozenset[NodeId] | None,
 ) -> str:
-    """Returns why it has failed, or an empty string. Raises ``StorageError``."""
+    """Returns why the step failed, or an empty string. Raises ``StorageError``."""
     founders = cluster.nodes.founders
     for _ in range(TRIES_MAX):
         verdict = (await survey(env.config, storage.journal, cluster, incarnation, {REGISTER.key: founders}, sources))[
@@ -51,7 +51,7 @@ async def restore_lists(
 
 
 async def may_be_complete(journal: Journal, nodes: Nodes) -> bool:
-    """Whether this node's copy has the mark of complete lists, even in doubt. Its sources may not have known that yet."""
+    """Whether this node's copy marks the lists as complete, even in a change in doubt. The sources may not know this yet."""
     loaded = await journal.load(REGISTER.key, nodes.founders)
     return COMPLETE_TAG in loaded.register.refs or COMPLETE_TAG in _tags(loaded.record.in_doubt)
 

@@ -1,7 +1,7 @@
 """Restores the repositories of a node that has rejoined a cluster with lists, one at a time (P6, P14).
 
 The node is a member meanwhile. The fence keeps each repository out of memory until it is restored. Repositories that are
-requested come first, and the others follow in batches. The journal records which are left, so a restart continues the work.
+requested come first, and the others follow in batches. The journal records which ones remain, so a restart continues the work.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from node.protocol.recovery.rejoin_repository import Wait
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 
 URGENT_MAX = 8
-"""Repositories that are restored on demand at the same time, in addition to ``RESTORES_MAX``."""
+"""The maximum number of concurrent on-demand restores, in addition to ``RESTORES_MAX``."""
 PAUSE_S, PAUSE_S_MAX = 0.5, 10.0
 """The pause between passes. It doubles while nothing can be restored."""
 
@@ -74,7 +74,7 @@ class Restorer:
     async def _restore_now(self, repository: RepoId) -> None:
         await self._restore_batch([repository])
         if repository in self.left:
-            await asyncio.sleep(PAUSE_S)  # or each request would query all nodes again
+            await asyncio.sleep(PAUSE_S)  # otherwise each request would query all nodes again
 
     async def _run(self) -> None:
         pause_s, count = PAUSE_S, len(self.left)
@@ -100,7 +100,7 @@ class Restorer:
     async def _restore_batch(self, repositories: Sequence[RepoId]) -> None:
         slots = asyncio.Semaphore(RESTORES_MAX)
         try:
-            if not self._cluster.catalog.complete:  # it may still show the rolled-back disk
+            if not self._cluster.catalog.complete:  # the catalog may still reflect the rolled-back disk
                 await self._cluster.catalog.refresh()
             first = {each: await self._cluster.catalog.first_voters(each) for each in repositories if each in self.left}
             listed = {each: voters for each, voters in first.items() if voters is not None}
@@ -117,7 +117,7 @@ class Restorer:
                 group.create_task(self._restore_once(repository, listed[repository], verdict, slots))
 
     async def _drop_unlisted(self, repository: RepoId) -> None:
-        """Drops an unlisted entry, usually a name rather than an ID. Any local copy stems from a lost history of the list."""
+        """Drops an unlisted entry, usually a name rather than an ID. Any local copy was listed only in history that is lost."""
         founders = self._cluster.nodes.founders
         if await self._has_copy(repository, founders):
             nothing = Restore(repository, founders, NO_BALLOT, None, ORIGIN, ())
@@ -145,7 +145,7 @@ class Restorer:
                     self._active.pop(repository).set()
 
     async def _restore(self, repository: RepoId, first_voters: VoterSet, verdict: Restore | Wait) -> str:
-        """Returns why it has failed, or an empty string."""
+        """Returns why the restore failed, or an empty string."""
         if isinstance(verdict, Wait):
             return await self._unless_abandoned(repository, verdict.reason)
         if self._env.config.me in verdict.voters.nodes or await self._has_copy(repository, first_voters):
@@ -160,14 +160,14 @@ class Restorer:
         return ""
 
     async def _unless_abandoned(self, repository: RepoId, problem: str) -> str:
-        """A repository that an operator has given up need not be restored, and may have no history left on any node."""
+        """A repository that an operator has abandoned need not be restored, and may have no history left on any node."""
         catalog = self._cluster.catalog
         if catalog.is_abandoned(repository):
-            await catalog.refresh()  # a recovery's new ID begins in that state
+            await catalog.refresh()  # a recovery's new ID is listed as abandoned at first
         return "" if catalog.is_abandoned(repository) else problem
 
     async def _has_copy(self, repository: RepoId, first_voters: VoterSet) -> bool:
-        """Whether an old disk left a copy. It is brought up to date, and later deleted like any replaced voter's (P13)."""
+        """Whether an old disk left a copy. Such a copy is updated, and later deleted like any replaced voter's copy (P13)."""
         try:
             return (await self._storage.journal.load(repository, first_voters)).record.committed.version > 0
         except JournalDamaged:

@@ -1,4 +1,4 @@
-"""Moves this node through the stages of an upgrade (``protocol/levels.py``), and starts one when an operator asks."""
+"""Moves this node through the stages of an upgrade (``protocol/levels.py``), and starts an upgrade on request."""
 
 import asyncio
 from dataclasses import dataclass, replace
@@ -28,19 +28,19 @@ class UpgradeRefused(NodeError):
 
 @dataclass(frozen=True, slots=True)
 class MemberLevels:
-    """One member's part in an upgrade."""
+    """One member's state during an upgrade."""
 
     node: NodeId
     version: str
     """The member's software version, or empty if it did not answer."""
     levels: Levels | None
     obstacle: str = ""
-    """Why the level cannot be raised because of this member."""
+    """Why this member prevents raising the level."""
 
 
 @dataclass(frozen=True, slots=True)
 class UpgradeState:
-    """The levels of the queried node, and of all members including it."""
+    """The levels of the queried node, and the levels of every member, including that node."""
 
     own: Levels
     members: tuple[MemberLevels, ...]
@@ -52,7 +52,7 @@ class UpgradeState:
 
 
 class Upgrade:
-    """Tracks the peers' levels, and advances this node's. It also backs ``gitquorum upgrade``."""
+    """Tracks the peers' levels, and advances this node's own levels. It also implements ``gitquorum upgrade``."""
 
     def __init__(self, env: Environment, storage: Storage, cluster: ClusterView) -> None:
         self._env, self._fence, self._cluster = env, storage.fence, cluster
@@ -65,7 +65,7 @@ class Upgrade:
         self._reported.set()
 
     def observe(self, peer: NodeId, levels: Levels) -> None:
-        """Note the levels in a peer's heartbeat."""
+        """Records the levels in a peer's heartbeat."""
         if self._reports.get(peer, levels) != levels:
             self._reports[peer] = levels
             self._reported.set()
@@ -83,7 +83,7 @@ class Upgrade:
                 await self._reported.wait()
 
     async def found(self, *, first: bool) -> None:
-        """Set the level of a founding member. If it is the ``first``, all journals are empty, and the cluster starts at the
+        """Set the level of a founding member. If ``first`` is true, all journals are empty, and the cluster starts at the
         highest level that all programs support. Otherwise the cluster already has a level."""
         own = self._store.current
         level = common([own, *self._reports.values()])
@@ -97,8 +97,8 @@ class Upgrade:
         return UpgradeState(own, tuple(sorted((me, *peers), key=lambda member: member.node)))
 
     async def finalize(self, level: int) -> UpgradeState:
-        """Raise the cluster to ``level``, and wait a few seconds for that. If the result is still in progress, the nodes
-        finish by themselves. Safe to repeat. Raises ``UpgradeRefused`` or ``StorageError``."""
+        """Raises the cluster to ``level``, and waits a few seconds for the upgrade to finish. If it is still in progress on
+        return, the nodes finish by themselves. Safe to repeat. Raises ``UpgradeRefused`` or ``StorageError``."""
         if level > HIGHEST:
             raise UpgradeRefused(f"{self._env.config.me} runs version {VERSION}, which supports level {HIGHEST} at most")
         state = await self.survey()
@@ -120,7 +120,7 @@ class Upgrade:
         try:
             pong = await peers.request(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
         except TransportError as error:
-            outdated = "wrong version" in str(error)  # how every release refuses an envelope that it cannot read
+            outdated = "wrong version" in str(error)  # every release uses this text to refuse an unreadable envelope
             return MemberLevels(peer, "", None, "its version is too old: upgrade it" if outdated else f"no answer ({error})")
         self.observe(peer, pong.levels)
         obstacle = ""

@@ -1,8 +1,8 @@
 """Vouchers: how a node proves that it is a member to a peer that has forgotten it (I6).
 
-A founder that is restored from before its cluster grew knows none of the later nodes, so it refuses their heartbeats and would
-serve alone. It still has its own key, though. Each node therefore signs a voucher for every member that its ``members``
-setting lacks, and that member shows the voucher whenever its heartbeats go unanswered.
+A founder that is restored from a copy older than the cluster's growth knows none of the later nodes, so it refuses their
+heartbeats and would serve alone. It still has its own key, though. Each node therefore signs a voucher for every member that
+its ``members`` setting lacks, and that member shows the voucher whenever its heartbeats go unanswered.
 
 A voucher travels outside the envelopes and without mutual TLS, since both need the key that was forgotten. It holds no secret.
 """
@@ -26,7 +26,7 @@ FORGOTTEN = "it has signed a growth of the cluster that its data does not show"
 
 
 class Voucher(msgspec.Struct, frozen=True):
-    """States that ``node`` belongs to the cluster of these ``founders``. A node answers a voucher with one for itself."""
+    """States that ``node`` belongs to the cluster of these ``founders``. A node replies to a voucher with its own voucher."""
 
     founders: Founders
     node: NodeId
@@ -50,9 +50,9 @@ class Vouchers:
         self._signed: dict[NodeId, tuple[Voucher, bytes]] = {}
 
     def issue(self, peer: NodeId) -> bytes | Unset:
-        """Returns the voucher for the answer to a peer's heartbeat, if this node could forget that peer.
+        """Returns the voucher for the reply to a peer's heartbeat, if a rollback could make this node forget the peer.
 
-        A joining node gets one too, so that it has its voucher before it becomes active.
+        A joining node gets a voucher too, so that it has its voucher before it becomes active.
         """
         nodes = self._cluster.nodes
         founders = nodes.current.founders
@@ -78,7 +78,7 @@ class Vouchers:
         return self._seal(Voucher(self._identity.founders, me))
 
     async def run(self) -> None:
-        """Shows each voucher to its issuer while that does not answer heartbeats, and retries a save that has failed."""
+        """Shows each voucher to its issuer for as long as the issuer does not answer heartbeats. Also retries a failed save."""
         while self._show is not None:
             while not (self._identity.vouchers or self._identity.problem):
                 self._identity.changed.clear()

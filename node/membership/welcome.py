@@ -13,7 +13,7 @@ OWN = {
     *("node_id", "members", "host", "port", "ssh_host", "public_url", "public_ssh", "fault_points", "replicas"),
     *("data_dir", "private_key", "hook_key", "ssh_host_keys", "tls_certificate", "tls_key"),
 }
-"""Settings that are not passed on. All others are, so that no node lacks a limit or a hook that the rest enforce."""
+"""Settings that are not passed on. All other settings are copied, so that every node enforces the same limits and hooks."""
 
 
 def welcome(config: Config, members: Iterable[Member]) -> Welcome:
@@ -24,7 +24,7 @@ def welcome(config: Config, members: Iterable[Member]) -> Welcome:
     paths = {"hook.key": config.hook_key, "hook.key.next": successor_of(config.hook_key), "ssh.key": config.ssh_host_keys}
     if config.tls_certificate is not None:
         settings |= {"tls_certificate": "cert.pem", "tls_key": "tls.pem"}
-        if issued_by_cluster(config.tls_certificate.read_bytes()):  # the key of an operator's own CA never leaves
+        if issued_by_cluster(config.tls_certificate.read_bytes()):  # an operator's own CA key is never shared
             paths |= {name: config.tls_certificate.with_name(name) for name in ("ca.pem", "ca.key")}
     if config.amqp_url:
         settings["amqp_url"] = ",".join(_shareable(url.strip(), config.me) for url in config.amqp_url.split(","))
@@ -32,7 +32,7 @@ def welcome(config: Config, members: Iterable[Member]) -> Welcome:
 
 
 def _shareable(url: str, me: str) -> str:
-    """Leaves a placeholder for a broker user that belongs to this node alone."""
+    """Replaces the broker credentials with a placeholder if the broker user belongs to this node alone."""
     parts = urlsplit(url)
     if unquote(parts.username or "") != me:
         return url

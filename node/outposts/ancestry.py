@@ -10,7 +10,7 @@ from node.ports.objects import ObjectStore
 from node.protocol.model.ids import Oid, RefName
 
 FACTS_MAX = 8192
-"""The size of the ancestry cache. It must hold the results for a page of refs, up to three for each."""
+"""The size of the ancestry cache. It must hold the results for a page of refs, up to three per ref."""
 YIELD_EVERY = 1000
 
 
@@ -31,7 +31,7 @@ class Verdicts:
         return self._facts[commit, ancestor]
 
     async def _verdict(self, ends: Ends, ref: RefName) -> Verdict | None:
-        """Returns the verdict, or ``None`` if the outpost holds its value. Caches all that ``contains`` needs for this ref."""
+        """Returns the verdict, or ``None`` if the outpost must keep its value. Caches the ref's ancestry for ``contains``."""
         values = ends.values(ref)
         while True:
             try:
@@ -52,7 +52,7 @@ class Verdicts:
                 break
             if not count % YIELD_EVERY:
                 await asyncio.sleep(0)
-        for ref in page:  # the cache may have dropped some
+        for ref in page:  # the cache may have evicted some results
             await self._verdict(ends, ref)
         return page
 

@@ -16,7 +16,7 @@ from node.service.write.revalidation import Revalidation
 
 
 class Authors:
-    """Checks the authors of moved refs. Each must be allowed the whole move, from home's value to the outpost's."""
+    """Checks the authors of moved refs. Each author needs permission for the whole move, from home's value to the outpost's."""
 
     def __init__(self, access: Access, protector: Protector, home: RepositoryName, credentials: Credentials) -> None:
         self.refusals: Refusals = {}
@@ -28,7 +28,7 @@ class Authors:
         self._allowed: set[RefUpdate] = set()
 
     async def admit(self, moves: Mapping[RefName, Move]) -> None:
-        """Refuses each ref that has an author who may not write. Raises ``AccessRefused`` if this node cannot tell."""
+        """Refuses each ref that has an author who may not write. Raises ``AccessRefused`` if the rights are unknown."""
         if not self._access.snapshot.lists.is_live(self._home.key):  # its grants and protection are not in force
             self.refusals |= dict.fromkeys(moves, "the repository is in the trash")
             return
@@ -46,7 +46,7 @@ class Authors:
                 self._moved_by.setdefault(decision.who, set()).update(refs)
 
     async def _decide(self, admission: Admission) -> Decision:
-        """Decides on one author. A refusal loads newer records, which may have just removed an expired token, so it retries."""
+        """Decides on one author. Retries after a refusal, which loads newer records that may have dropped an expired token."""
         credential = await self._credentials.of(admission)
         decision = await self._access.decide(credential, Right.WRITE, self._home.key)
         if decision.answer is Ruling.UNIDENTIFIED and not credential.flaw:
@@ -56,7 +56,7 @@ class Authors:
     async def check(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        """Applies branch protection and ``pre_receive``. The latter refuses a whole push, so it is then rerun for each ref."""
+        """Applies branch protection and ``pre_receive``. If ``pre_receive`` refuses the push, it is rerun for each ref."""
         head, refusals = None, Refusals()
         moves = [
             each for each in updates if each not in self._allowed and (each.deletes or not each.ref.startswith(NODE_PREFIXES))

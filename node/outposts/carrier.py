@@ -1,6 +1,6 @@
-"""Carries refs with their objects and large files from one repository on this node to another one, by ordinary changes.
+"""Copies refs with their objects and large files between two repositories on this node, using ordinary changes.
 
-This node need not vote on the target: a voter then coordinates the change (P15). Methods raise ``NodeError``.
+This node need not be a voter of the target. If it is not, a voter coordinates the change (P15). Methods raise ``NodeError``.
 """
 
 import asyncio
@@ -122,7 +122,7 @@ class Carrier:
                 raise ReadUnavailable(f"this node cannot write the files of {register.name} now")
 
     async def share_packs(self, source: Register, target: Register) -> None:
-        """Links the source's packs, as a fork does. A new outpost then needs no transfer and no disk space, however large."""
+        """Links the source's packs, as a fork does, so that even a large new outpost needs no transfer and no disk space."""
         packs = tuple(pack for pack in source.needs(0).packs if pack.name not in target.packs)
         if not 0 < len(packs) <= PACKS_PER_REQUEST_MAX:
             return
@@ -154,7 +154,7 @@ class Carrier:
         _require(await self._writes.make(name, SYSTEM, always))
 
     async def change(self, kind: ChangeKind, target: Register, **parts: Any) -> None:
-        """Commits a change without refs, in the node's own name."""
+        """Commits a change that updates no refs, with this node as its author."""
         name = RepositoryName.parse(target.repository)
         request = Request(self._env.entropy.txn_id(), SYSTEM, self._env.config.me, self._env.clock.wall_ms(), **parts)
         alone = INLINE_TOTAL_BYTES_MAX + 1 if request.packs else 0

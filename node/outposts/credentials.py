@@ -1,7 +1,7 @@
-"""Traces the credential that an outpost accepted for a push through the history of ``gitquorum/access`` (H6).
+"""Traces a credential through the history of ``gitquorum/access``, after an outpost has accepted it for a push (H6).
 
-It still exists, it has expired, or it was revoked. ``access/succession.py`` decides that for each change of its holder's
-record. Methods raise ``NodeError``.
+The credential still exists, has expired, or was revoked. ``access/succession.py`` determines which, for each change to the
+holder's record. Methods raise ``NodeError``.
 """
 
 from collections.abc import AsyncGenerator
@@ -41,7 +41,7 @@ class Credentials:
         self._home = home
 
     async def of(self, admission: Admission) -> Credential:
-        """Returns the push's credential for ``rules.decide``. If history has none with its label, the current one is used."""
+        """Returns the push's credential for ``rules.decide``, or the current credential if history has none with that label."""
         recorded, _, label = admission.actor.rpartition("/")
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
@@ -81,7 +81,7 @@ class Credentials:
                 tag = moved.ref
 
     async def _version_at(self, register: Register, at_ms: int) -> int:
-        """Returns home's version of the access records at that time. Below level 3, a push does not record which it used."""
+        """Returns the version of the access records at home at that time. Below level 3, pushes do not record this version."""
         low, high = 0, register.position.version
         while low < high:
             middle = (low + high + 1) // 2

@@ -1,14 +1,14 @@
 """Reconciliation of an outpost with its home (H1 to H5, H7, H8, H10). Each step in ``Ends`` returns one atomic push.
 
-A ref has three values: at home, at the outpost, and the *common* one, which home last knew of the outpost. An end has moved if
-its value differs from the common one.
+A ref has three values: at home, at the outpost, and the *common* value, which is the outpost's value as home last saw it. An
+end has moved if its value differs from the common value.
 
     send     home takes the outpost's moves, or keeps them as conflict refs. The push also writes a receipt that lists them
     record   the outpost copies home's receipt, and makes the listed values common
     follow   the outpost takes home's value of the refs that it has not moved
 
 Every push names the receipt that its job has read, and no receipt is written twice. So a job that has written a receipt at both
-ends has fenced all earlier jobs. It does that first (``claim``), and again after each unknown outcome.
+ends has fenced all earlier jobs. A job does this at its start (``claim``), and again after each unknown outcome.
 
 ``outposts/reconciler.py`` reads both ends, checks ancestry with git, and makes the pushes.
 """
@@ -59,7 +59,7 @@ class Values(NamedTuple):
 
     @property
     def has_ancestry(self) -> bool:
-        """Whether the two ends' values can be compared by ancestry. Tags never are, and a deletion has no history."""
+        """Whether the two ends' values can be compared by ancestry. Tags are never compared, and a deletion has no history."""
         return ZERO_OID not in (self.home, self.outpost) and not self.ref.startswith("refs/tags/")
 
 
@@ -78,7 +78,7 @@ def compare(values: Values, contains: Contains) -> Verdict:
 
 
 class Processed(NamedTuple):
-    """An outpost's value of a ref that home has processed."""
+    """The value of a ref at the outpost, which home has already processed."""
 
     ref: RefName
     oid: Oid
@@ -94,7 +94,7 @@ class Receipt:
     """Increases with every receipt, so a compare-and-set never mistakes a later receipt for an earlier one (H7)."""
     job: str = ""
     files_version: int = 0
-    """Home has all large files that clients had uploaded to the outpost up to this version (H9)."""
+    """Home has every large file that clients uploaded to the outpost up to this version (H9)."""
     processed: tuple[Processed, ...] = ()
 
     @property
@@ -154,8 +154,8 @@ class Ends:
         return self._with_receipt((), Receipt(self.receipt.number + 1, job, self.receipt.files_version))
 
     def record(self) -> Push:
-        """Return the push that copies home's receipt to the outpost. It leaves the branches alone, since they may have moved.
-        It names every old common value, even an unchanged one: the outpost may have followed home since it was read."""
+        """Return the push that copies home's receipt to the outpost. It leaves the branches alone, as they may have moved. It
+        checks every old common value, even if unchanged, as the outpost may have followed home since it was read."""
         refs, name = self.outpost.refs, self.receipt_ref
         updates = (RefUpdate(common_ref(ref), self.values(ref).common, oid) for ref, oid, _ in self.receipt.processed)
         return Push((*updates, RefUpdate(name, oid_of(refs, name), self.receipt.oid)), self.receipt)
@@ -163,8 +163,9 @@ class Ends:
     def send(
         self, pushed_ms: Mapping[RefName, int], home_ms: Mapping[RefName, int], refused: Collection[RefName], contains: Contains
     ) -> Push:
-        """Return the push to home. ``pushed_ms`` maps each ref to send to when it last moved at the outpost. ``home_ms`` has
-        that time at home, for conflicts under ``last-writer-wins``. ``refused`` has the refs that home does not allow (H6)."""
+        """Return the push to home. ``pushed_ms`` has the refs to send, each with the time of its last move at the outpost.
+        ``home_ms`` has the time of the last move at home, for conflicts under ``last-writer-wins``. ``refused`` has the refs
+        that home does not allow (H6)."""
         draft = Draft(self.home.refs, self.home.head)
         updates: list[RefUpdate] = []
         for values in sorted(map(self.values, pushed_ms), key=lambda each: each.outpost != ZERO_OID):  # deletions first
@@ -197,7 +198,7 @@ class Ends:
         return Push((*updates, RefUpdate(name, oid_of(self.home.refs, name), receipt.oid)), receipt)
 
     def follow(self, refs: Iterable[RefName], contains: Contains) -> Push | None:
-        """Return the push that gives the outpost home's values. A ref that another ref blocks waits until that one is sent."""
+        """Return the push that gives the outpost home's values. A blocked ref waits until the ref blocking it is sent."""
         draft = Draft(self.outpost.refs, self.outpost.head)
         updates: list[RefUpdate] = []
         for values in sorted(map(self.values, refs), key=lambda each: each.home != ZERO_OID):  # deletions first
@@ -212,7 +213,7 @@ class Ends:
         return Push((*updates, *fence)) if updates else None
 
     def holds(self, values: Values, contains: Contains) -> bool:
-        """Whether the outpost keeps its value until a person has merged it at home, or deleted its conflict ref."""
+        """Whether the outpost must keep its value, until someone merges that value at home or deletes its conflict ref."""
         _, home, outpost, _ = values
         if self.policy != "manual" or home == outpost or not is_kept(self.home.refs, self.region, values.ref, outpost):
             return False

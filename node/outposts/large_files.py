@@ -1,7 +1,7 @@
-"""Copies large files between an outpost and its home (H9). ``carrier.py`` adds those that a push points to.
+"""Copies large files between an outpost and its home (H9). ``carrier.py`` copies the files that a push points to.
 
-The outpost gets all of home's. Home gets only what clients have uploaded since the last receipt, so a file that it has dropped
-(L5) does not come back. Methods raise ``NodeError``.
+The outpost gets all of home's files. Home gets only the files that clients have uploaded since the last receipt, so a file that
+home has dropped (L5) does not come back. Methods raise ``NodeError``.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from node.protocol.model.register import Register
 
 
 class FileSync:
-    """Copies one outpost's large files. It compares the lists of files only after one of them has changed."""
+    """Copies one outpost's large files. It compares the lists of files only after either list has changed."""
 
     def __init__(self, config: Config, journal: Journal, peers: Peers, carrier: Carrier) -> None:
         self._config, self._journal, self._peers = config, journal, peers

@@ -1,7 +1,7 @@
 """Reconciles one outpost with its home: reads both ends, and makes the pushes that ``outposts/decisions.py`` decides on.
 
-It runs on a voter of the outpost, which also has a copy of home. Everything that must outlast it is in the two repositories, so
-it may stop anywhere. The work depends on the number of refs that differ, not on the number of pushes.
+It runs on a voter of the outpost, which also has a copy of home. All durable state is in the two repositories, so the job may
+stop at any point. The work depends on the number of refs that differ, not on the number of pushes.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ from node.service.repositories.transitions import Transitions
 from node.service.write.protection import Protector
 
 PAGE = 1000
-"""The most refs in one push. With their common values they stay below the size at which a change is not batched (C1)."""
+"""The maximum number of refs per push. With their common values, they stay small enough for the change to be batched (C1)."""
 TRIES = 3
 
 _OVERSIZED = "pack exceeds maximum allowed size"
@@ -53,7 +53,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class ReconcilerServices:
-    """What all reconcilers of a node share."""
+    """The services that all reconcilers of a node share."""
 
     registry: Registry
     access: Access
@@ -68,7 +68,7 @@ class CutOff(ReadUnavailable):
 
 
 class TooLarge(PackRefused):
-    """One ref has gained more than ``pack_bytes_max``, so every further try fails until that setting is raised."""
+    """One ref has gained more than ``pack_bytes_max`` of objects, so every retry fails until that setting is raised."""
 
     def __init__(self, ref: RefName, limit_bytes: int, needed_bytes: int) -> None:
         super().__init__(f"more than pack_bytes_max ({limit_bytes:,} bytes) must be sent at once for {ref}")
@@ -102,11 +102,11 @@ class Reconciler:
         self._refused: dict[RefName, PackRefused] = {}
         """Refs whose objects home has refused even when sent alone. They too are sent last."""
         self._sending = False
-        """Whether a round is sending to home. If it is still set between rounds, the last one failed while sending."""
+        """Whether a round is sending to home. If it is still set between rounds, the last round failed while sending."""
 
     @property
     def refusal(self) -> PackRefused | None:
-        """Why a ref stays behind, although a round has succeeded with other refs."""
+        """Why a ref could not be sent, although a round succeeded for other refs."""
         return next(iter(self._refused.values()), None)
 
     async def run(self) -> bool:
@@ -167,7 +167,7 @@ class Reconciler:
     # ------------------------------------------------------------ reading
 
     async def _open(self, settings: Outpost) -> Register:
-        """Reads the outpost, creating it if it is new. If it is being removed, a label first stops its pushes (H11, N5)."""
+        """Reads the outpost, creating it if it is new. During a removal, first adds a label that stops pushes (H11, N5)."""
         reads = self._parts.reads
         try:
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
@@ -183,7 +183,7 @@ class Reconciler:
         return outpost
 
     async def _survey(self, outpost: Register) -> Mapping[RefName, Move]:
-        """Finds and reports the unsent moves. It needs no other region, so the report stays current during a cut."""
+        """Finds and reports the unsent moves. It needs no other region, so the report stays current in a partition."""
         refs, own, key = outpost.refs, self._cluster.outposts.own, self._name.key
         moves = await self._moves.of(outpost, await self._unsent.update(lambda ref: is_unsent(refs, ref), refs))
         self._refused = {ref: error for ref, error in self._refused.items() if ref in moves}
@@ -220,7 +220,7 @@ class Reconciler:
     # ------------------------------------------------------------ to home
 
     async def _claim(self, ends: Ends) -> None:
-        """Claims the outpost for this job. Another job may be running, so a lost claim fails and is followed by a pause."""
+        """Claims the outpost for this job. If another job wins the claim, this raises, so that a pause follows."""
         outcome = await self._write(ends.claim(self._job), ends.outpost, ends.home)
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise ReadUnavailable(outcome.reason)
@@ -268,7 +268,7 @@ class Reconciler:
         return replace(ends, outpost=await self._local(self._name, recorded))
 
     async def _home_times(self, ends: Ends, refs: Collection[RefName]) -> Mapping[RefName, int]:
-        """Returns when home's conflicting refs were pushed. An outpost's receipt has that time until it is swept (H10)."""
+        """Returns when home's conflicting refs were pushed. For outpost pushes, uses the receipt's time unless swept (H10)."""
         if ends.policy != "last-writer-wins":
             return {}
         conflicts = [ref for ref in refs if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT]
@@ -292,7 +292,7 @@ class Reconciler:
         return None
 
     async def _follow(self, ends: Ends, settings: Outpost) -> bool:
-        """Applies home's refs to the outpost. Returns whether it has all that it can take from this version of home."""
+        """Applies home's refs to the outpost. Returns whether every applicable ref of this version of home was applied."""
         moved: set[RefName] = set()
         tries = 0
         while tries < TRIES:
@@ -319,7 +319,7 @@ class Reconciler:
     async def _write(
         self, push: Push, source: Register, target: Register, actor: str = SYSTEM, authors: Authors | None = None
     ) -> Outcome:
-        """Makes a push. Raises unless it commits, or is rejected for a ref that has moved or that its authors may not move."""
+        """Makes a push. Raises unless it commits, or is rejected because a ref has moved or its authors lack permission."""
         job, self._job = self._job, self._env.entropy.txn_id()  # a new ID forces a new claim after an unknown outcome (H5)
         try:
             outcome = await self._carrier.push(push, source, target, actor, authors.check if authors else None)
@@ -337,7 +337,7 @@ class Reconciler:
         if outcome.kind is OutcomeKind.COMMITTED:
             self._receipt, self._page = push.receipt or self._receipt, min(PAGE, 2 * self._page)
             return outcome
-        # A rejection by the coordinator has a reason. One by the checks before it has only reasons for its refs.
+        # A rejection by the coordinator has an overall reason. A rejection by the earlier checks has only per-ref reasons.
         unexplained = [each for each in outcome.rejections if not (authors and each[0] in authors.refusals)]
         if outcome.kind is not OutcomeKind.REJECTED or not outcome.rejections or (unexplained and not outcome.reason):
             raise ReadUnavailable(outcome.reason or ": ".join(unexplained[0]))
@@ -365,14 +365,14 @@ class Reconciler:
 
 
 def _subjects(push: Push) -> set[RefName]:
-    """The clients' refs that a push deals with."""
+    """Returns the client refs that a push affects."""
     if push.receipt:
         return {each.ref for each in push.receipt.processed}
     return {subject_of(update.ref) for update in push.updates if not is_receipt(update.ref)}
 
 
 def _needed_bytes(source: Register, target: Register, limit_bytes: int) -> int:
-    """Doubles the size of the packs that only the source has: a new pack may compress less, and more pushes may follow."""
+    """Returns twice the size of the packs that only the source has, as a new pack may compress less and pushes may follow."""
     own_bytes = sum(pack.size_bytes for pack in source.needs(0).packs if pack.name not in target.packs)
     return 2 * max(own_bytes, limit_bytes)
 

@@ -22,17 +22,17 @@ QUERY_TIMEOUT_S = 10.0
 
 
 class Admission(NamedTuple):
-    """What history records of the credential that an outpost has accepted for a push."""
+    """The details that history records about the credential that an outpost accepted for a push."""
 
     actor: str
     access_version: int
-    """The version of the access records that allowed it. It is 0 below level 3."""
+    """The version of the access records that allowed the push, or 0 below level 3."""
     at_ms: int
-    """The time of the push if that version is unknown, else 0."""
+    """The time of the push. It is 0 if ``access_version`` is known."""
 
 
 class Move(NamedTuple):
-    """How a ref has got from its common value to the one that it has at the outpost."""
+    """How a ref moved from its common value to its current value at the outpost."""
 
     common: Oid
     actors: tuple[str, ...]
@@ -40,7 +40,7 @@ class Move(NamedTuple):
     first_ms: int
     last_ms: int
     admissions: tuple[Admission, ...]
-    """Each actor's last and first admission, because its name may have passed to another credential in between."""
+    """Each actor's last and first admission. Both are kept because the actor's name may have passed to another credential."""
 
 
 class Moves:
@@ -99,7 +99,7 @@ def _joined(later: Move | None, earlier: Move) -> Move:
 async def last_pushes(
     config: Config, journal: Journal, peers: Peers, home: Register, refs: Collection[RefName]
 ) -> Mapping[RefName, tuple[int, Oid | None]]:
-    """When each ref last moved at home, and the receipt of that push if it came from an outpost."""
+    """Returns when each ref last moved at home, and the receipt of that push if it came from an outpost."""
     found: dict[RefName, tuple[int, Oid | None]] = dict.fromkeys(refs, (0, None))
     wanted = set(refs)
     if wanted:
@@ -134,7 +134,7 @@ async def requests_of(
 async def history_page(
     config: Config, journal: Journal, peers: Peers, register: Register, since: int, limit: int
 ) -> tuple[HistoryEntry, ...]:
-    """Returns at least one change. If this node skipped it by taking a snapshot, it queries a voter."""
+    """Returns at least one change. Queries a voter if a snapshot made this node skip that part of history."""
     with suppress(HistorySkipped):
         if entries := await journal.history(register.repository, since, limit):
             return entries

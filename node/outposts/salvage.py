@@ -1,7 +1,7 @@
 """Keeps an outpost's values as conflict refs at home, when a recovery would otherwise drop them.
 
-That is needed in two cases. If the outpost has lost its majority, nothing can send its pushes home any more. If home was
-recovered from an older copy, the outpost would follow it back (H4). Home's own refs never move here, so no rights are checked.
+That is needed in two cases. If the outpost has lost its majority, its pushes can no longer be sent home. If home was recovered
+from an older copy, the outpost would revert with it (H4). Home's own refs never move here, so no rights are checked.
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,7 +23,7 @@ PAGE = 1000
 
 
 def home_was_recovered(outpost: Register, home: Register) -> bool:
-    """Whether home lacks the outpost's receipt, which shows a recovery because that copies no receipts."""
+    """Whether home lacks the outpost's receipt. This indicates a recovery, because a recovery copies no receipts."""
     receipt = receipt_ref(outpost.repository)
     return receipt in outpost.refs and receipt not in home.refs
 
@@ -49,7 +49,7 @@ class Salvage:
         return await self._keep(await unsent_refs(self._outpost))
 
     async def keep_forgotten(self) -> int:
-        """Keeps what home had before its recovery. Returns how many conflict refs hold that."""
+        """Keeps the values that home lost in its recovery. Returns how many conflict refs hold them."""
         if not home_was_recovered(self._outpost, self._home):
             return 0
         refs = self._outpost.refs
@@ -86,7 +86,7 @@ class Salvage:
         return updates
 
     async def _push(self, updates: Sequence[RefUpdate]) -> None:
-        """Halves a push whose pack is too large. Raises ``PackRefused`` if a single ref's pack is too large."""
+        """Splits a push in half if its pack is too large. Raises ``PackRefused`` if a single ref's pack is too large."""
         try:
             outcome = await self._carrier.push(Push(tuple(updates)), self._outpost, self._home)
         except PackRefused:

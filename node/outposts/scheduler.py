@@ -1,7 +1,7 @@
-"""Decides when this node reconciles which outpost: after a change at either end, if it is the outpost's first live voter.
+"""Decides when to reconcile each outpost. The outpost's first live voter does so after a change at either end.
 
-Two nodes may both believe that for a while. That is safe (H5), and only costs time. A node without an outpost in its region
-does nothing here.
+Two nodes may both consider themselves first for a while. That is safe (H5), and only costs time. A node without an outpost in
+its region does nothing here.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ RETRY_S, RETRY_S_MAX = 1.0, 8.0
 """The maximum pause after a failure doubles from the first value to the second. It is reset when a peer comes or goes."""
 AT_ONCE = 4
 KEPT_MAX = 256
-"""The most reconcilers kept in memory. Each holds the refs of both ends."""
+"""The maximum number of reconcilers kept in memory. Each holds the refs of both ends."""
 
 log = structlog.get_logger()
 
@@ -44,7 +44,7 @@ class Scheduler:
         self._due: dict[RepoId, None] = {}
         self._running: set[RepoId] = set()
         self._pauses: dict[RepoId, tuple[float, float]] = {}
-        """The end and the maximum length of each failed outpost's pause."""
+        """For each failed outpost, when its pause ends, and the maximum length of the pause."""
         self._reconcilers = BoundedDict[RepoId, Reconciler](KEPT_MAX)
         self._read = 0, 0
         """The journal's incarnation, and the sequence up to which it was read."""
@@ -63,7 +63,6 @@ class Scheduler:
                 self._relisted.set()
 
     async def run(self) -> None:
-        """Runs until cancelled."""
         tasks, silent = Tasks(), None
         try:
             while True:
@@ -120,7 +119,7 @@ class Scheduler:
                 return
 
     async def _work(self) -> None:
-        """Reconciles each due outpost once. A busy one thus waits for the next tick, and its pushes are batched."""
+        """Reconciles each due outpost once. A busy outpost thus waits for the next tick, and its pushes are batched."""
         done: set[RepoId] = set()
         while self._parts.registry.open:
             now = self._env.clock.now()
@@ -152,15 +151,15 @@ class Scheduler:
             self._running.discard(outpost)
 
     async def _leads(self, outpost: RepoId) -> bool:
-        """Whether this is the first live voter. That one also gets forwarded pushes, so the job does not compete with them."""
+        """Whether this node is the first live voter. Forwarded pushes also go to that voter, so the job never races them."""
         replica = await self._parts.registry.get(outpost)
         if not replica.votes:
             await self._require_voter(outpost)
         return replica.votes and self._cluster.locator.first(outpost, replica.voters.nodes) == self._env.config.me
 
     async def _require_voter(self, outpost: RepoId) -> None:
-        """Raises if the outpost's real voters do not answer, on the first node that placement names. Once lost voters are
-        drained, placement names other nodes, and the lack of a report from them would mean that all pushes are home."""
+        """Raises if placement names this node first and the outpost's actual voters do not answer. After lost voters are
+        drained, placement names other nodes. If those reported nothing, all pushes would appear to have reached home."""
         wanted = self._cluster.catalog.wanted(outpost)
         reports = wanted and self._cluster.locator.first(outpost, wanted) == self._env.config.me
         if reports and not await self._cluster.locator.find_all((outpost,)):
@@ -182,7 +181,7 @@ class Scheduler:
             self._due[outpost] = None
 
     def _report(self, outpost: RepoId, error: Exception | None) -> None:
-        """Updates the outpost's report. The duration of a cut does not count towards a failure after it."""
+        """Updates the outpost's report. A failure that follows a partition is timed separately from the partition."""
         own, problem = self._cluster.outposts.own, _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))
         continues = before.problem and (before.problem == HOME_UNREACHABLE) == (problem == HOME_UNREACHABLE)

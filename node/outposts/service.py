@@ -31,20 +31,20 @@ class OutpostState:
     """One outpost, as this node sees it."""
 
     repository: str
-    """The name of its home."""
+    """The name of the outpost's home repository."""
     outpost: Outpost
     report: OutpostReport | None
-    """Its latest report, or ``None`` if none of its voters answers this node."""
+    """The outpost's latest report, or ``None`` if none of its voters answers this node."""
     oldest_s: float
     """The age of the oldest push that has not reached home."""
     in_use: bool
-    """Whether this node sends its clients there now."""
+    """Whether this node currently routes its clients to the outpost."""
     failing_s: float = 0.0
-    """For how long every attempt to reconcile it has failed."""
+    """How long reconciliation has been failing without a success."""
 
 
 class OutpostService:
-    """Manages outposts. An error means that nothing changed, except ``ReadUnavailable``, which means an unknown outcome."""
+    """Manages outposts. After ``ReadUnavailable`` the outcome is unknown. After any other error, nothing has changed."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class OutpostService:
     async def configure(
         self, name: RepositoryName, region: str, *, by: Credential, writes: Writes | None, policy: Policy | None
     ) -> None:
-        """Adds an outpost, or changes the given settings of one. The nodes fill it in the background."""
+        """Adds an outpost, or changes the given settings of an existing one. The nodes populate it in the background."""
         catalog, admit = self._catalog, partial(self._access.require, by, Right.ADMIN, name)
 
         def edit(access: Snapshot) -> Tags:
@@ -93,8 +93,8 @@ class OutpostService:
         await self._transitions.change(actor, edit, admit)
 
     async def remove(self, name: RepositoryName, region: str, *, by: Credential, accept_loss: bool) -> None:
-        """Begins the removal, which the outpost finishes (H11). With ``accept_loss`` it is removed at once, and ``name`` may be
-        the outpost's own ID, which also works if its home is in the trash."""
+        """Begins the removal, which the outpost finishes (H11). With ``accept_loss``, the outpost is removed at once. ``name``
+        may then be the outpost's own ID, which works even if its home is in the trash."""
         admit = partial(self._access.require, by, *((Right.OPERATOR, CLUSTER) if accept_loss else (Right.ADMIN, name)))
 
         def edit(access: Snapshot) -> Tags:

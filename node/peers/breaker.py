@@ -1,8 +1,8 @@
 """A circuit breaker for each peer, fed by real traffic: a peer that fails or is slow is not waited for until it recovers.
 
-Heartbeats (``heartbeats.py``) notice a peer that is down. They do not notice one that answers nothing else, or one that answers
-late but within their timeout; every push would wait its grace period for that one. So every request to a peer is counted here,
-pings too:
+Heartbeats (``heartbeats.py``) detect a peer that is down. They miss a peer that answers only heartbeats, or that answers late
+but within the timeout. Every push would wait out its grace period for such a peer. So every request to a peer is counted here,
+including pings:
 
     CLOSED ──failures in a row, or slow ones──▶ OPEN ──pause over, and a quick ping──▶ HALF_OPEN ──quick answers──▶ CLOSED
                                                  ▲                                        │
@@ -12,10 +12,10 @@ OPEN means that the peer is not waited for, as if it were suspected (C8). This i
 no safety rule depends on it. Heartbeats continue, so recovery is always noticed. HALF_OPEN admits only a few concurrent
 requests.
 
-Slow is relative: a peer is slow if another one answered meanwhile, and it is skipped only while the others are still a write
-quorum. An overloaded node finds all its peers slow, and must not cut itself off for that. The same applies to recovery. If
-there is no write quorum without a peer, a slow answer is as good as a quick one. Otherwise, a peer that answers slowly after
-the pause gets requests again, but is not waited for. Without this, a distant peer would never come back.
+Slowness is relative: a peer is slow if another peer answered meanwhile, and it is skipped only while the others still form a
+write quorum. An overloaded node finds all its peers slow, and must not cut itself off as a result. The same applies to
+recovery. If the write quorum needs a peer, its slow answers count as quick ones. If not, a peer that answers slowly after the
+pause receives requests again, but is not waited for. Without this rule, a distant peer would never be used again.
 """
 
 from collections.abc import Callable, Iterable
@@ -32,21 +32,21 @@ FAILURES_MAX = 5
 """This many failed requests in a row open the circuit."""
 
 SLOW_S = 0.3
-"""An answer that takes longer is slow. This is three times the grace period for which a decided push awaits all votes."""
+"""An answer is slow if it takes longer. This is three times the grace period in which a decided push awaits all votes."""
 
 SLOW_MAX = 2
-"""The circuit opens after this many slow answers in a row, if another peer answered meanwhile. An answer that does not come at
-all counts again each time that ``SLOW_S`` passes."""
+"""The circuit opens after this many slow answers in a row, if another peer answered meanwhile. An unanswered request counts as
+one more slow answer every ``SLOW_S``."""
 
 PAUSE_S = 0.5
 PAUSE_S_MAX = 8.0
-"""The shortest time that the circuit stays open; doubles with each failed trial."""
+"""Bounds on the minimum time that the circuit stays open. That time doubles with each failed trial."""
 
 TRIALS_MAX = 3
-"""The most concurrent requests to a peer whose circuit is half-open."""
+"""The maximum number of concurrent requests to a peer whose circuit is half-open."""
 
 GOOD_MAX = 4
-"""This many quick answers in a row, pings included, close the circuit: two seconds of heartbeats if there is no traffic."""
+"""This many quick answers in a row, including pings, close the circuit. Without traffic, that takes two seconds."""
 
 
 class Circuit(Enum):
@@ -72,7 +72,7 @@ class _PeerCircuit:
     open_until: float = 0.0
     answered_at: float = float("-inf")
     spoke_at: float = float("-inf")
-    """When it last answered anything but a ping."""
+    """When the peer last answered a request other than a ping."""
     opened: int = 0
     refused: int = 0
 
@@ -100,7 +100,7 @@ class Breakers:
 
     @property
     def open(self) -> frozenset[NodeId]:
-        """The peers that are not waited for. Slow ones are waited for again once another is gone and a quorum needs them."""
+        """The peers that are not waited for. A slow peer is waited for again if another peer fails and the quorum needs it."""
         if not self._unclosed:
             return frozenset()
         slow = self.late
@@ -127,12 +127,12 @@ class Breakers:
         return peer.reason if peer is not None and peer.circuit is Circuit.OPEN else ""
 
     def opened(self, node: NodeId) -> int:
-        """How often its circuit has opened."""
+        """How many times the node's circuit has opened."""
         return self._peers[node].opened
 
     def admits(self, node: NodeId) -> bool:
-        """Whether a request may go to ``node`` now; a few at once during a trial. Callers skip slow peers; requests that are
-        sent anyway go through."""
+        """Whether a request may be sent to ``node`` now. During a trial, only a few may be in flight. Requests to slow peers
+        are admitted, although callers normally skip those peers."""
         peer = self._peers.get(node)
         if peer is None:
             return True
@@ -179,8 +179,8 @@ class Breakers:
             self._on_change()
 
     def failed(self, node: NodeId, reason: str, began_at: float, now: float) -> None:
-        """Records a timeout or a refused connection. If the peer gave other answers meanwhile, it is not counted: only this
-        request is slow, perhaps a vote that waits for history."""
+        """Records a timeout or a refused connection. If the peer gave other answers meanwhile, the failure is not counted,
+        because only this request is slow. It may be a vote that waits for history."""
         peer = self._peers.get(node)
         if peer is None or peer.spoke_at > began_at:
             return
@@ -202,7 +202,7 @@ class Breakers:
             self._open(node, peer, f"slower than {SLOW_S:g} s while others answer", now)
 
     def _spared(self, node: NodeId) -> bool:
-        """Whether the others are a write quorum without ``node``."""
+        """Whether the other nodes form a write quorum without ``node``."""
         return self._enough_without(self.open | {node})
 
     def _enough_without(self, nodes: frozenset[NodeId]) -> bool:

@@ -1,7 +1,7 @@
 """The lists in ``gitquorum/access``, as every part of a node sees them: ids, names, first voters and cluster records.
 
 This is an in-memory view. ``service/access/authorizer.py`` keeps it current, and ``service/admin/lists.py`` performs its
-writes. Until the lists are enabled it is empty, and all members vote on everything.
+writes. Until the lists are enabled the view is empty, and all members vote on every repository.
 """
 
 from bisect import bisect_left, bisect_right
@@ -18,12 +18,12 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 
 INSERTS_MAX = 100
-"""With more new keys than this, the index is sorted again instead of inserting each."""
+"""If there are more new keys than this, the whole index is sorted again instead of inserting them one by one."""
 
 _WITHOUT_READ_REPLICAS = ("erased", "abandoned", "recovering", "outpost")
 
 Edit = Callable[[Lists], Mapping[str, bytes | None]]
-"""Computes cluster records from the present ones; ``None`` deletes. It may be called several times."""
+"""Computes new cluster records from the current ones. A value of ``None`` deletes a record. It may be called several times."""
 
 T = TypeVar("T")
 
@@ -43,14 +43,14 @@ class Catalog:
     """This node's in-memory view of the lists."""
 
     source: Source
-    """The root subscribes it, since reading the lists takes a replica, and a replica needs the lists."""
+    """Set after construction, because reading the lists requires a replica, and a replica requires the lists."""
 
     def __init__(self, nodes: Nodes) -> None:
         self.lists = Lists()
         self.version = 0
         """The version of ``gitquorum/access`` that the view reflects."""
         self.loaded = False
-        """Whether it shows at least what the journal had at the start."""
+        """Whether the view is at least as new as the journal was at startup."""
         self.enabled = self.complete = False
         self.trash: dict[RepoId, int] = {}
         """The repositories in the trash, each with its ``Listing.until_ms``."""
@@ -80,8 +80,8 @@ class Catalog:
         return self._nodes.place(self.placement_id(repository), self.home_of(repository))
 
     def read_replicas(self, repository: RepoId) -> tuple[NodeId, ...]:
-        """The nodes of other regions that should keep a copy without a vote. Nothing records them: if two nodes disagree for a
-        while, there is a copy too many or too few."""
+        """The nodes of other regions that should keep a non-voting copy. This choice is not recorded anywhere. If two nodes
+        disagree for a while, the only effect is an extra or a missing copy."""
         nodes = self._nodes
         if len(nodes.regions) == 1 or (listing := self.get(repository)) is None or listing.state in _WITHOUT_READ_REPLICAS:
             return ()
@@ -93,7 +93,7 @@ class Catalog:
         return found
 
     def keeps_read_replica(self, repository: RepoId) -> bool:
-        """Whether this node should have a copy without a vote."""
+        """Whether this node should have a non-voting copy."""
         return self._nodes.me in self.read_replicas(repository)
 
     def get(self, repository: RepoId) -> Listing | None:

@@ -1,8 +1,8 @@
 """Decides whether data is old enough to be removed. A majority of the members' clocks must agree.
 
-An age has two ends, and a wrong clock can falsify either: one that is ahead misreads the present, and one that is behind writes
-timestamps that look old at once. So peers are queried for both. Any doubt counts as "too young", which costs only disk space.
-Heartbeats are not used for this: a node that has just started has none, and one that is cut off has stale ones.
+An age is the difference of two times, and a wrong clock can falsify either. A fast clock overstates the current time, and a
+slow clock writes timestamps that already look old. So peers are queried for both times. In doubt, data counts as too young,
+which costs only disk space. Heartbeats are not used: a newly started node has none, and a cut-off node has only stale ones.
 """
 
 import asyncio
@@ -40,8 +40,8 @@ class ClockQuorum:
     async def committed_before(self, entry: HistoryEntry, cutoff_ms: float, voters: VoterSet) -> bool:
         """Whether a majority of the voters, including this node, recorded this entry of its history at or before the cutoff.
 
-        A node that backfills or repairs history copies a peer's timestamps. Equal ones may thus come from one clock, and count
-        once unless every voter agrees.
+        A node that backfills or repairs history copies a peer's timestamps. Equal timestamps may therefore come from a single
+        clock, so they count only once unless every voter agrees.
         """
         if entry.committed_at_ms > cutoff_ms:
             return False

@@ -1,8 +1,8 @@
-"""Tracks journal epochs: the one that this node's envelopes carry, and those that it has seen of its peers (R4).
+"""Tracks journal epochs: this node's own epoch, which its envelopes carry, and the epochs seen from its peers (R4).
 
 An answer from an older epoch of its sender does not count. Every envelope carries its sender's journal epoch. The newest epoch
-of each node is kept in memory at once, and on disk a few seconds later. That is off the hot path, and early enough to detect a
-loss after all nodes have restarted.
+of each node is stored in memory immediately, and on disk a few seconds later. The write is off the hot path, but early enough
+to detect a loss after all nodes have restarted.
 """
 
 import asyncio
@@ -90,7 +90,7 @@ class SeenEpochs:
         return tuple((node, self._seen[node]) for node in nodes if node in self._seen)
 
     def learn(self, seen: Iterable[tuple[NodeId, JournalEpoch]]) -> None:
-        """Add what another member has seen."""
+        """Adds the epochs that another member has seen."""
         for node, epoch in seen:
             known = self._seen.get(node)
             newest = together(epoch, *(known,) if known else ())

@@ -1,9 +1,9 @@
-"""Fencing: whether this node may serve its repositories at all (R4): vote, answer reads, provide history, repair.
+"""Fencing controls whether this node may serve repositories at all (R4), that is, vote, answer reads, send history and repair.
 
-Membership decides. Every component that serves repositories checks here first, and is notified when the node is fenced or
-unfenced. Until membership has decided, the node is fenced.
+The membership component makes the decision. Every component that serves repositories checks here first, and is notified when
+the node is fenced or unfenced. Until membership has decided, the node is fenced.
 
-In a cluster with lists, a node that has rejoined stays fenced for each repository until that one is restored (P6).
+In a cluster with lists, a node that has rejoined stays fenced for each repository until that repository is restored (P6).
 """
 
 import asyncio
@@ -23,19 +23,19 @@ class Decider(Protocol):
 
     @property
     def refusal(self) -> str:
-        """The reason why this node answers nothing for any repository, or empty."""
+        """Why this node refuses all requests for repositories, or an empty string."""
         ...
 
 
 class Fenced(Protocol):
-    """A part of the node that acts for repositories by itself."""
+    """A component that works on repositories on its own initiative."""
 
     async def leave(self, reason: str) -> None:
-        """End everything that acts for a repository; returns when it has ended."""
+        """Stops all work on repositories, and returns when it has stopped."""
         ...
 
     def enter(self) -> None:
-        """The node serves its repositories from now on, or again."""
+        """Called when the node starts or resumes serving its repositories."""
         ...
 
 
@@ -46,7 +46,7 @@ class Backlog(Protocol):
     def left(self) -> Collection[RepoId]: ...
 
     def hasten(self, repository: RepoId) -> asyncio.Task[None] | None:
-        """Returns an attempt to restore the repository ahead of the others, unless too many are under way."""
+        """Restores the repository ahead of the others. Returns the task, or ``None`` if too many restores are running."""
         ...
 
 
@@ -64,7 +64,7 @@ class Fence:
 
     @property
     def refusal(self) -> str:
-        """The reason why this node answers nothing for any repository, or empty."""
+        """Why this node refuses all requests for repositories, or an empty string."""
         return self._decider.refusal if self._decider else "this node is starting"
 
     def check(self) -> None:
@@ -74,14 +74,14 @@ class Fence:
 
     @property
     def restoring(self) -> int:
-        """How many repositories are not restored yet. Until all are, the journal does not list every needed file."""
+        """How many repositories are not restored yet. Until all are restored, the journal does not list every needed file."""
         return len(self._backlog.left) if self._backlog else 0
 
     def unrestored(self, repository: RepoId) -> bool:
         return self._backlog is not None and repository in self._backlog.left
 
     def hasten(self, repository: RepoId) -> None:
-        """Restore it next, if it is unrestored."""
+        """Restores this repository next, unless it is already restored."""
         if self._backlog is not None:
             self._backlog.hasten(repository)
 
@@ -93,7 +93,7 @@ class Fence:
             raise NotAMember(UNRESTORED)
 
     async def engage(self, reason: str) -> None:
-        """Fence all components. Returns when they have ended."""
+        """Fences all components, and returns when they have stopped."""
         for component in self._components:
             await component.leave(reason)
 

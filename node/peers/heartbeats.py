@@ -1,9 +1,9 @@
 """The failure detector: finds the peers that are not worth waiting for (C8). It is a hint; no safety rule depends on it.
 
 Each peer is pinged over direct HTTP at every heartbeat. It is suspected if it does not answer, refuses the connection, has lost
-a broker that it needs, or is not a member (new, rejoining). Its next good answer clears it. The quorum never shrinks.
+a broker that it needs, or is not a member (new, rejoining). One good answer ends the suspicion. The quorum never shrinks.
 
-A healthy, idle cluster sends heartbeats less often. A change, a failed request or a check of ``/health`` ends that at once.
+A healthy, idle cluster sends heartbeats less often. A change, a failed request or a ``/health`` check restores the full rate.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ ROUND_TRIPS = 8
 """The distance to a peer is the shortest of this many round trips, because load can only lengthen them."""
 
 OVERDUE_S = 0.2
-"""If a time limit is noticed this much too late, this process was suspended."""
+"""If a timeout fires this much later than it was due, this process must have been suspended."""
 
 log = structlog.get_logger()
 
@@ -49,10 +49,10 @@ class PeerState:
     node: NodeId
     url: str
     state: str
-    """alive or suspected."""
+    """Either ``alive`` or ``suspected``."""
     reason: str = ""
     last_seen_s: float | None = None
-    """Seconds since it last answered."""
+    """Seconds since the peer last answered."""
 
 
 class _Suspended(Exception):
@@ -69,7 +69,7 @@ class _Peer:
     answered_at: float | None = None
     """When ``answers`` was last confirmed."""
     heard: bool = False
-    """Whether it answers heartbeats. A node that is not a member answers nothing else."""
+    """Whether the peer answers heartbeats. A node that is not a member answers only heartbeats."""
     reason: str = "not reached yet"
     booted_ms: float | None = None
     """The peer's wall time when this machine's monotonic clock was 0. Jumps of the local wall clock do not affect it."""
@@ -95,7 +95,7 @@ class Heartbeats:
         well: Callable[[], bool] = lambda: True,
         nodes: Nodes | None = None,
     ) -> None:
-        """``well`` returns whether nothing else depends on frequent heartbeats."""
+        """``well`` returns true if no other component needs frequent heartbeats."""
         self.since: Callable[[NodeId], int | Unset] = lambda peer: UNSET
         """Supplies ``Ping.since``. It is used only with a list of nodes, because earlier releases do not know the field."""
         self.sent = 0
@@ -122,7 +122,7 @@ class Heartbeats:
         self.set_peers(urls)
 
     def set_peers(self, urls: Iterable[tuple[NodeId, str]]) -> None:
-        """Replaces the peers. What is known about those that stay is kept."""
+        """Replaces the peers. Peers that remain keep their state."""
         before, self._table = self._table, {}
         for node, url in urls:
             self._table[node] = before.get(node) or _Peer(url)
@@ -149,14 +149,14 @@ class Heartbeats:
 
     @property
     def heard(self) -> tuple[NodeId, ...]:
-        """Peers that answer heartbeats, also if they are rejoining or have no broker."""
+        """Peers that answer heartbeats, even if they are rejoining or have no broker."""
         return tuple(node for node, peer in self._table.items() if peer.heard)
 
     def round_trip_s(self, node: NodeId) -> float:
         return min(self._table[node].round_trips_s, default=math.inf)
 
     def unheard_s(self, count: int, among: Container[NodeId]) -> float:
-        """Returns how long fewer than ``count`` of these peers have been answering queries."""
+        """Returns the time since at least ``count`` of these peers were last answering queries, or 0 if they still are."""
         now, peers = self._clock.now(), (peer for node, peer in self._table.items() if node in among)
         ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in peers)
         return max(ages[:count], default=0.0)
@@ -168,8 +168,8 @@ class Heartbeats:
         return frozenset(node for node, peer in peers if not peer.answers and (peer.answered_at or self._started_at) <= before)
 
     def wall_ms(self) -> int:
-        """Returns the median clock of the members that have answered; for an even number, the earlier one. A single clock that
-        jumps by a year has no effect."""
+        """Returns the median clock of the members that have answered. For an even count, it is the earlier of the two middle
+        values. So a single clock that jumps by a year has no effect."""
         now_ms = 1000 * self._clock.now()
         others = (int(peer.booted_ms + now_ms) for peer in self._table.values() if peer.booted_ms is not None)
         times = sorted((self._clock.wall_ms(), *others))
@@ -227,7 +227,6 @@ class Heartbeats:
         return self._heartbeat_s
 
     async def run(self) -> None:
-        """Runs until cancelled."""
         async with asyncio.TaskGroup() as group:
             while True:
                 self._peers_changed.clear()
@@ -244,12 +243,12 @@ class Heartbeats:
             except Exception as error:  # an internal error: whether the peer is alive is unknown
                 self._unheard(self._table[node], f"it could not be queried: {error!r}")
                 raise
-            if node not in self._table:  # its own answer brought the list that removes it
+            if node not in self._table:  # the peer's own answer carried a list that removes the peer
                 return
             self._hurry[node].clear()
             self._idle.discard(node)
             try:
-                # Not ``wait_for``: Python 3.11's loses a cancellation that arrives when the event has just been set.
+                # Avoid ``wait_for``: in Python 3.11 it loses a cancellation that arrives just after the event was set.
                 async with asyncio.timeout(self._pause_s(node)):
                     await self._hurry[node].wait()
             except TimeoutError:

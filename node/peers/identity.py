@@ -1,4 +1,4 @@
-"""Which cluster this node belongs to, and which of its peers belong to another one (I1).
+"""Tracks which cluster this node belongs to, and which of its peers belong to another one (I1).
 
 Every heartbeat names its sender's cluster. A journal without a cluster permanently joins the first one that it learns of.
 """
@@ -21,7 +21,7 @@ log = structlog.get_logger()
 
 
 class ClusterIdentity:
-    """This node's cluster identity, held in the journal with copies in ``folders``, each given with its current record."""
+    """This node's cluster identity, stored in the journal and copied to ``folders``, which are (folder, record) pairs."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class ClusterIdentity:
         await self.save()
 
     async def record_growth(self) -> None:
-        """Records the journal's epoch outside it, so that a copy from before the growth is recognized (I5)."""
+        """Records the journal's epoch outside the journal, so that a copy from before the cluster grew is recognized (I5)."""
         if self._epochs.member_record.state is MemberState.MEMBER:
             self._grown_at = self._epochs.epoch
             await self.save()
@@ -91,7 +91,7 @@ class ClusterIdentity:
             await self.save()
 
     async def save(self) -> None:
-        """Brings the copies up to date. The node goes on after a failure, because a full disk must not stop its reads."""
+        """Brings the copies up to date. The node continues after a failure, because a full disk must not stop its reads."""
         async with self._saving:
             record, problem = FoundingRecord(self.founders, dict(self.vouchers), self._grown_at), ""
             for folder, saved in self._saved.items():

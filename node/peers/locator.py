@@ -1,6 +1,6 @@
 """Finds the current voters of a repository (N3).
 
-The list of repositories names only the first voters. So a node queries the voters that it last knew, then those that placement
+The list of repositories names only the first voters. So a node queries the last known voters, then the nodes that placement
 would choose, then all other nodes. Any answer may name a newer set, whose voters are queried next.
 """
 
@@ -27,7 +27,7 @@ class Locator:
     """One node's view of where repositories are."""
 
     answer: Callable[[Locate], Awaitable[Locations]]
-    """This node's own answer. The root subscribes ``Directory.locations``, whose replicas need the locator themselves."""
+    """This node's own answer. It is set to ``Directory.locations`` after construction, because replicas need the locator."""
 
     def __init__(self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog) -> None:
         self.known = BoundedDict[RepoId, VoterSet](KNOWN_MAX)
@@ -43,7 +43,7 @@ class Locator:
         return repository in self.pins
 
     def ranked(self, repository: RepoId, nodes: Iterable[NodeId]) -> list[NodeId]:
-        """Live nodes first, in an order that all nodes share and that differs by repository."""
+        """Returns the nodes with the live ones first. All nodes compute the same order, which differs between repositories."""
         silent = self._peers.silent
         return sorted(nodes, key=lambda node: (node in silent, sha256(f"{node} {repository}".encode()).digest()))
 
@@ -51,7 +51,7 @@ class Locator:
         return self.ranked(repository, nodes)[0]
 
     async def find(self, repository: RepoId, *, fresh: bool = False) -> Location:
-        """Returns a voter's view, linearizable if ``fresh``. Raises ``ReadUnavailable``: silence never means absence."""
+        """Returns a voter's view, linearizable if ``fresh``. Without an answer, raises ``ReadUnavailable``, never "absent"."""
         if found := await self.find_all((repository,), fresh=fresh):
             return found[repository]
         voters = self.known.get(repository)
@@ -99,7 +99,7 @@ class Locator:
 
     def _candidates(self, repository: RepoId, *, everywhere: bool) -> Iterator[NodeId]:
         yield self._config.me
-        if self._catalog.enabled:  # until then every node stores everything, and older releases do not know the query
+        if self._catalog.enabled:  # without lists, every node stores everything, and older releases lack this query
             if voters := self.known.get(repository):
                 yield from self.ranked(repository, self._peers.others.intersection(voters.nodes))
             if everywhere:

@@ -1,8 +1,8 @@
 """Queries voters for what they have committed and accepted, until a majority has answered (R5).
 
-Queries go over direct HTTP, to as many peers as make a majority, in rotation. If one fails or is slow, the others are queried
-too (a hedged request: Dean and Barroso, "The Tail at Scale", 2013). So reads work while the broker is down, cost no more
-queries than necessary, and wait only briefly for a slow peer.
+Queries go over direct HTTP, to just enough peers for a majority, chosen in rotation. If one fails or is slow, the others are
+queried too (a hedged request: Dean and Barroso, "The Tail at Scale", 2013). So reads work while the broker is down, cost no
+more queries than necessary, and wait only briefly for a slow peer.
 """
 
 import asyncio
@@ -23,11 +23,11 @@ HEDGE_S = 0.01
 """How long to wait for the first peers before querying the others too: several times the usual response time."""
 
 LATE_MAX = 256
-"""The most late answers that are still received although no read waits for them. Cancelling one would close its connection."""
+"""The limit on queries that stay open after their read has finished. Cancelling a query would close its connection."""
 
 
 class VotersChanged(ReadUnavailable):
-    """An answer was for another voter set (P1). ``later`` is that set if it is newer; otherwise a voter is catching up."""
+    """An answer was for another voter set (P1). If that set is newer, ``later`` holds it. Otherwise a voter is catching up."""
 
     def __init__(self, later: Moved | None = None) -> None:
         super().__init__("the repository is moving to other nodes; try again")
@@ -46,7 +46,6 @@ class Majority:
         self._queries: dict[NodeId, SharedQueries] = {}
 
     async def close(self) -> None:
-        """Cancel the late answers."""
         for task in list(self._late):
             task.cancel()
         await asyncio.gather(*self._late, return_exceptions=True)
@@ -54,7 +53,7 @@ class Majority:
             await queries.close()
 
     async def answers(self, voters: VoterSet, own: Status) -> dict[NodeId, Status]:
-        """The answers of a majority. ``own`` is this node's; it counts unless the replica is set aside or the node is no voter.
+        """Returns a majority's answers. This node's answer, ``own``, counts only if its replica votes and is not set aside.
 
         Raises:
             ReadUnavailable: if too few answer.
@@ -72,7 +71,7 @@ class Majority:
             raise self._too_few(voters, counted)
 
     async def gather(self, voters: VoterSet, own: Status) -> dict[NodeId, Status]:
-        """This node's answer and the first ones of others, until they are a majority; fewer if all have answered or failed. An
+        """Collects answers, starting with this node's, until they form a majority or every peer has answered or failed. An
         answer does not count if a newer incarnation of its sender is known (R4). Raises ``VotersChanged``."""
         heard = {self._me: own} if self._counts(voters, own) else {}
         answers = fresh(heard, self._peers.epochs.incarnations)

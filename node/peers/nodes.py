@@ -1,10 +1,10 @@
 """The cluster's nodes as this node knows them: the ``members`` setting at first, and later the list of nodes.
 
-The list is decided in ``gitquorum/access``. Heartbeats also carry it to peers that have an older version, because a node needs
-the keys and addresses of that repository's voters before it can read it.
+The list is committed to ``gitquorum/access``. Heartbeats also carry it to peers that have an older version, because a node
+needs the keys and addresses of that repository's voters before it can read it.
 
-The list alone says who is a member. For the nodes that ``members`` names, its address and keys apply unless the list has
-replaced them. Nodes that only ``members`` names are trusted as senders, so that they can bring a newer list.
+Only the list determines who is a member. The addresses and keys in the ``members`` setting apply unless the list has replaced
+them. Nodes that appear only in ``members`` are trusted as senders, so that they can deliver a newer list.
 """
 
 import asyncio
@@ -22,18 +22,18 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 
 ACCESS_VOTERS = 5
-"""Every request depends on ``gitquorum/access``, so it survives two failures if there are enough nodes."""
+"""Every request depends on ``gitquorum/access``, so it gets enough voters to survive two failures, if possible."""
 
 log = structlog.get_logger()
 
 
 class Nodes:
-    """A live view. Read its attributes when they are needed, or ``subscribe``."""
+    """A live view of the nodes. Read its attributes each time they are needed, or ``subscribe`` to changes."""
 
     def __init__(
         self, config: Config, stored: NodeList | None = None, save: Callable[[NodeList], Awaitable[None]] | None = None
     ) -> None:
-        """``save`` keeps a list for the next start, which passes it as ``stored``."""
+        """``save`` stores a list, which is passed back as ``stored`` at the next start."""
         self.me = config.me
         self._config = config
         self._save = save
@@ -111,17 +111,17 @@ class Nodes:
         return None if record is None else record.state
 
     def place(self, key: str, region: str = "") -> tuple[NodeId, ...]:
-        """The nodes that should vote on the repositories with this placement id, best first. The home region takes those of a
-        region that has no active node."""
+        """Returns the nodes that should vote on the repositories with this placement id, best first. If the region has no
+        active node, the nodes are chosen from the home region."""
         region = region if region in self._candidates else self.home
         return place(key, self._candidates[region], max(self._copies(region), ACCESS_VOTERS * (key == REGISTER.key)))
 
     def place_read_replicas(self, key: str, region: str) -> tuple[NodeId, ...]:
-        """The nodes of that region that should keep a copy without a vote."""
+        """The nodes of that region that should keep a non-voting copy."""
         return place(key, self._candidates.get(region, ()), self.current.read_replicas)
 
     def check_region(self, region: str) -> None:
-        """Raises ``RecordRefused`` unless it has an active node."""
+        """Raises ``RecordRefused`` unless the region has an active node."""
         if region not in self._candidates:
             raise RecordRefused(f"there is no region {region[:40]!r}; this cluster has: {', '.join(self.regions)}")
 
@@ -143,14 +143,14 @@ class Nodes:
             try:
                 if self._save is not None:
                     await self._save(decided)
-            except OSError as error:  # a node with a full disk must still be drained
+            except OSError as error:  # it must be possible to drain a node whose disk is full
                 log.error("list of nodes not saved", error=str(error))
             self._set(decided)
             log.info("list of nodes changed", version=decided.version, members=len(self.members))
             self._notify()
 
     def trust(self, node: NodeId, record: NodeRecord) -> None:
-        """Accepts messages from a node that has shown a voucher (I6), so that it can bring the list."""
+        """Accepts messages from a node that has shown a voucher (I6), so that it can deliver the list."""
         self._vouched[node] = record
         self._set(self.current)
         self._notify()
@@ -160,7 +160,7 @@ class Nodes:
             changed()
 
     def update_for(self, peer: NodeId) -> bytes:
-        """The list for a heartbeat to ``peer``, or nothing if that peer has it."""
+        """Returns the list to send in a heartbeat to ``peer``, or empty bytes if the peer already has it."""
         return encode_nodes(self.current) if self._peer_versions.get(peer, 0) < self.version else b""
 
     async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> None:

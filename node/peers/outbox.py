@@ -42,17 +42,17 @@ from node.protocol.messages import (
 from node.protocol.model.ids import NodeId, RepoId
 
 WAITING_MAX = 4096
-"""The most requests of this node that await a reply. Further ones are not sent."""
+"""The maximum number of this node's requests that may await a reply. Further requests are not sent."""
 OWED_MAX = 1024
-"""The most requests of peers that this node has yet to answer. Further ones are ignored."""
+"""The maximum number of peers' requests that may await this node's reply. Further requests are ignored."""
 OWED_S = 60.0
-"""A request that is older will never be answered."""
+"""A request that is older than this will never be answered."""
 DOUBT_S = 0.15
-"""If a reply takes longer, the peer is pinged at once, instead of at the next heartbeat."""
+"""If a reply takes longer than this, the peer is pinged at once, instead of at the next heartbeat."""
 POLL_S = 0.05
-"""Interval between checks for overdue replies, while any is due."""
+"""The interval between checks for overdue replies, while any reply is outstanding."""
 STOP_S = 3.0
-"""How long a stopping node goes on answering what it has received."""
+"""How long a stopping node continues to answer the requests that it has already received."""
 
 log = structlog.get_logger()
 
@@ -61,7 +61,7 @@ class MessageHandler(Protocol):
     """Handles incoming messages. ``service/cluster/peer_requests.py`` implements it."""
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """Handles a request. Except for a commit, ``Outbox.reply`` answers it with this number once its effects are durable."""
+        """Handles a request. Unless it is a commit, it is answered through ``Outbox.reply`` once its effects are durable."""
         ...
 
     def on_reply(self, sender: NodeId, message: TransportReply) -> None: ...
@@ -93,7 +93,7 @@ class Outbox:
         heartbeats: Heartbeats,
     ) -> None:
         self.counters: Counter[str] = Counter()
-        """Messages that were dropped: late, unexpected, refused, overload."""
+        """Counts of dropped messages by reason: late, unexpected, refused, overload."""
         self._clock = clock
         self._router = router
         self._epochs = epochs
@@ -147,7 +147,7 @@ class Outbox:
         self._put(self._requests, to, tagged)
 
     def send_commit(self, to: NodeId, commit: Commit) -> None:
-        """Send a commit. It has no reply: a peer that misses it learns of it from the next prepare or heartbeat."""
+        """Sends a commit, which has no reply. A peer that misses the commit learns of it from the next prepare or heartbeat."""
         if self._breakers.admits(to):
             self._put(self._requests, to, TaggedMessage(self._epochs.next_id(), commit))
         else:
@@ -272,5 +272,5 @@ class Outbox:
         self._watch()
 
     def _failed(self, node: NodeId, reason: str, began_at: float) -> None:
-        if node not in self._router.unroutable:  # otherwise it is this node that is cut off
+        if node not in self._router.unroutable:  # otherwise this node itself is cut off
             self._breakers.failed(node, reason, began_at, self._clock.now())

@@ -55,7 +55,8 @@ class OutpostView:
         return away
 
     def in_use(self, home: RepoId, outpost: Outpost) -> bool:
-        """Whether clients use it: with ``cut-off``, while home's majority is unreachable and until their pushes arrive."""
+        """Whether clients should use the outpost. In ``cut-off`` mode, they use it while home's majority is unreachable, and
+        afterwards until the pushes from that period have reached home."""
         if outpost.state != "active" or outpost.writes == "always":
             return outpost.state == "active"
         voters = self._catalog.wanted(home)

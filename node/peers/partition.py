@@ -1,9 +1,9 @@
 """A partition for drills: for a while this node exchanges nothing with its peers, but stays up and serves clients.
 
 For staging only, and only if the setting ``drills`` allows it (``api/rest/operations/drills.py`` is the switch). A gate drops
-messages in both directions. Queries wait at the gate, like packets on a cut link: one that exceeds its own time limit gets no
-answer, and those still waiting when the gate opens continue, late. The gate opens by itself after ``ISOLATION_S_MAX`` at most,
-even if the client that closed it is gone.
+messages in both directions. Queries wait at the gate, like packets on a broken link. A query that times out gets no answer, and
+queries that are still waiting when the gate opens are delivered late. The gate opens by itself after ``ISOLATION_S_MAX`` at
+most, even if the client that closed it is gone.
 
 The broker and clients stay reachable: only the link between the nodes is cut.
 """
@@ -42,11 +42,11 @@ class Isolation:
 
     @property
     def left_s(self) -> float:
-        """How much longer it stays closed; 0 when it is open."""
+        """How much longer the gate stays closed, or 0 if it is open."""
         return 0.0 if self.open else max(0.0, self._until - asyncio.get_running_loop().time())
 
     def begin(self, seconds: float) -> None:
-        """Cut this node off, for at most ``ISOLATION_S_MAX`` from now on. Another call sets a new end."""
+        """Cut this node off, for at most ``ISOLATION_S_MAX`` from now on. Calling it again replaces the end time."""
         loop = asyncio.get_running_loop()
         wanted_s = min(seconds, ISOLATION_S_MAX)
         self._stop_timer()

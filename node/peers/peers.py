@@ -2,8 +2,8 @@
 
 Every query from this node to another goes through here, and every protocol request through ``outbox``. So the circuit breakers
 and the retry budget count all of them. A query that a breaker does not admit fails at once, as if the connection had been
-refused. Kinds that are not ``GUARDED`` always pass: heartbeats, which detect recovery, and what a node needs before it may
-answer anything else.
+refused. Message kinds outside ``GUARDED`` always pass. These are heartbeats, which detect recovery, and the queries that a node
+must make before it may serve requests.
 
 Two sets define which nodes to skip. The vote of a ``suspected`` node is not waited for; a ``silent`` node is not queried.
 """
@@ -153,7 +153,7 @@ class Peers:
         return [(node, self.nodes.urls[node]) for node in self.nodes.others]
 
     def _needed(self) -> int:
-        """How many nodes must be up so that every repository has a write quorum, whichever nodes they are."""
+        """How many nodes must be up to guarantee a write quorum for every repository, regardless of which nodes are down."""
         rule, copies = self._config.quorum, self.nodes.copies
         return len(self.nodes.members) - copies + (int(rule) if rule.isdecimal() else quorum(copies, rule))
 
@@ -190,7 +190,7 @@ class Peers:
         self.heartbeats.doubt(node)
 
     def may_repeat(self) -> bool:
-        """Whether the retry budget has room for one more request that repeats an earlier one."""
+        """Whether the retry budget has room for one more retry."""
         return self._budget.try_spend()
 
     def states(self) -> tuple[PeerState, ...]:
@@ -203,7 +203,7 @@ class Peers:
         )
 
     def explain(self, refusal: str) -> str:
-        """Adds the cause wherever a refusal calls a peer unreachable although it answers heartbeats."""
+        """Adds the real cause to a refusal that describes a peer as unreachable, if that peer still answers heartbeats."""
         heartbeats = self.heartbeats
         for node in self.suspected.intersection(heartbeats.heard):
             if node in heartbeats.unanswering:
@@ -228,7 +228,7 @@ class Peers:
         self.on_change()
 
     async def watch_transport(self) -> None:
-        """Report when the transport goes up or down, which changes the peers that a vote can reach. Runs until cancelled."""
+        """Report when the transport goes up or down, which changes the set of reachable voters. Runs until cancelled."""
         was_up = False
         while True:
             if (up := self.transport.up) != was_up and not self.outbox.stopping:  # a node that stops does not blame its peers

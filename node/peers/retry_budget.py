@@ -1,9 +1,9 @@
-"""The retry budget: at most a tenth of this node's requests to its peers may be retries, and a few per second always.
+"""The retry budget: at most a tenth of this node's requests to peers may be retries. A few retries a second are always allowed.
 
 If every failure causes another request, a retry storm sustains itself. So each retry first takes a token, or is postponed if
-there is none. Each first request earns a tenth of a token. The floor lets a quiet node, whose few requests earn almost nothing,
-still retry what it must. A refused retry loses nothing: to the protocol it is one more lost message, and a timer triggers the
-next attempt.
+there is none. Each first request earns a tenth of a token. The minimum rate lets a quiet node retry too, although its few
+requests earn almost nothing. A refused retry loses nothing: to the protocol it is one more lost message, and a timer triggers
+the next attempt.
 """
 
 from node.ports.system import Clock
@@ -11,7 +11,7 @@ from node.ports.system import Clock
 RATIO = 0.1
 FLOOR_PER_S = 10.0
 TOKENS_MAX = 100.0
-"""Tokens that can be saved up: a burst of this many retries after a quiet time."""
+"""The maximum number of saved tokens, which is the largest burst of retries after a quiet period."""
 
 
 class RetryBudget:
@@ -32,7 +32,7 @@ class RetryBudget:
         self._tokens = min(TOKENS_MAX, self._tokens + RATIO)
 
     def try_spend(self) -> bool:
-        """Whether one more retry may be made now; takes a token."""
+        """Takes a token if one is available, and returns whether a retry may be made now."""
         now = self._clock.now()
         self._tokens = min(TOKENS_MAX, self._tokens + (now - (self._filled_at or now)) * FLOOR_PER_S)
         self._filled_at = now

@@ -4,7 +4,7 @@
     both ends are connected to the broker                  through the broker
     ... but no reply has come through it for ``HEDGE_S``   over HTTP, with copies through the broker
     one end is not connected, or is blocked                over HTTP
-    one end is outside the home region, the broker's       over HTTP
+    one end is outside the broker's (home) region          over HTTP
 
 When a peer leaves the first state, its unanswered requests are repeated over HTTP. A reply takes every path on which its
 request arrived. So the first reply through the broker proves that it works in both directions, and ends the second state. A
@@ -28,10 +28,10 @@ from node.protocol.model.ids import NodeId
 HEDGE_S = 0.25
 """How long the broker may be silent while a reply is due. A frozen broker delays a push by about this much."""
 COPY_S = 1.0
-"""A silent broker gets copies of all requests for this long, and then one envelope per ``COPY_S``: it delivers its whole
-backlog when it wakes up."""
+"""A silent broker gets copies of all requests for this long, and then only one envelope per ``COPY_S``, because it delivers its
+whole backlog when it recovers."""
 TRACKED_MAX = 4096
-"""The most unanswered requests of one peer whose path is remembered. The reply to an older one takes the default path."""
+"""How many unanswered requests per peer have their path remembered. The reply to an older request takes the default path."""
 
 _BROKER, _HTTP = 1, 2
 """Paths, as bits."""
@@ -44,11 +44,11 @@ class _Route:
     accepts_http: bool = False
     has_broker: bool = True
     replied_at: float = float("-inf")
-    """When its last reply came through the broker."""
+    """When the peer's last reply came through the broker."""
     silent_since: float | None = None
     copied_at: float = float("-inf")
     in_flight: dict[str, tuple[float, TaggedMessage]] = field(default_factory=dict)
-    """Unanswered requests that went through the broker only, and when; oldest first. ``Router.forget`` bounds it."""
+    """Unanswered requests sent only through the broker, with their send times, oldest first. Bounded by ``Router.forget``."""
     arrived_by: BoundedDict[str, int] = field(default_factory=lambda: BoundedDict(TRACKED_MAX))
 
 
@@ -60,7 +60,7 @@ class Router:
         self.fallback_messages = 0
         """How many messages were sent over the fallback."""
         self.far: frozenset[NodeId] = frozenset()
-        """Peers whose messages bypass the broker, because it is in another region than they or this node."""
+        """Peers whose messages bypass the broker, because the peer or this node is outside the broker's region."""
         self._clock = clock
         self._transport = transport
         self._fallback = fallback
@@ -109,7 +109,7 @@ class Router:
     # ------------------------------------------------------------ sending
 
     def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
-        """As ``Transport.post``: either requests or replies."""
+        """Like ``Transport.post``. The messages are either all requests or all replies."""
         if self._fallback is None or to not in self._routes:
             self._transport.post(to, messages)
         elif isinstance(messages[0].message, TransportReply):
@@ -165,7 +165,7 @@ class Router:
     # ------------------------------------------------------------ requests in flight
 
     def hedge(self, now: float) -> None:
-        """Repeats over HTTP what the broker may have lost. Called at short intervals while any reply is due."""
+        """Repeats over HTTP the requests that the broker may have lost. Called at short intervals while any reply is due."""
         for peer, route in self._routes.items():
             if route.in_flight:
                 sent_at, _ = next(iter(route.in_flight.values()))

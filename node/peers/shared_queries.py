@@ -1,8 +1,8 @@
 """Lets reads that query one peer at the same time share a request (M7).
 
-A query is sent at once if none is in flight. Otherwise it is batched until one ends, for ``GATHER_S`` at most. Queries about
-the same repository become one message. No read joins a group that was already sent: its answer may be older than the read.
-The circuit breakers count a group as one request.
+A query is sent at once if none is in flight. Otherwise it waits in a group until a request ends, for ``GATHER_S`` at most.
+Queries about the same repository become one message. No read joins a group that was already sent: the group's answer may be
+older than the read. The circuit breakers count a group as one request.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ class SharedQueries:
         self._tasks: set[asyncio.Task[Any]] = set()
 
     async def query(self, query: Query) -> DirectReply:
-        """Queries the peer. A query that is left out of a shared answer is repeated alone, in the rest of its time."""
+        """Queries the peer. A query that is left out of a shared answer is resent alone, within its remaining timeout."""
         if not self._under_way:
             return await self._query_alone(query, self._timeout_s)
         loop = asyncio.get_running_loop()

@@ -1,6 +1,6 @@
 """Chooses the nodes that should vote on a repository, by weighted rendezvous hashing across zones.
 
-The result is only a target. A repository's history says who votes on it, so nodes that disagree here cannot lose data.
+The result is only a target. A repository's history determines who votes on it, so nodes that disagree here cannot lose data.
 """
 
 from collections import Counter
@@ -21,7 +21,7 @@ class Candidate(NamedTuple):
 
 
 def place(key: str, candidates: Iterable[Candidate], count: int) -> tuple[NodeId, ...]:
-    """Up to ``count`` nodes, best first. Each has the highest score among the zones that have the fewest voters so far."""
+    """Returns up to ``count`` nodes, best first. Each is the top-scoring node in the zones with the fewest voters so far."""
     ranked = sorted(candidates, key=lambda each: (-_score(key, each), each.node))
     zones: Counter[str] = Counter()
     chosen: list[NodeId] = []

@@ -1,4 +1,4 @@
-"""What the journal keeps so that a node compares itself with its peers at a cost that does not grow with idle repositories.
+"""The journal data that lets a node compare itself with its peers, at a cost that does not grow with idle repositories.
 
 All of it can be rebuilt. It is stored in the journal so that it is never newer than the changes that it summarizes.
 """
@@ -12,7 +12,7 @@ from node.protocol.recovery.hash_tree import Difference, Subtree
 
 
 class Bookmark(NamedTuple):
-    """This node has every change of a peer's journal up to ``sequence``."""
+    """Records that this node has every change in a peer's journal up to ``sequence``."""
 
     journal: str = ""
     incarnation: int = 0
@@ -39,7 +39,7 @@ class Tree(Protocol):
     """The hash tree over all committed positions (``hash_tree.py``). Every method may raise ``StorageError``."""
 
     per_peer: bool
-    """Whether there is one tree for each peer instead, over the repositories that both vote on. ``peer`` selects it."""
+    """Whether there is a separate tree for each peer, over the repositories that both nodes vote on. ``peer`` selects one."""
 
     async def roots(self) -> Mapping[str, str]:
         """Returns the root of each peer's tree."""
@@ -51,7 +51,7 @@ class Tree(Protocol):
         ...
 
     async def subtrees(self, prefixes: Sequence[str], peer: str = "") -> Sequence[Subtree]:
-        """Returns the subtrees that a peer requested. Raises ``StorageError`` if the tree is damaged there."""
+        """Returns the subtrees that a peer requested. Raises ``StorageError`` if any of them is damaged."""
         ...
 
     async def compare(self, theirs: Sequence[Subtree], peer: str = "") -> Sequence[tuple[list[str], list[Difference]]]:

@@ -25,7 +25,7 @@ class Epochs(Protocol):
 
     @property
     def incarnations(self) -> Incarnations:
-        """Newer incarnations of other nodes, granted by this one."""
+        """The newer incarnations that this node has granted to other nodes."""
         ...
 
     @property
@@ -38,7 +38,7 @@ class Epochs(Protocol):
         ...
 
     async def add_founders(self, founders: Sequence[str]) -> None:
-        """Merge these into the record's ``founders``. No other write ever removes one."""
+        """Merges the given founders into the record's ``founders``. No other write ever removes a founder."""
         ...
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
@@ -56,11 +56,11 @@ class Epochs(Protocol):
         ...
 
     async def forget(self, repository: RepoId) -> None:
-        """Drop all rows of a repository whose record cannot be read; only while it is fenced, to learn it again."""
+        """Drops all rows of a repository with an unreadable record, so that it can be relearned. Allowed only while fenced."""
         ...
 
     async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
-        """Stores a newer incarnation of ``node``. If the same epoch requests the same one again, it is granted again."""
+        """Stores a newer incarnation of ``node``. A repeated request from the same epoch is granted again."""
         ...
 
     async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch]) -> None: ...
@@ -71,7 +71,7 @@ class Epochs(Protocol):
         ...
 
     async def records_of(self, repositories: Sequence[RepoId], members: VoterSet) -> Mapping[RepoId, HeldRecord | None]:
-        """Returns the records, with ``None`` where there is no row. Those that are damaged or exceed one page are left out."""
+        """Returns the records, with ``None`` for a missing row. Omits records that are damaged or do not fit into one page."""
         ...
 
     @property
@@ -93,7 +93,7 @@ class Origin:
     epoch: JournalEpoch
     """The epoch of the sender's journal."""
     incarnations: Incarnations = ()
-    """Newer incarnations of other nodes that it has granted."""
+    """Newer incarnations of other nodes that the sender has granted."""
 
 
 class Origins(Protocol):
@@ -103,11 +103,11 @@ class Origins(Protocol):
     def own(self) -> Origin: ...
 
     def admits(self, node: NodeId, epoch: JournalEpoch) -> bool:
-        """Whether this journal is known to belong to this node's cluster (I1). If not, only its heartbeats are read."""
+        """Whether the sender's journal is known to belong to this cluster (I1). If not, only its heartbeats are read."""
         ...
 
     def counts(self, node: NodeId, origin: Origin) -> bool:
-        """Records the epoch and granted incarnations of ``node``. Returns false if a newer epoch of it was seen."""
+        """Records the epoch and granted incarnations of ``node``. Returns false if a newer epoch of that node was seen."""
         ...
 
     def next_id(self) -> str:

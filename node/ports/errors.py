@@ -20,15 +20,15 @@ NodeError
 │       └── WrongKind           the disk works, but a folder is where a file should be, or the other way round
 ├── PackRefused                 the client's objects, in git's own words
 ├── FileRefused                 bytes that do not match the large file's checksum
-│   └── FileTooLarge            or a limit of large files is reached
+│   └── FileTooLarge            a limit on large files was reached
 ├── PreReceiveFailed             the operator's program did not validate a push
 ├── FetchFailed                  git could not answer a fetch
 │   └── FetchRefused            because of what the client asked for
-├── Busy                        a stated bound is reached
+├── Busy                        a limit on concurrent work was reached
 │   ├── ShortOfMemory           git processes used too much memory in total
 │   └── TooSlow                 a reader lost its turn
 ├── AccessRefused               the caller may not do this
-└── ReadRefused                 a read of one repository; has this node's position, if it is known
+└── ReadRefused                 a repository cannot be read; includes this node's position, if it is known
     ├── RepositoryAbsent        never existed, or was deleted
     └── ReadUnavailable         no majority answered in time, or this replica is set aside
         ├── VersionNotReached   the version that the reader has already seen is not applied in time
@@ -48,15 +48,15 @@ class NodeError(Exception):
 
 
 class TransportError(NodeError):
-    """A request to a peer brought no reply."""
+    """A request to a peer received no reply."""
 
 
 class PeerUnreachable(TransportError):
-    """Not connected, refused, or returned as unroutable: as far as is known nothing was delivered."""
+    """The peer is not connected, refused the connection, or is unroutable. As far as is known, nothing was delivered."""
 
 
 class NoAnswer(TransportError):
-    """No reply within the time given; it may have been delivered."""
+    """No reply arrived in time. The request may still have been delivered."""
 
 
 class StorageError(NodeError):
@@ -72,7 +72,7 @@ class JournalRefused(StorageError):
 
 
 class UnsupportedEnvironment(StorageError):
-    """The system, Python, SQLite or git is not what a node needs. This says nothing about the data."""
+    """The system, Python, SQLite or git does not meet a node's requirements. This does not imply damaged data."""
 
 
 class MembersChanged(JournalRefused):
@@ -86,7 +86,7 @@ class MembersChanged(JournalRefused):
 
 
 class DamagedPart(Enum):
-    """The damaged part of a journal; it decides how to repair it."""
+    """The damaged part of a journal, which determines how the damage is repaired."""
 
     RECORD = "record"
     """An acceptor record. This node no longer knows what it promised or voted for, so it must rejoin (R4)."""
@@ -119,23 +119,23 @@ class JournalDamaged(JournalRefused):
         self.part = part
         self.detail = detail
         self.version = version
-        """Version of the damaged change, if it is one."""
+        """The version of the damaged change, if the damaged row is a change."""
 
 
 class DiskRefused(StorageError):
-    """The disk is full or failing; nothing was promised on it."""
+    """The disk is full or failing. The node has made no promise that depends on the failed write."""
 
 
 class DiskFull(DiskRefused):
-    """No space, or no quota. Try again when there is."""
+    """The disk is full, or its quota is used up. Retry when space is available."""
 
 
 class DiskFailed(DiskRefused):
-    """An I/O error. After a failed fsync a later one succeeds and proves nothing: the kernel has marked the pages clean."""
+    """An I/O error. After a failed fsync, a successful one proves nothing, because the kernel has marked the pages clean."""
 
 
 class OutOfResources(DiskRefused):
-    """No memory, file descriptors or processes are left. This says nothing about the data."""
+    """No memory, file descriptors or processes are left. This does not imply damaged data."""
 
 
 class PermissionDenied(DiskRefused):
@@ -143,8 +143,8 @@ class PermissionDenied(DiskRefused):
 
 
 class WrongKind(DiskRefused):
-    """A folder, file or symbolic link is where something else should be, or it is gone. Another program caused that, and no
-    synced data is lost by it."""
+    """A path is missing, or has the wrong type (folder, file or symbolic link). Another program caused this, and no synced data
+    is lost as a result."""
 
 
 class PackRefused(NodeError):
@@ -152,7 +152,7 @@ class PackRefused(NodeError):
 
 
 class BucketFailed(StorageError):
-    """The bucket for large files does not answer, or refuses."""
+    """The bucket for large files does not answer, or refuses the request."""
 
 
 class BucketUnavailable(BucketFailed):
@@ -160,7 +160,7 @@ class BucketUnavailable(BucketFailed):
 
 
 class FileRefused(NodeError):
-    """A large file was refused: its bytes do not have its SHA-256."""
+    """A large file was refused: its bytes do not match its SHA-256."""
 
 
 class QuotaExceeded(NodeError):
@@ -168,7 +168,7 @@ class QuotaExceeded(NodeError):
 
 
 class FileTooLarge(FileRefused):
-    """A limit of large files is reached."""
+    """A limit on large files was reached."""
 
 
 class PreReceiveFailed(NodeError):
@@ -185,15 +185,15 @@ class FetchFailed(NodeError):
 
 
 class FetchRefused(FetchFailed):
-    """git rejected the request, for a missing object or a ``--shallow-since`` date after the last commit."""
+    """git rejected the request, for example because an object is missing or ``--shallow-since`` is after the last commit."""
 
 
 class Busy(NodeError):
-    """A stated bound on concurrent work is reached; try again later."""
+    """A limit on concurrent work was reached. Try again later."""
 
 
 class ShortOfMemory(Busy):
-    """A git process was ended, because all of them together took too much memory."""
+    """A git process was killed, because the git processes together used too much memory."""
 
     def __init__(self) -> None:
         super().__init__("this node is short of memory for git; try again later")
@@ -204,7 +204,7 @@ class TooSlow(Busy):
 
 
 class AccessRefused(NodeError):
-    """The caller may not do this, or this node cannot determine that. ``decision`` holds what the caller may see."""
+    """The caller may not do this, or this node cannot check. ``decision`` holds the details that the caller may see."""
 
     def __init__(self, decision: Decision) -> None:
         super().__init__(decision.reason)
@@ -212,7 +212,7 @@ class AccessRefused(NodeError):
 
 
 class ReadRefused(NodeError):
-    """A repository cannot be read. ``position`` is what this node has applied of it, or ``None`` if unknown."""
+    """A repository cannot be read. ``position`` is the last position that this node has applied, or ``None`` if unknown."""
 
     def __init__(self, message: str, position: Position | None = None) -> None:
         super().__init__(message)
@@ -224,8 +224,8 @@ class RepositoryAbsent(ReadRefused):
 
 
 class ReadUnavailable(ReadRefused):
-    """A linearizable read found no majority in time; ``local`` consistency would answer, perhaps with old data. Or this replica
-    is set aside, and serves no reads."""
+    """Either a linearizable read found no majority in time, or this replica is set aside and serves no reads. In the first
+    case, a read with ``local`` consistency would succeed, possibly with stale data."""
 
 
 class HistorySkipped(ReadUnavailable):
@@ -241,7 +241,7 @@ class VersionNotReached(ReadUnavailable):
 
 
 class NotAVoter(ReadUnavailable):
-    """This node has no copy of the repository. ``voters`` is the newest set that it knows."""
+    """This node has no copy of the repository. ``voters`` is the newest voter set that it knows of."""
 
     def __init__(self, voters: VoterSet) -> None:
         super().__init__(f"this node does not store the repository; try again, or ask {', '.join(voters.nodes)}")

@@ -14,7 +14,7 @@ class Reception:
     status: int
     """The HTTP status, or 0 if there was no response."""
     summary: str
-    """A readable summary. It reveals nothing of the URL, and only the status of the response."""
+    """A readable summary. It contains no part of the URL, and no part of the response except the status."""
     retry_after_s: float = 0.0
     """How long the receiver asks the sender to wait before retrying."""
 
@@ -48,6 +48,6 @@ class HookEdges:
     """The adapters that a node needs to send events."""
 
     keys: Callable[[], Sequence[bytes]]
-    """The content of ``hook_key``, and during a rotation its successor. One empty key if ``hook_targets`` is empty."""
+    """The content of ``hook_key``, followed by the new key during a rotation. It is one empty key without ``hook_targets``."""
     receivers: Receivers
     file: MarkFile

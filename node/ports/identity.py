@@ -12,14 +12,14 @@ from node.protocol.recovery.founding import Founders
 
 
 class FoundingRecord(msgspec.Struct, frozen=True):
-    """Its existence shows that the node has belonged to a cluster, and must not found another one (I3)."""
+    """The existence of this record shows that the node has belonged to a cluster, and must not found another one (I3)."""
 
     founders: Founders = ()
     """The cluster's founders. Empty after ``gitquorum node reset``: the node then joins the cluster of its peers."""
     vouchers: Mapping[NodeId, bytes] = {}
     """The vouchers that peers have signed for this node (I6)."""
     grown_at: JournalEpoch | None = None
-    """The journal's epoch when the node last learned that another node was admitted (I5)."""
+    """The journal's epoch at the time when this node last learned of a newly admitted node (I5)."""
     wanted_id: str = ""
     """After a reset, the only cluster that the node may join."""
 

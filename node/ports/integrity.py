@@ -1,4 +1,4 @@
-"""Checks and repairs of the journal: which rows on disk are not what was written, and how to restore them."""
+"""Checks and repairs the journal: finds the rows on disk that differ from what was written, and restores them."""
 
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
@@ -21,16 +21,16 @@ class NamedFiles(NamedTuple):
 
 
 class JournalIntegrity(Protocol):
-    """The scrub's and repairs' access to the journal's rows. Reads go to the disk, not to memory. Writes are durable when the
-    call returns, and never touch an acceptor record."""
+    """Gives the scrub and repairs access to the journal's rows. Reads go to the disk, not to memory. Writes are durable when
+    the call returns, and never touch an acceptor record."""
 
     @property
     def untouched(self) -> bool:
-        """Whether this process found the file as a clean stop had left it."""
+        """Whether the file was unchanged since a clean shutdown when this process opened it."""
         ...
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Every repository in the journal, in order, also deleted ones and those with only a promise."""
+        """Every repository in the journal, in order, including deleted ones and those with only a promise."""
         ...
 
     async def marked(self, limit: int) -> Sequence[RepoId]:
@@ -46,11 +46,11 @@ class JournalIntegrity(Protocol):
         ...
 
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
-        """Repositories whose replicas are set aside, for this cause or for any."""
+        """Repositories whose replicas are set aside, optionally only those with the given cause."""
         ...
 
     async def committed(self, repository: RepoId) -> Position:
-        """The committed position, even if other rows are damaged. Raises ``JournalDamaged`` if the acceptor record is."""
+        """Returns the committed position despite damage to other rows. A damaged acceptor record raises ``JournalDamaged``."""
         ...
 
     async def verify(self, repository: RepoId, since: int) -> tuple[Sequence[JournalDamaged], int | None]:
@@ -62,11 +62,11 @@ class JournalIntegrity(Protocol):
         ...
 
     async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Returns the sorted repositories after ``after`` with enough uncompressed history, of any age, for a block (K7)."""
+        """Returns the sorted repositories after ``after`` whose uncompressed history, of any age, would fill a block (K7)."""
         ...
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
-        """Compresses one block of changes from before that time (K7). Returns the bytes saved, or ``None`` if it made none."""
+        """Compresses one block of changes older than ``before_ms`` (K7). Returns the bytes saved; ``None`` means no block."""
         ...
 
     async def erase_deleted(self) -> bool:
@@ -88,7 +88,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def repair_value(self, value: Register) -> bool:
-        """Set refs, name, HEAD and voters to what history says. False if history grew meanwhile."""
+        """Sets refs, name, HEAD and voters to the values derived from history. Returns false if history grew meanwhile."""
         ...
 
     async def repair_index(self, repository: RepoId) -> None:
@@ -96,7 +96,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def waited_for(self, repository: RepoId) -> Sequence[PackRef]:
-        """Packs that the accepted change needs, or a committed one that is not yet synced."""
+        """Returns the packs needed by the accepted change, or by a committed change that is not synced yet."""
         ...
 
     async def repair_pack(self, pack: InlinePack) -> None: ...
@@ -104,5 +104,5 @@ class JournalIntegrity(Protocol):
     async def drop_pack(self, sha256: Digest) -> None: ...
 
     async def clear_set_aside(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
-        """Undo ``Journal.set_aside`` for this reason. If there is another reason meanwhile, it stays and is returned."""
+        """Undoes ``Journal.set_aside`` for this reason. If a different reason was stored meanwhile, it is kept and returned."""
         ...

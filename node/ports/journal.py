@@ -1,4 +1,4 @@
-"""The journal: what this node has promised, accepted and committed, durable when a call returns."""
+"""The journal stores what this node has promised, accepted and committed. A write is durable when its call returns."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -31,7 +31,7 @@ class Changed(NamedTuple):
 
 
 class Committed(NamedTuple):
-    """One row of history, without its change. ``name`` is what the repository is called now."""
+    """One row of history, without its change. ``name`` is the repository's current name."""
 
     repository: RepoId
     name: str
@@ -51,7 +51,7 @@ class Held(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Whose journal this is. A node id is bound to one journal (uuid) and one key."""
+    """The owner of this journal. A node id is bound to one journal (uuid) and one key."""
 
     node: NodeId
     cluster: str
@@ -63,7 +63,7 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class Loaded:
-    """What the journal holds of one repository."""
+    """The state that the journal stores for one repository."""
 
     record: AcceptorRecord
     register: Register
@@ -77,7 +77,7 @@ class Loaded:
 
 @dataclass(frozen=True, slots=True)
 class TransactionRecord:
-    """What this node saw of one transaction: for ``GET /transactions/{id}`` and ``tx show``. Times in milliseconds."""
+    """This node's record of one transaction, for ``GET /transactions/{id}`` and ``tx show``. Times are in milliseconds."""
 
     txn: TxnId
     repository: RepoId
@@ -126,21 +126,21 @@ class Journal(Protocol):
 
     @property
     def failed(self) -> str:
-        """Why the journal takes no more writes until the node is restarted; empty while it does."""
+        """Why the journal refuses all writes until the node is restarted, or an empty string if it accepts them."""
         ...
 
     def fail(self, reason: str) -> None:
-        """Take no more writes until the node is restarted: the disk under this journal has failed."""
+        """Refuses all further writes until the node is restarted, because the journal's disk has failed."""
         ...
 
     @property
     def gone(self) -> str:
-        """Why this journal can never be read again (its files were removed, renamed or replaced), or empty. It has then also
-        ``failed`` permanently, and the node continues with another journal."""
+        """Why this journal can never be read again (its files were removed, renamed or replaced), or an empty string. Such a
+        journal has also ``failed`` permanently, and the node continues with another journal."""
         ...
 
     async def check_gone(self) -> None:
-        """Check whether it is ``gone``, even if there are no writes."""
+        """Check whether the journal is ``gone``, even if there are no writes."""
         ...
 
     @property
@@ -159,7 +159,7 @@ class Journal(Protocol):
 
     @property
     def damages(self) -> Sequence[JournalDamaged]:
-        """Damaged rows that a read has found, and that are not repaired yet; bounded."""
+        """Damaged rows that reads have found and that are not repaired yet. The length of the list is bounded."""
         ...
 
     def repaired(self, damage: JournalDamaged) -> None:
@@ -179,26 +179,26 @@ class Journal(Protocol):
         packs: Sequence[InlinePack] = (),
         later: bool = False,
     ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
-        """Run ``op`` on the current record, inside the transaction, and store the result with all that belongs to it: the small
-        packs of an accepted change; the history row, refs and certificate of a commit. Writes are made, and their futures done,
-        in the order of the calls. A write is durable when its future has a result.
+        """Runs ``op`` on the current record, inside the transaction. Stores the result with its related data: the small packs
+        of an accepted change, or the history row, refs and certificate of a commit. Writes are performed, and their futures
+        resolved, in call order. A write is durable when its future has a result.
 
         ``later`` is for a commit that is already in effect. It waits for the next transaction (J1), survives a full disk (J2),
         and is written before history is read (J3)."""
         ...
 
     async def depart(self, repository: RepoId, moved: Moved) -> bool:
-        """Durably drops everything but ``moved``, whose voters lack this node, and a promise above all earlier sets (P7).
-        Returns false, and drops nothing, if the journal knows a later set. No replica may be loaded."""
+        """Durably drops the repository, keeping only ``moved`` (whose voters exclude this node) and a promise above all earlier
+        voter sets (P7). Returns false, and drops nothing, if the journal has a later set. The replica must not be loaded."""
         ...
 
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
-        """Store why this replica casts no votes; the reason that is harder to remove is kept. Durable when it returns."""
+        """Durably stores why this replica casts no votes. Of two reasons, it keeps the one that is harder to remove."""
         ...
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        """This journal may lack something that was written: everything must be learned again from the others (R4). Also call
-        ``runtime.Runtime.rejoin`` of the node that runs on it."""
+        """Records that this journal may have lost writes, so that everything must be relearned from other nodes (R4). The
+        caller must also call ``runtime.Runtime.rejoin`` on the node that uses this journal."""
         ...
 
     async def add_certificate(self, certificate: Certificate) -> None:
@@ -206,7 +206,7 @@ class Journal(Protocol):
         ...
 
     async def mark_synced(self, repository: RepoId, version: int) -> None:
-        """The repository is on stable storage up to ``version``: the journal may drop its small packs. Not urgent."""
+        """Records that the repository is durable up to ``version``, so the journal may drop its small packs. Not urgent."""
         ...
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
@@ -218,8 +218,8 @@ class Journal(Protocol):
         ...
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-        """Committed changes of versions ``since + 1 …``, oldest first. Fewer than ``limit`` if they are large, or if
-        one was skipped. Raises ``HistorySkipped`` if that is the first."""
+        """Returns the committed changes after version ``since``, oldest first. Returns fewer than ``limit`` if they are large,
+        or if a snapshot skipped one of them. Raises ``HistorySkipped`` if the first one was skipped."""
         ...
 
     async def skipped(self, repository: RepoId) -> range:
@@ -243,11 +243,11 @@ class Journal(Protocol):
         ...
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
-        """Existing repositories after ``after``, sorted by key; without their refs, packs, large files and locks."""
+        """Returns existing repositories after ``after``, sorted by key, without their refs, packs, large files and locks."""
         ...
 
     async def sizes(self, repositories: Sequence[RepoId]) -> Mapping[RepoId, int]:
-        """The bytes of the packs, indexes and large files that each of them lists."""
+        """Returns the total size of the packs, indexes and large files of each repository."""
         ...
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
@@ -281,11 +281,11 @@ class Journal(Protocol):
     async def transaction(self, txn: TxnId) -> TransactionRecord | None: ...
 
     async def flush(self) -> None:
-        """Return when all earlier writes are durable, also those that are not urgent."""
+        """Returns when all earlier writes are durable, including those that are not urgent."""
         ...
 
     def keep_transaction(self, record: TransactionRecord) -> None:
-        """Stores a record without waiting for the write. Their number is bounded; the oldest settled ones are dropped first."""
+        """Stores a record without waiting for the write. If there are too many, the oldest settled ones are dropped first."""
         ...
 
     async def close(self) -> None: ...

@@ -1,4 +1,4 @@
-"""Where the bytes of large files are: this node's disk, or a bucket. A node keeps each file once, for all repositories."""
+"""Storage for large files: this node's disk, or a bucket. A node keeps each file once, for all repositories."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractContextManager, aclosing, suppress
@@ -8,11 +8,11 @@ from node.ports.errors import NodeError
 from node.protocol.model.lfs import LargeFile
 
 SYNC_BYTES = 64 * 1024**2
-"""A node syncs a file after this many bytes, and an upload never runs further ahead of a quorum (L2)."""
+"""A node syncs a file after this many bytes. An upload never runs more than this far ahead of a quorum (L2)."""
 
 
 class IncomingFile(Protocol):
-    """A file that is being written. It gets its name once it is complete, verified and durable."""
+    """A file that is being written. It gets its final name once it is complete, verified and durable."""
 
     @property
     def size_bytes(self) -> int:
@@ -42,32 +42,32 @@ class FileStore(Protocol):
         ...
 
     def kept(self, files: Collection[LargeFile]) -> AbstractContextManager[None]:
-        """Protects the files that ``lacking`` finds present within the context, until the journal has had time to list them."""
+        """Prevents the removal of files that ``lacking`` finds within this context, until the journal can list them."""
         ...
 
     async def begin(self, file: LargeFile) -> IncomingFile: ...
 
     def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-        """Streams a file. From offset 0, a damaged file is removed, and ``FileRefused`` is raised before its last chunk."""
+        """Streams a file. A read from offset 0 removes a damaged file, and raises ``FileRefused`` before the last chunk."""
         ...
 
     async def prefixes(self) -> set[str]:
-        """The first two digits of the names of all files. It also removes what an earlier process has left unfinished."""
+        """Returns the first two digits of the names of all files. Also removes the unfinished files of an earlier process."""
         ...
 
     async def remove_others(
         self, prefix: str, named: Callable[[], Awaitable[Collection[str]]], older_s: float, *, rescue: bool
     ) -> tuple[int, int]:
-        """Removes files that have not been ``named`` for ``older_s``; with ``rescue``, it moves them aside instead. Calls must
-        not overlap. Returns how many were removed, and how many others are waiting."""
+        """Removes files that have been absent from ``named`` for ``older_s``. With ``rescue``, moves them aside instead. Calls
+        must not overlap. Returns how many files were removed, and how many unlisted files remain."""
         ...
 
     async def owner(self) -> str:
-        """What ``own`` has written, or empty."""
+        """Returns the journal ID that ``own`` recorded, or an empty string."""
         ...
 
     async def own(self, journal: str) -> None:
-        """Records that this journal owns the folder, and knows which of its files are needed."""
+        """Records that this journal owns the folder, which means that it lists every file that is needed."""
         ...
 
 
@@ -75,12 +75,12 @@ class Bucket(Protocol):
     """An S3 bucket that all nodes share. Methods raise ``BucketFailed``."""
 
     problem: str
-    """Why it did not work at the last check, or empty."""
+    """Why the bucket failed its last check, or an empty string."""
     verifies: bool
-    """Whether it refuses bytes with a wrong checksum. Known after a check or a ``put``."""
+    """Whether the bucket refuses bytes with a wrong checksum. Known after a check or a ``put``."""
 
     async def check(self) -> None:
-        """Tries the bucket and its keys, and updates ``problem``."""
+        """Tests the bucket and its credentials, and updates ``problem``."""
         ...
 
     async def put(self, file: LargeFile, pieces: AsyncIterator[bytes]) -> None:
@@ -101,7 +101,7 @@ class Bucket(Protocol):
 
 
 async def truncated_on_error(pieces: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
-    """Streams a large file, and ends early on failure, which the reader detects by size. Damage is logged where it is found."""
+    """Streams a large file. On failure it ends early, which the reader detects from the size. Damage is logged elsewhere."""
     with suppress(NodeError):
         async with aclosing(pieces):
             async for piece in pieces:

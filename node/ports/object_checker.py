@@ -10,10 +10,10 @@ from node.protocol.model.register import Register
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A part of a repository on disk that is not what the journal says."""
+    """A part of a repository on disk that does not match the journal."""
 
     part: str
-    """refs, HEAD, config, pack, index, objects, or repository (it cannot be checked)."""
+    """One of refs, HEAD, config, pack, index or objects. It is "repository" if the repository cannot be checked at all."""
     detail: str
     pack: PackRef | None = None
     """The pack that must be downloaded again, if any."""
@@ -31,7 +31,7 @@ class Suspicion:
     """Files of a repository that another program touched, or that were never checked."""
 
     first: bool
-    """This process sees the repository for the first time: nothing is known of any file."""
+    """Whether this process sees the repository for the first time, so that none of its files has been checked."""
     files: Mapping[str, int] = field(default_factory=dict)
     """A signature of each file's state, by its path in the repository."""
     compared: int = field(default=0, compare=False)
@@ -48,14 +48,14 @@ class Suspicion:
 
 
 Spend = Callable[[int], Awaitable[None]]
-"""Called with the number of bytes just read. Returns when as many may be read again."""
+"""Called with the number of bytes just read. Returns when the rate limit allows reading that many bytes again."""
 
 
 class IntegrityChecker(Protocol):
     """Checks repositories on disk. It is available as ``ObjectStore.checker``."""
 
     async def suspicion(self, name: str) -> Suspicion:
-        """Returns the files that are not as this program left them. It compares each file's stat, not its content."""
+        """Returns the files that changed since this program wrote them. It compares each file's stat, not its content."""
         ...
 
     async def trust(self, name: str, suspicion: Suspicion) -> None:
@@ -79,13 +79,13 @@ class IntegrityChecker(Protocol):
         ...
 
     async def verify_index(self, name: str) -> Finding | None:
-        """Checks that the multi-pack index, if there is one, is as git wrote it."""
+        """Checks that the multi-pack index, if there is one, is unchanged since git wrote it."""
         ...
 
     async def verify_objects(self, name: str) -> Finding | None:
         """Runs git's own check at low priority: every ref leads to existing objects, and the multi-pack index is intact.
 
         Raises:
-            StorageError: git could not check; nothing is known.
+            StorageError: git could not run the check, so there is no result.
         """
         ...

@@ -1,4 +1,4 @@
-"""Removes or sets aside the files and folders that the journal does not name."""
+"""Removes or sets aside the files and folders that the journal does not refer to."""
 
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from typing import Protocol
@@ -11,17 +11,17 @@ class Cleanup(Protocol):
     """Removes leftovers, and moves folders aside. It is available as ``ObjectStore.cleanup``."""
 
     async def remove_leftovers(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
-        """At start, under the data directory's lock: remove orphaned quarantines, staged packs that are not in use (``None``:
-        unknown, all are kept), and trash of deleted repositories. Returns the number of each."""
+        """Runs at startup, under the data directory's lock. Removes orphaned quarantines, unused staged packs, and the trash of
+        deleted repositories, and returns their counts. Keeps all staged packs if ``packs_in_use`` is ``None``."""
         ...
 
     async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
-        """Remove stale ``*.lock`` and ``tmp_*`` from a repository; after the start, only those that are older than this
-        process. Returns the number of each."""
+        """Removes stale ``*.lock`` and ``tmp_*`` files from a repository. After startup, it removes only files that are older
+        than this process. Returns the number removed of each kind."""
         ...
 
     def folders(self) -> AsyncGenerator[str, None]:
-        """The names of all repositories on disk, in no order."""
+        """The names of all repositories on disk, in arbitrary order."""
         ...
 
     async def namesakes(self, key: RepoId) -> Sequence[str]:
@@ -33,7 +33,7 @@ class Cleanup(Protocol):
         ...
 
     async def rescue(self, register: Register, label: str) -> str:
-        """Takes a repository out of service, with all its objects, and its refs under ``refs/rescued/{label}/``. Returns its
+        """Takes a repository out of service, keeping all its objects, and its refs under ``refs/rescued/{label}/``. Returns its
         new path, or an empty string if there is no repository."""
         ...
 

@@ -13,15 +13,15 @@ class ObjectReader(Protocol):
     """Reads packs, blobs and exports from repositories. It is available as ``ObjectStore.reader``."""
 
     async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
-        """Those of these small packs that are in memory or in repository ``name``, in one read, for a peer that is behind."""
+        """Reads those small packs that are in memory or in repository ``name``, all at once, for a peer that is behind."""
         ...
 
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-        """The content of small files in repository ``name``, without those that are missing or damaged."""
+        """Returns the content of small files in repository ``name``. Missing or damaged files are omitted."""
         ...
 
     async def open_pack(self, name: str, pack: PackRef, index: bool, offset: int) -> AsyncIterator[bytes] | None:
-        """Bytes of a pack (or index) from stage or repository ``name``; ``None`` if it is in neither."""
+        """Streams a pack or its index from the stage or from repository ``name``. Returns ``None`` if neither has it."""
         ...
 
     def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
@@ -30,7 +30,7 @@ class ObjectReader(Protocol):
 
         Raises, while it is read:
             RepositoryAbsent: it is not on this disk.
-            FetchFailed: git failed. If no piece was returned yet, the error has git's answer until then.
+            FetchFailed: git failed. If nothing was yielded yet, the error contains git's output so far.
         """
         ...
 
@@ -41,11 +41,11 @@ class ObjectReader(Protocol):
     def pack_between(
         self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
     ) -> AsyncGenerator[bytes, None]:
-        """A pack of what ``tips`` reach and ``known`` do not, from the objects of both repositories. Raises as ``export``."""
+        """Packs the objects reachable from ``tips`` but not ``known``, using both repositories. Raises like ``export``."""
         ...
 
     async def contains(self, first: str, second: str, commit: Oid, ancestor: Oid) -> bool:
-        """Whether ``commit`` has ``ancestor`` in its history, by the objects of both repositories. False if git cannot say."""
+        """Whether ``ancestor`` is in the history of ``commit``, using both repositories. Returns false if git cannot tell."""
         ...
 
     async def size_bytes(self, name: str) -> int:
@@ -64,7 +64,7 @@ class Export:
 
 @dataclass(frozen=True, slots=True)
 class Log:
-    """``git log -z``: the first ``count`` commits that ``tip`` reaches and ``known`` does not, children first."""
+    """``git log -z``: the first ``count`` commits reachable from ``tip`` but not from ``known``, children first."""
 
     tip: Oid
     known: Oid
@@ -77,7 +77,7 @@ class Log:
 
 @dataclass(frozen=True, slots=True)
 class RemoteArchive:
-    """What ``git archive --remote`` asks for. The caller has checked its options."""
+    """A request from ``git archive --remote``. The caller has checked its options."""
 
     request: bytes
     version: int

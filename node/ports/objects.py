@@ -20,7 +20,7 @@ from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
 
 EMPTY_PACK = bytes.fromhex("5041434b0000000200000000029d08823bd8a8eab510ad6ac75c823cfd3ed31e")
-"""The pack that git sends if the server already has all objects. It also stands in for the pack of a push that only deletes."""
+"""The pack that git sends if the server already has all objects. It also stands in for the pack of a delete-only push."""
 
 
 WriteOut = Callable[[], Awaitable[None]]
@@ -32,8 +32,8 @@ async def already_on_disk() -> None:
 
 
 class Quarantine(Protocol):
-    """Objects of one push, received, indexed and checked by git, and not visible yet. What is left of it at the end of
-    ``async with`` is removed in the background."""
+    """The objects of one push, which git has received, indexed and checked, but which are not visible yet. Any files that
+    remain at the end of ``async with`` are removed in the background."""
 
     packs: tuple[PackRef, ...]
     inline: tuple[InlinePack, ...]
@@ -44,7 +44,7 @@ class Quarantine(Protocol):
         ...
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
-        """Whether commit ``new`` has ``old`` in its history, or ``None`` if one is missing. Call it only before ``promote``.
+        """Whether commit ``new`` has ``old`` in its history, or ``None`` if either is missing. Call it only before ``promote``.
 
         Raises:
             Busy: too many pushes are under way.
@@ -64,8 +64,8 @@ class Quarantine(Protocol):
         ...
 
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
-        """Replaces the packs by one with everything that ``tips`` reach and ``refs`` do not, or by none if that is empty (K3).
-        Objects that the client left out are copied from the repository. It also works after ``promote``.
+        """Replaces the packs with one pack of all objects reachable from ``tips`` but not from ``refs``, or with no pack if
+        there are none (K3). Objects that the client left out are copied from the repository. It also works after ``promote``.
 
         Raises:
             PackRefused: an object is missing.
@@ -77,15 +77,15 @@ class Quarantine(Protocol):
         ...
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
-        """Those of ``oids`` that are in these packs of the repository."""
+        """Returns the ``oids`` that are in the given packs of the repository."""
         ...
 
     async def promote(self) -> None:
-        """Move the packs that are not inline to the stage, durably; the quarantine is empty then."""
+        """Durably moves the packs that are not inline to the stage, which leaves the quarantine empty."""
         ...
 
     async def discard(self) -> None:
-        """Remove what is left of it, and wait for that. May be called again, and after ``promote``."""
+        """Removes the remaining files, and waits until they are gone. It may be called repeatedly, and after ``promote``."""
         ...
 
     async def __aenter__(self) -> "Quarantine": ...
@@ -105,7 +105,7 @@ class ObjectStore(Protocol):
 
     @property
     def obsolete_packs(self) -> ObsoletePacks | None:
-        """The remover of obsolete packs, or ``None`` if this store cannot remove packs. Its node then does not repack."""
+        """The remover of obsolete packs, or ``None`` if this store cannot remove packs. The node then does not repack."""
         ...
 
     @property
@@ -134,7 +134,7 @@ class ObjectStore(Protocol):
         urgent: bool = False,
         write_out: WriteOut = already_on_disk,
     ) -> Quarantine:
-        """Has git index and check the pack of a push. ``head`` is all of a small pack, or the start of a large one whose
+        """Runs git to index and check the pack of a push. ``head`` is all of a small pack, or the start of a large one whose
         ``rest`` streams in with bounded memory. An exception from ``rest`` is passed on. With ``urgent``, the remaining disk
         space may be used up.
 
@@ -149,8 +149,8 @@ class ObjectStore(Protocol):
         ...
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
-        """Packs of ``change`` that are neither staged nor in the repository. The others are kept for ``change`` from now on,
-        until it is applied or discarded (O4)."""
+        """Returns the packs of ``change`` that are neither staged nor in the repository. Its other packs are retained until the
+        change is applied or discarded (O4)."""
         ...
 
     async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
@@ -158,17 +158,17 @@ class ObjectStore(Protocol):
         ...
 
     def inline(self, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
-        """Those of ``packs`` that are held in memory, for the journal and for messages."""
+        """Returns the ``packs`` that are held in memory, for the journal and for messages."""
         ...
 
     def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
-        """Does ``stage_inline`` for ``along`` and then ``missing``, without waiting. Returns all packs of ``change`` if they
-        are in memory now, or ``None`` if the caller must take the slow path. Raises what ``stage_inline`` raises."""
+        """Runs ``stage_inline`` on ``along`` and then ``missing``, without waiting. Returns all packs of ``change`` if they are
+        in memory now, or ``None`` if the caller must take the slow path. Raises like ``stage_inline``."""
         ...
 
     async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
         """Download pack and index with ``read(index, offset)``, resuming earlier downloads. Verify both checksums, and the
-        trailers of pack and index. fsync file and directory. Raises ``PackRefused`` or what ``read`` raises."""
+        trailers of pack and index. fsync file and directory. Raises ``PackRefused`` or errors from ``read``."""
         ...
 
     async def stage_linked(self, name: str, pack: PackRef) -> bool:
@@ -176,16 +176,16 @@ class ObjectStore(Protocol):
         ...
 
     async def discard(self, change: Change | Needs) -> None:
-        """Drop what is staged for a change that cannot be committed."""
+        """Drops the staged packs of a change that cannot be committed."""
         ...
 
     async def apply(self, changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
-        """Writes consecutive changes together (V6): the objects of all, then refs and HEAD as they are ``after`` the last one.
-        It is idempotent. ``packs`` are the small ones from the journal. A deletion must come alone."""
+        """Writes consecutive changes together (V6): first all their objects, then the refs and HEAD from ``after``. It is
+        idempotent. ``packs`` are the small packs from the journal. A deletion must be the only change in its call."""
         ...
 
     async def write_objects(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
-        """Write the objects of ``needs`` as ``apply`` does, and no ref."""
+        """Writes the objects of ``needs`` as ``apply`` does, but changes no ref."""
         ...
 
     async def clear(self, register: Register) -> None:
@@ -197,17 +197,17 @@ class ObjectStore(Protocol):
         ...
 
     async def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """Rewrites those of ``packs`` that are in the repository but torn (F4). Absent ones stay absent (F1)."""
+        """Rewrites the ``packs`` that are in the repository but torn (F4). Absent packs stay absent (F1)."""
         ...
 
     async def materialise(self, register: Register) -> None:
-        """Make refs and HEAD on disk equal to ``register``, whatever they are now. All changes up to it are discarded."""
+        """Makes refs and HEAD on disk match ``register``, whatever their state. Discards all changes up to that version."""
         ...
 
     async def sync(self, name: str) -> str:
-        """fsync all that was applied to the repository, or its deletion. Returns git's message if it could not read all
-        packs for the index over them. After an error, apply and materialise the changes again before the next call; both write
-        new files."""
+        """Fsyncs everything that was applied to the repository, or its deletion. Returns git's message if git could not read
+        all packs for the multi-pack index. After an error, apply and materialise the changes again before the next call,
+        because both steps write new files."""
         ...
 
     async def close(self) -> None:
@@ -219,11 +219,11 @@ class ObjectStore(Protocol):
         ...
 
     def used_share(self) -> float:
-        """How full the disk is, from 0 to 1; as recent as ``free_bytes``."""
+        """How full the disk is, from 0 to 1. Like ``free_bytes``, the value may be slightly out of date."""
         ...
 
     def free_bytes(self) -> int:
-        """Free space on the disk that holds the data directory, as it was a moment ago; never waits for the disk."""
+        """Returns a recent value for the free space on the data directory's disk. It never waits for the disk."""
         ...
 
 
@@ -241,7 +241,7 @@ class Stored:
 
 
 class Spool(Protocol):
-    """Bytes on disk that are not needed after this process."""
+    """Temporary bytes on disk, which need not outlive this process."""
 
     async def append(self, content: bytes) -> None:
         """Appends bytes. After it raises ``DiskRefused``, nothing more may be appended."""

@@ -14,22 +14,22 @@ GIT_VERSION_MIN = (2, 34)
 
 
 class Repacker(Protocol):
-    """One job and one bitmap at a time, at the lowest priority (K8). Methods raise ``PackRefused`` and ``StorageError``."""
+    """Runs one job and one bitmap at a time, at the lowest priority (K8). Raises ``PackRefused`` or ``StorageError``."""
 
     async def join(self, name: str, packs: Sequence[PackRef]) -> PackRef:
-        """Stages one pack with the objects of these packs of repository ``name``. It is not checked yet."""
+        """Stages one pack with the objects of these packs of repository ``name``. The new pack is not checked yet."""
         ...
 
     async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
-        """Checks that git builds the named index from the staged pack, with exactly the replaced packs' objects (K2)."""
+        """Checks that the staged pack yields the expected index, and holds exactly the objects of the replaced packs (K2)."""
         ...
 
     async def sweep(self, name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
-        """Like ``join``, with only those objects that ``roots`` reach."""
+        """Like ``join``, but keeps only the objects reachable from ``roots``."""
         ...
 
     async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
-        """Checks that git builds the named index from the staged pack, with exactly the objects that ``roots`` reach (K3)."""
+        """Checks that the staged pack yields the expected index, and has exactly the objects reachable from ``roots`` (K3)."""
         ...
 
     async def pointed_to(self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]) -> set[Digest]:
@@ -37,7 +37,7 @@ class Repacker(Protocol):
         ...
 
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
-        """Returns how many bytes of the repository's packs hold objects that ``roots`` reach."""
+        """Returns how many bytes of the repository's packs hold objects reachable from ``roots``."""
         ...
 
     async def in_bitmap(self, name: str) -> AbstractSet[str]:
@@ -61,7 +61,7 @@ class PackFiles:
 
 
 class ObsoletePacks(Protocol):
-    """The ordered steps that remove obsolete packs (K4). A kill between any two is harmless. They raise ``StorageError``."""
+    """The ordered steps that remove obsolete packs (K4). A crash between steps is harmless. Methods raise ``StorageError``."""
 
     async def survey(self, name: str) -> PackFiles: ...
 
@@ -70,16 +70,17 @@ class ObsoletePacks(Protocol):
         ...
 
     async def outlast_gits(self, name: str) -> None:
-        """Returns when all git processes have ended that may be reading this repository now."""
+        """Waits until every git process that may currently be reading this repository has ended."""
         ...
 
     async def remove(
         self, on_disk: Register, hide: AbstractSet[str], delete: AbstractSet[str], needed: Callable[[], Collection[str] | None]
     ) -> tuple[int, int]:
-        """Hides packs that were left out, and deletes hidden ones. Returns (packs, bytes) deleted. Packs stay if a change after
-        ``on_disk`` holds them, or if ``needed`` names them at the last moment; all do if it returns ``None``."""
+        """Hides packs that were left out, and deletes hidden ones. Returns the number of packs and bytes deleted. A pack is
+        kept if a change after ``on_disk`` uses it, or if ``needed`` names it at the last moment. If ``needed`` returns
+        ``None``, all packs are kept."""
         ...
 
     async def drop_torn(self, name: str, listed: Collection[str]) -> None:
-        """Drops torn packs at a replay: a pack replaced before it was synced may be torn, and is never rewritten."""
+        """Drops torn packs during replay. A pack that was replaced before it was synced may be torn, and is never rewritten."""
         ...

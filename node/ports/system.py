@@ -18,7 +18,7 @@ class Clock(Protocol):
         ...
 
     def instant(self) -> Instant:
-        """Returns a time for ages that must stay correct while the machine is suspended (B2)."""
+        """Returns a timestamp for measuring ages that must stay correct across a suspend of the machine (B2)."""
         ...
 
 
@@ -30,7 +30,7 @@ class Stamp(NamedTuple):
 
 
 class StampFile(Protocol):
-    """Keeps one stamp across restarts. It may lose it, and never fails."""
+    """Stores one stamp across restarts. The stamp may be lost, but the methods never raise."""
 
     async def load(self) -> Stamp | None: ...
 
@@ -57,7 +57,7 @@ class Signer(Protocol):
     def sign(self, message: bytes) -> bytes: ...
 
     def verify(self, node: NodeId, message: bytes, signature: bytes) -> bool:
-        """Whether a key that ``node`` uses made this signature; False for an unknown node."""
+        """Whether this signature was made with a current key of ``node``. Returns false for an unknown node."""
         ...
 
     def verify_history(self, node: NodeId, message: bytes, signature: bytes) -> bool:

@@ -30,7 +30,7 @@ class Mailbox(Protocol):
 
 
 class Transport(Protocol):
-    """Claim, prepare, abort, commit and their replies: through RabbitMQ or direct HTTP. Any envelope may be lost."""
+    """Carries claims, prepares, aborts, commits and their replies, over RabbitMQ or direct HTTP. Any envelope may be lost."""
 
     name: str
     """The display name: ``rabbitmq`` or ``direct``."""
@@ -50,19 +50,19 @@ class Transport(Protocol):
         ...
 
     async def start(self, mailbox: Mailbox) -> None:
-        """Begin to serve and to connect; returns before a broker is reached, and reconnects forever."""
+        """Starts serving and connecting. It returns without waiting for the broker, and keeps reconnecting forever."""
         ...
 
     async def stop(self) -> None:
-        """Disconnect, end every task."""
+        """Disconnects, and stops all tasks."""
         ...
 
     async def renew_copies(self, *, empty: bool) -> None:
         """Renews the message copies that the broker keeps for inspection (K3). ``empty`` removes them all. The broker then
-        copies no more for a node until that node calls this.
+        stops copying a node's messages until that node calls this method.
 
         Raises:
-            PeerUnreachable: it was not done.
+            PeerUnreachable: the copies were not renewed.
         """
         ...
 
@@ -71,7 +71,7 @@ class Transport(Protocol):
         to be sent is logged and left out.
 
         Raises:
-            PeerUnreachable: nothing was sent, or not all of it.
+            PeerUnreachable: some or all of the messages were not sent.
         """
         ...
 
@@ -80,7 +80,7 @@ class Respondent(Protocol):
     """Answers peers' requests over direct HTTP."""
 
     async def on_question(self, sender: NodeId, message: DirectRequest, /) -> DirectReply:
-        """Answers any request except a download. What the reply promises is durable when it returns."""
+        """Answers any request except a download. Anything that the reply promises is durable on return."""
         ...
 
     async def on_download(self, sender: NodeId, message: AnyDownload, /) -> AsyncIterator[bytes] | None:
@@ -121,7 +121,7 @@ class Direct(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class DirectAnswer:
-    """What ``POST /replicate/{kind}`` answers: a signed envelope, a stream of pack bytes, or a refusal."""
+    """The response to ``POST /replicate/{kind}``: a signed envelope, a stream of pack bytes, or a refusal."""
 
     status: int
     body: bytes | AsyncIterator[bytes]
@@ -131,8 +131,8 @@ class DirectAnswer:
 
 
 class DirectEndpoint(Protocol):
-    """The serving half of direct HTTP, behind the one port of the front end (``api/replicate.py`` calls it)."""
+    """The server side of direct HTTP. ``api/replicate.py`` calls it from the front end's single port."""
 
     async def serve(self, kind: str, body: bytes) -> DirectAnswer:
-        """``kind`` is the last part of the path. Never raises; a bad envelope is a refusal, and counted."""
+        """``kind`` is the last part of the path. Never raises; a bad envelope is refused and counted."""
         ...

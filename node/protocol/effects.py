@@ -37,19 +37,19 @@ class WriteLater:
 
 @dataclass(frozen=True, slots=True)
 class Decide:
-    """Sign the decision and this node's vote, once a quorum voted yes (C4). Feed ``events.Decided`` after the other effects."""
+    """Sign the decision and this node's vote, once a quorum voted yes (C4). ``events.Decided`` follows the other effects."""
 
     change: Change
     ballot: Ballot
     quorum: int
     votes: tuple[SignedVote, ...]
-    """The peers' yes votes; this node's own is signed now."""
+    """The peers' yes votes. This node's own vote is signed as part of this effect."""
 
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """Send one request to one peer. The reply, if any, arrives as ``events.Received``. To a prepare, the runtime adds the
-    change's small packs and the nodes that hold its other packs."""
+    """Send one request to one peer. The reply, if any, arrives as ``events.Received``. For a prepare, the runtime attaches the
+    change's small packs, and lists the nodes that hold its other packs."""
 
     to: NodeId
     message: TransportRequest
@@ -57,7 +57,7 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """Reply to a peer's request. The runtime signs a yes vote. To a promise, it adds whether this node has the accepted
+    """Reply to a peer's request. The runtime signs a yes vote. For a promise, it adds whether this node has the accepted
     change's objects (``staged``), and that change's small packs."""
 
     request: int
@@ -76,7 +76,7 @@ class StageObjects:
 
 @dataclass(frozen=True, slots=True)
 class CheckHistory:
-    """Compare a commit at or below this node's version with history. Store its certificate, or alarm on a mismatch (V3)."""
+    """Check a commit at or below this node's version against history. Store its certificate; a mismatch is an alarm (V3)."""
 
     certificate: Certificate
 
@@ -94,8 +94,8 @@ class CatchUp:
 
 @dataclass(frozen=True, slots=True)
 class CheckReadiness:
-    """Ask all ``voters``, including this node, to catch up to ``base``. Feed ``events.Ready`` for each one that has (P3).
-    The repository's other requests wait meanwhile, for at most ``within_s``."""
+    """Ask all ``voters``, including this node, to catch up to ``base``. Feed ``events.Ready`` for each voter that has caught up
+    (P3). The repository's other requests wait meanwhile, for at most ``within_s``."""
 
     voters: VoterSet
     base: Position
@@ -104,14 +104,14 @@ class CheckReadiness:
 
 @dataclass(frozen=True, slots=True)
 class Discard:
-    """Delete the stage of this change, which can no longer be committed."""
+    """Delete the staged objects of this change, which can no longer be committed."""
 
     change: Change
 
 
 @dataclass(frozen=True, slots=True)
 class Aborted:
-    """Record for a change's transactions that it is certainly aborted, although some voter had accepted it."""
+    """Record in a change's transactions that the change is definitely aborted, although some voter had accepted it."""
 
     change: Change
     reason: str
@@ -127,7 +127,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """Resolve an overdue doubt: query a majority and catch up. If no node knows more, the coordinator settles it (R1)."""
+    """Resolve an overdue doubt: query a majority and catch up. If the doubt remains, the coordinator settles it (R1)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,7 +168,7 @@ class Apply:
     register: Register
     certificate: Certificate | None
     snapshot: bool = False
-    """Whether it came in a snapshot, so that earlier changes may have been skipped (K9)."""
+    """Whether the change came in a snapshot, so that earlier changes may have been skipped (K9)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,4 +200,4 @@ Effect = (
     | Broke
     | Note
 )
-"""``Decided`` goes from the voter to ``replica.py`` only."""
+"""``Decided`` is passed only from the voter to ``replica.py``."""

@@ -20,7 +20,7 @@ class Requested:
     sender: NodeId
     message: TransportRequest
     obstacle: str = ""
-    """Why this node can accept no change now, for example a full disk."""
+    """Why this node cannot accept any change now, for example a full disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Received:
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """The result of a conditional write. ``record`` is what the journal holds now, and is durable before this event exists."""
+    """The result of a conditional write. ``record`` is what the journal holds now, and it is already durable."""
 
     op: Op
     verdict: WriteVerdict
@@ -84,21 +84,21 @@ class Submitted:
     inline_bytes: int = 0
     """The number of bytes that its small packs add to a prepare message."""
     patient_until: float = 0.0
-    """The latest time to which the deadline is extended while other changes of the repository are being decided."""
+    """The limit up to which the deadline may be extended while other changes of the repository are being decided."""
     after: int | None = None
     """The expected version of the last deletion; the request is rejected if it differs. Otherwise a creation would inherit the
     deleted repository's settings, and a push would link to its objects."""
     judged_head: RefName | None = None
-    """The default branch when branch protection was checked. If the default has changed, updates of the new one are refused."""
+    """The default branch when branch protection was checked. If it has changed, updates to the new default are refused."""
     listed: int | None = None
-    """The version of the repository list that the request was checked against. It is rejected if the label is newer (N5)."""
+    """The version of the repository list used to check the request. The request is rejected if the label is newer (N5)."""
     tries: int = 1
     """The number of the request's next try, which is above 1 if another node has already proposed it (C6)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """``node`` has everything up to ``base`` on its disk: history, objects and large files (P3)."""
+    """Reports that ``node`` has everything up to ``base`` on its disk: history, objects and large files (P3)."""
 
     node: NodeId
     base: Position
@@ -114,7 +114,7 @@ class SettleNow:
 
 @dataclass(frozen=True, slots=True)
 class Enrolled:
-    """This node has persisted a newer incarnation of ``node``. Every machine gets this before ``node`` is answered (R4)."""
+    """This node has persisted a newer incarnation of ``node``. Every machine is notified before ``node`` is answered (R4)."""
 
     node: NodeId
     incarnation: int

@@ -10,8 +10,8 @@ preparing one node. Heartbeats carry each node's ``Levels``, and ``advance`` tak
 No node coordinates this, so a crash only delays it. Each stage waits for the previous one on every member (U4), so nodes keep
 understanding each other throughout. A node whose disk was lost or rolled back copies the stages of its peers.
 
-Data of a level never reaches a journal that an older program could open (U2). Only a prepared node accepts an envelope of that
-level, and from then on it sends no lower one.
+Data of a level never reaches a journal that an older program could open (U2). Only a prepared node accepts an envelope of the
+new level, and from then on it sends no envelope of a lower level.
 """
 
 from collections.abc import Collection
@@ -27,7 +27,7 @@ class Levels:
     """The level that one node has reached in each stage. The defaults describe a program that predates levels."""
 
     supported: int = LOWEST
-    """The highest level that its program knows."""
+    """The highest level that the node's program supports."""
     prepared: int = LOWEST
     sending: int = LOWEST
     active: int = LOWEST
@@ -41,11 +41,11 @@ class Levels:
         return self.active <= level <= self.prepared
 
     def received(self, level: int) -> "Levels":
-        """Return the levels after accepting an envelope of ``level``, whose content the node's own messages may now repeat."""
+        """Return the levels after accepting an envelope of ``level``. The node's own messages may now repeat its content."""
         return replace(self, sending=level) if level > self.sending else self
 
     def restarted(self) -> "Levels":
-        """Return the levels after a restart. ``sending`` is not stored, so assume that the prepared level was received."""
+        """Return the levels after a restart. ``sending`` is not stored, so it is assumed to equal the prepared level."""
         return replace(self, sending=self.prepared)
 
     def merged(self, other: "Levels") -> "Levels":

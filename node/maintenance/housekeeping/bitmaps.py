@@ -49,12 +49,12 @@ class Bitmaps:
         return sum(register.packs[name].pack.index_size_bytes for name in covered) < total * (1 - UNCOVERED_MAX)
 
     def interrupt(self, repository: RepoId) -> None:
-        """Ends ``make`` for this repository, if it runs."""
+        """Interrupts ``make`` if it is running for this repository."""
         if (limit := self._making.get(repository)) is not None and not limit.expired():
             limit.reschedule(0)
 
     async def make(self, register: Register, within_s: float | None) -> bool:
-        """Builds the bitmap; the packs must be synced and stay. Never raises. Returns false if interrupted or timed out."""
+        """Builds the bitmap from synced packs, which must be kept. Never raises. Returns false if interrupted or timed out."""
         began_at = self._env.clock.now()
         assert self._store.repacker is not None
         try:

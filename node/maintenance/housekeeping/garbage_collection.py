@@ -1,6 +1,6 @@
-"""Garbage collection (K3) of one repository. The new pack holds exactly what the mark's roots reach (``gc_roots.py``).
+"""Garbage collection (K3) of one repository. The new pack holds exactly the objects reachable from the roots (``gc_roots.py``).
 
-The mark fixes the roots, and later pushes include everything else they need, so no push races with this. Any node can do it.
+The mark fixes the roots, and later pushes include all other objects they need, so no push races a sweep. Any node may sweep.
 """
 
 from functools import partial
@@ -40,18 +40,18 @@ def obstacle_to_sweep(config: Config, store: ObjectStore, register: Register) ->
 
 
 class GarbageCollector:
-    """Runs sweeps, and verifies those of peers. Methods raise ``NodeError``."""
+    """Runs sweeps, and verifies the sweeps of peers. Methods raise ``NodeError``."""
 
     def __init__(self, env: Environment, storage: Storage, peers: Peers, replacing: PackReplacement) -> None:
         self._env, self._storage, self._peers = env, storage, peers
         self._replacing = replacing
 
     def may_free_enough(self, register: Register) -> bool:
-        """Whether a sweep could free enough, judged by size alone so that no replica is loaded for a small repository."""
+        """Whether a sweep could free enough space. It checks only the size, to avoid loading a small repository's replica."""
         return bool(self._env.config.sweep_share) and _pack_bytes(register) >= FREED_BYTES_MIN
 
     async def consider(self, register: Register) -> None:
-        """Marks the repository if a sweep would free enough."""
+        """Marks the repository if a sweep would free enough space."""
         size = _pack_bytes(register)
         if obstacle_to_sweep(self._env.config, self._storage.store, register):
             return

@@ -1,7 +1,7 @@
-"""Finds the roots of a sweep: the values that refs had from one version up to the mark, and the objects stored without a ref in
-that time. Everything that they reach is retained (K3).
+"""Finds the roots of a sweep: every value that a ref had between a given version and the mark, and the objects stored without a
+ref in that period. All objects reachable from the roots are retained (K3).
 
-They depend only on history, so every node finds the same roots. Functions raise ``StorageError``, also for skipped history.
+Roots depend only on history, so all nodes find the same ones. Functions raise ``StorageError``, also if history was skipped.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ STORED_PREFIX = "object "
 
 
 async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register: Register) -> int:
-    """Returns the version that was current ``sweep_days`` ago, or a later one if the last sweep did not keep that.
+    """Returns the version that was current ``sweep_days`` ago, or the oldest version that the last sweep kept, if later.
 
     Timestamps need not be in order: the search only ever advances to a version that a majority has confirmed as old. Raises
     ``ReadUnavailable`` if no majority reports the time.
@@ -41,7 +41,7 @@ async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register
 
 
 async def kept_by_mark(journal: Journal, register: Register) -> int:
-    """The oldest version that the last mark keeps; without a mark, that of the creation."""
+    """Returns the oldest version that the last mark keeps. Without a mark, returns the version that created the repository."""
     if not register.marked:
         return register.deleted_at_version + 1
     return (await _page(journal, register, register.marked - 1, 1))[0].change.requests[0].keeps_from
@@ -73,7 +73,7 @@ async def roots_of(journal: Journal, register: Register, first: int, last: int) 
 
 
 async def _page(journal: Journal, register: Register, since: int, limit: int) -> list[HistoryEntry]:
-    """Returns at least one change, without gaps: the objects of a missing change would be deleted."""
+    """Returns at least one change. Gaps are not allowed, because the sweep would delete the objects of a missing change."""
     entries = list(await journal.history(register.repository, since, limit))
     if not entries or [entry.change.base.version for entry in entries] != list(range(since, since + len(entries))):
         raise StorageError(f"this node lacks the history after version {since}")

@@ -15,10 +15,10 @@ from node.replica.transactions.report import Report
 
 DAY_S = 86_400.0
 PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 3600.0
-"""Bounds on the pause before each round, which is otherwise ``history_days``."""
+"""Bounds on the pause before each round. Within these bounds, the pause is ``history_days``."""
 KEYS_PAGE = 256
 REST = 4
-"""After each block, the node pauses for this multiple of the time that the block took."""
+"""After each block, the node pauses for the time that the block took, multiplied by this factor."""
 
 log = structlog.get_logger()
 
@@ -32,7 +32,6 @@ class HistoryCompaction:
         self._age_s = env.config.history_days * DAY_S
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
         while True:
             await asyncio.sleep(min(max(self._age_s, PAUSE_S_MIN), PAUSE_S_MAX))
             try:

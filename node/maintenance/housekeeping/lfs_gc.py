@@ -1,7 +1,7 @@
 """Drops the large files that no pointer refers to any more, as part of a sweep (L5).
 
-It runs after a quorum has checked the swept pack and before that pack is proposed, so if this node dies, the next one does
-both. The retained objects are those in that pack and in the packs added after the mark.
+It runs after a quorum has checked the swept pack, and before that pack is proposed. So if this node dies, the next node
+performs both the drop and the sweep. The retained objects are those in the swept pack and in the packs added after the mark.
 """
 
 import asyncio
@@ -17,9 +17,9 @@ from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
 from node.protocol.model.register import Register
 
 PAUSE_S = 2.0
-"""The pause between two drops, each of which forces the pushes in progress to be revalidated."""
+"""The pause between two drops. Each drop forces the pushes in progress to be revalidated."""
 TRIES = 20
-"""The most attempts at a drop. Each push that arrives between the search and the drop uses up one."""
+"""The maximum number of attempts at a drop. An attempt fails if a push arrives between the search and the drop."""
 
 log = structlog.get_logger()
 

@@ -1,5 +1,5 @@
-"""Removes obsolete packs: pack files that nothing references (K4). Being obsolete is derived from the current state, not
-recorded as a command, so a repack, a snapshot and a restart are handled alike, and a pack that is pushed again is no longer
+"""Removes obsolete packs: pack files that nothing references (K4). Whether a pack is obsolete is derived from the current
+state, not recorded. So repacks, snapshots and restarts are all handled alike, and a pack that is pushed again stops being
 obsolete. ``storage/git/packs/obsolete_packs.py`` performs the steps on disk.
 """
 
@@ -53,9 +53,9 @@ class ObsoletePackRemoval:
 
     async def round(self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False) -> float | None:
         """Renews the bitmap, and advances each obsolete pack by one step. Returns the seconds until there is more to do. Raises
-        ``NodeError``. ``urgent`` reports whether packs were swept, before or meanwhile; those do not wait for a bitmap."""
+        ``NodeError``. ``urgent`` reports whether packs were swept, even during this call. Such packs wait for no bitmap."""
         replica = await self._registry.get(repository)
-        if not await replica.write_out(patient=True):  # else the obsolete packs of a repack still being written would be missed
+        if not await replica.write_out(patient=True):  # otherwise a repack still being written would be overlooked
             raise RemovalDeferred("its latest changes are not written to disk yet")
         if not (before := replica.disk_register).exists:
             return None
@@ -80,11 +80,12 @@ class ObsoletePackRemoval:
         spent_s = self._clock.now() - began_at
         waits_s = [self._keep_s - age_s - spent_s for name, age_s in hidden_s.items() if name not in delete]
         if any(name not in register.packs and name not in hidden_s for name in (*files.shown, *files.hidden_s)):
-            waits_s.append(self._keep_s)  # hidden a moment ago, or needed by a change that may be aborted
+            waits_s.append(self._keep_s)  # a pack was just hidden, or is needed by a change that may be aborted
         return min([*waits_s, BITMAP_LATER_S] if bitmap_due else waits_s, default=None)
 
     def _time_for_bitmap_s(self, repository: RepoId, hidden_s: Iterable[float]) -> float | None:
-        """Returns the time left for a bitmap, or ``None`` if no swept pack waits. Packs hidden before a restart leave less."""
+        """Returns the time left to build a bitmap, or ``None`` if no swept pack awaits deletion. The time is shorter if packs
+        were hidden before a restart."""
         left_s = self._swept_go_at.get(repository, 0.0) - self._clock.now()
         return min(left_s, self._keep_s - max(hidden_s, default=0.0) + BITMAP_LATER_S) if left_s > 0 else None
 

@@ -1,6 +1,6 @@
 """The steps common to repacks and sweeps: build a pack locally, have a quorum verify it, and only then propose it (K2).
 
-Verifying at the vote would be too late: a change found by a claim must be finished (C3), so a no could block the repository.
+Verifying during the vote is too late: a change found by a claim must be finished (C3), so a no vote could block the repository.
 """
 
 import asyncio
@@ -36,12 +36,12 @@ class NotReplaced(NodeError):
 
 
 class Interrupted(NodeError):
-    """The pack that this node was making is not needed any more."""
+    """The pack that this node was building is not needed any more."""
 
 
 @dataclass(slots=True)
 class _Making:
-    """The pack that this node is making."""
+    """The pack that this node is building."""
 
     register: Register
     replaces: frozenset[str]
@@ -98,7 +98,7 @@ class PackReplacement:
             self._making = None
 
     def moved(self, register: Register) -> None:
-        """Cancels the pack being built if voters would refuse it at this value."""
+        """Cancels the pack being built if voters would refuse it, given the repository's new value."""
         making = self._making_in(register.repository)
         if making is None or register.position.version <= making.register.position.version:
             return
@@ -124,7 +124,7 @@ class PackReplacement:
         version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
         store, needs = self._storage.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
         try:
-            await store.missing(needs)  # keeps it staged, however long the peers take and whatever is written meanwhile
+            await store.missing(needs)  # keeps the pack staged, however long the peers take, despite other writes
             current = (await self._registry.get(register.repository)).register  # the voters may have changed meanwhile (P15)
             if problem := await self._distributor.on_peers(
                 current, (pack,), lambda _: None, replaces=replaces, version=version, marked=marked
@@ -147,7 +147,7 @@ class PackReplacement:
         keeps_from: int = 0,
         lfs: LfsUpdate | None = None,
     ) -> None:
-        """Submits a maintenance change in this node's own name."""
+        """Submits a maintenance change with this node as its author."""
         config = self._env.config
         txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()
         request = Request(txn, SYSTEM, config.me, at_ms, (), None, packs, None, replaces, register.marked, keeps_from, lfs=lfs)
@@ -162,7 +162,7 @@ class PackReplacement:
         """Verifies a peer's staged pack. Returns why it must not be proposed, or an empty string. Never raises."""
         making = self._making_in(message.repository)
         if making and message.marked >= making.marked and not making.replaces.isdisjoint(message.replaces):
-            making.interrupt(f"{sender} finished first")  # or the check would wait for a pack that is not needed
+            making.interrupt(f"{sender} finished first")  # otherwise the check would wait for an unneeded pack
         if problem := await self._flaw(sender, message, check):
             await self._storage.store.discard(Needs(message.repository, ORIGIN, message.packs))
         return problem
@@ -182,11 +182,11 @@ class PackReplacement:
         return ""
 
     async def newest_on_disk(self, register: Register) -> Register:
-        """The newest value of this repository, once it is on disk."""
+        """Waits until the repository's newest value is on disk, and returns it."""
         return await self._on_disk_at(register, (await self._registry.get(register.repository)).register.position.version)
 
     async def _on_disk_at(self, register: Register, version: int) -> Register:
-        """The value on disk, at ``version`` or later."""
+        """Waits until ``version`` or a later one is on disk, and returns the value on disk."""
         replica = await self._registry.get(register.repository)
         if not await replica.wait_applied(version, BEHIND_S) or not await replica.write_out(version, BEHIND_S) or replica.aside:
             raise NotReplaced(str(replica.aside or f"version {version} is not on this node's disk yet"))

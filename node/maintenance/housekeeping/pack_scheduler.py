@@ -1,8 +1,8 @@
 """Decides when this node repacks (``repack.py``) or sweeps (``garbage_collection.py``) a repository, and when it checks for
 obsolete packs and renews a bitmap (``obsolete_packs.py``).
 
-Applied changes and the scrub trigger the work. The node that decided the triggering change does it; the others take over much
-later, one after another. A node runs one job at a time, and defers it while pushes are queued (K8).
+Applied changes and the scrub trigger the work. The node that decided the triggering change runs the job. If it does not, the
+others step in much later, one by one. A node runs one job at a time, and defers it while pushes are queued (K8).
 """
 
 import asyncio
@@ -34,13 +34,13 @@ from node.replica.transactions.report import Report
 TICK_S = 0.25
 """The scheduling interval while work is planned or repositories change."""
 GIVE_WAY_S_MAX = 10.0
-"""The longest that a repack waits for queued pushes. Beyond that, the many packs would slow pushes more than a repack."""
+"""The maximum time that a repack waits for queued pushes. After that, piled-up packs slow pushes more than a repack does."""
 REPACK_BYTES_PER_S = 2e6
-"""How fast the other nodes expect a repack to be."""
+"""The repack speed that other nodes assume when they decide how long to wait."""
 RETRY_S, RETRY_S_MAX = 5.0, 3600.0
 ROUND_AGAIN_S = 60.0
 ROUNDS_MAX = 16
-"""The most repositories whose obsolete packs are removed at once. These rounds mostly wait for git."""
+"""The maximum number of repositories whose obsolete packs are removed at once. These rounds mostly wait for git."""
 PLANS_MAX = 16_384
 RESUMED_MAX = 256
 
@@ -180,7 +180,7 @@ class PackScheduler:
                 self._suggested[repository] = _Plan(now, quiet=False)
 
     async def _renew_copies(self) -> None:
-        with suppress(TransportError):  # the next connection does it
+        with suppress(TransportError):  # the next connection to the broker renews them
             await self._cluster.peers.transport.renew_copies(empty=False)
 
     def _patience_s(self, repository: RepoId, size: int) -> float:
@@ -235,7 +235,7 @@ class PackScheduler:
             done = True
         except Interrupted as why:
             log.info("packing called off", repository=repository, reason=str(why))
-            plan.pause_s = RETRY_S  # a faster peer whose packs are refused backs off, so this node gets its chance
+            plan.pause_s = RETRY_S  # a faster peer backs off if its packs are refused, so this node gets a turn
         except NodeError as error:
             if joins:
                 log.info("packs not joined", repository=repository, reason=str(error))
@@ -270,7 +270,7 @@ class PackScheduler:
 
 
 def _first(due_at: float, *kinds: BoundedDict[RepoId, _Plan]) -> tuple[BoundedDict[RepoId, _Plan], RepoId, _Plan] | None:
-    """The plan that has been due for longest."""
+    """Returns the plan that is most overdue."""
     due = ((plans, repository, plan) for plans in kinds for repository, plan in plans.items() if plan.at <= due_at)
     return min(due, key=lambda each: each[2].at, default=None)
 

@@ -15,7 +15,7 @@ log = structlog.get_logger()
 
 
 class RepackJob:
-    """Runs repacks, and verifies those of peers. Methods raise ``NodeError``."""
+    """Runs repacks, and verifies the repacks of peers. Methods raise ``NodeError``."""
 
     def __init__(self, clock: Clock, replacing: PackReplacement) -> None:
         self._clock = clock

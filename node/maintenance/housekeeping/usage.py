@@ -1,4 +1,4 @@
-"""Counts the repositories of this node and their bytes, slowly and in the background. It keeps two sums and the largest few.
+"""Counts this node's repositories and their bytes, slowly and in the background. Keeps the totals and the largest entries.
 
 A count starts only when the figures are requested and the last count is old.
 """
@@ -22,7 +22,7 @@ LARGEST = 20
 
 REST_TIMES = 100
 REST_S_MIN, REST_S_MAX = 10.0, 3600.0
-"""Bounds on how long a count stays valid, which is otherwise ``REST_TIMES`` times as long as it took."""
+"""Bounds on how long a count stays valid. Within these bounds, that is the count's duration multiplied by ``REST_TIMES``."""
 
 log = structlog.get_logger()
 

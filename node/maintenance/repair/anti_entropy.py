@@ -5,9 +5,10 @@ heartbeat carries the latest root, without waiting for an update. If the roots a
 node requests only the differing subtrees, at most once per ``anti_entropy_interval_s`` and peer. With a list of nodes there is
 one tree for each peer, over the repositories that both vote on.
 
-If the peer's committed version is higher, the node catches up. "Different" is never "newer": if two digests exist at one
-version, each node asks all voters. A node that has a majority against it is divergent: it raises an alarm, is set aside and
-rejoins. The others raise an alarm. ``lag_detector.py`` finds recent changes faster; this module finds what no message reported.
+If the peer's committed version is higher, the node catches up. A different digest is never treated as newer: if one version has
+two digests, each node queries all voters. A node that disagrees with a majority is divergent: it raises an alarm, is set aside
+and rejoins. The other nodes only raise an alarm. ``lag_detector.py`` finds recent changes faster, while this module finds the
+differences that no message reported.
 """
 
 import asyncio
@@ -37,7 +38,7 @@ REFRESH_PAGE = 128
 """The number of repositories per journal transaction. A push may have to wait for one such transaction."""
 QUERY_TIMEOUT_S = 5.0
 QUESTIONS_MAX = 1000
-"""The most queries per comparison. The next comparison finds the rest."""
+"""The maximum number of queries per comparison. The next comparison finds the remaining differences."""
 
 NOTHING_SHARED = "0:"
 """The root of a peer's empty tree. An empty string would mean that the tree is not ready."""
@@ -64,7 +65,7 @@ class AntiEntropy:
         self._nodes = cluster.nodes
         self._roots: Mapping[str, str] = {}
         self._root_of = (0, 0)
-        """The journal's incarnation and sequence that the root stands for."""
+        """The journal's incarnation and sequence at which the root was computed."""
         self._refresh_at = float("-inf")
         self._refreshing = asyncio.Lock()
         self._compared_at: dict[NodeId, float] = {}
@@ -72,7 +73,7 @@ class AntiEntropy:
         """The number of queries sent to peers since startup. Roots are not counted, because heartbeats carry them."""
 
     def root(self, peer: str = "") -> str:
-        """Returns the latest hash of everything committed on this node, without waiting, or empty until the tree is ready."""
+        """Returns the latest hash of all committed positions, without waiting. The string is empty until the tree is ready."""
         if self._root_of != self._journal_at and self._clock.now() >= self._refresh_at:
             self._refresh_at = float("inf")
             self._tasks.spawn(self._refresh_behind())
@@ -89,7 +90,7 @@ class AntiEntropy:
         return TreePage(tuple(await self._query_tree(self._journal.tree.subtrees(prefixes, self._tree_of(peer)))))
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
-        """Handles an answered heartbeat: compares if the roots differ and the last comparison is long enough ago."""
+        """Handles a heartbeat reply. Starts a comparison if the roots differ and enough time has passed since the last one."""
         if not pong.root or not self._registry.open:
             return
         now = self._clock.now()
@@ -110,7 +111,7 @@ class AntiEntropy:
             self._refresh_at = self._clock.now() + REFRESH_S
 
     async def _refresh(self) -> None:
-        """Adds what has changed since the last refresh."""
+        """Updates the tree with the changes since the last refresh."""
         tree = self._journal.tree
         async with self._refreshing:
             if tree.per_peer != self._nodes.listed:
@@ -163,7 +164,7 @@ class AntiEntropy:
             if later := moved(replica.voters, status):
                 replica.follow(later)
         if theirs is None or (mine is not None and mine.version > theirs.version):
-            return  # the peer finds out by its own comparison
+            return  # the peer detects this in its own comparison
         replica = await self._registry.get(difference.repository)
         if mine is None or theirs.version > mine.version:
             replica.catch_up(theirs.version, (peer,), theirs)

@@ -23,9 +23,9 @@ KEYS_PAGE = 256
 CHECKED_AT_ONCE = 8
 """How many certificates are verified before yielding to the event loop."""
 LOGGED_MAX = 10
-"""The most failures that one round logs."""
+"""The maximum number of failures that one round logs."""
 PAUSE_S, PAUSE_S_MAX = 1.0, 30.0
-"""The doubling pause after a round with a failed download. It stays short, because that history lacks a copy meanwhile."""
+"""The pause after a round with a failed download. It doubles, but stays short because the history is under-replicated."""
 
 log = structlog.get_logger()
 
@@ -52,7 +52,6 @@ class Backfill:
         """Does nothing, because the download checks for a rejoin before each page."""
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
         skipped, pause_s = self._storage.skipped, 0.0
         skipped.set()  # an exception may have ended the last round
         while True:
@@ -77,7 +76,7 @@ class Backfill:
         failed, after = 0, ""
         while self._registry.open and (page := await self._storage.journal.with_skipped(after, KEYS_PAGE)):
             for repository in page:
-                if self._cluster.catalog.is_abandoned(repository):  # a recovery has given up its history
+                if self._cluster.catalog.is_abandoned(repository):  # a recovery has abandoned its history
                     self._transfers.unfilled.pop(repository, None)
                     continue
                 if self._storage.fence.unrestored(repository):
@@ -88,7 +87,7 @@ class Backfill:
                     await fill(self._env, self._storage, self._cluster, repository)
                     self._transfers.unfilled.pop(repository, None)
                 except HistoryRefused as error:
-                    with suppress(NodeError):  # then the next round finds it again
+                    with suppress(NodeError):  # on failure, the next round finds the repository again
                         (await self._registry.get(repository)).alarm(str(error), set_aside=True)
                 except NodeError as error:
                     failed += 1
@@ -104,7 +103,7 @@ async def fill(env: Environment, storage: Storage, cluster: ClusterView, reposit
 
     Raises:
         Unrepaired: no reachable peer has the next part.
-        HistoryRefused: the snapshot does not follow from what this node had before.
+        HistoryRefused: the snapshot does not follow from this node's earlier history.
     """
     journal = storage.journal
     known: tuple[int, VoterSet] | None = None
@@ -132,8 +131,8 @@ async def fill(env: Environment, storage: Storage, cluster: ClusterView, reposit
 async def _download(
     signer: Signer, cluster: ClusterView, repository: RepoId, last: Position, count: int, voters: VoterSet
 ) -> tuple[list[HistoryEntry], VoterSet]:
-    """Downloads up to ``count`` changes, including at least the one that leads to ``last``. ``voters`` are in force at
-    ``last``. Also returns the voters that were in force before these changes."""
+    """Downloads up to ``count`` changes, including at least the one that leads to ``last``. ``voters`` is the voter set in
+    force at ``last``. Also returns the voters that were in force before these changes."""
     failures = []
     for peer in history_sources(cluster, repository):
         try:

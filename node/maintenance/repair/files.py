@@ -1,7 +1,7 @@
 """Repairs a repository on disk (R3).
 
 Refs, HEAD and configuration are written from the journal's register. Packs and their indexes are downloaded from any voter, and
-verified by the checksums that their change names.
+verified against the checksums recorded in their change.
 """
 
 import asyncio
@@ -35,11 +35,11 @@ from node.replica.registry import Registry
 T = TypeVar("T")
 
 DOWNLOADS_MAX = 8
-"""The most packs of one repository that are downloaded at once."""
+"""The maximum number of packs of one repository that are downloaded at once."""
 
 
 class FileRepair:
-    """Repairs what a check of the files has found."""
+    """Repairs the damage that a check of the files has found."""
 
     def __init__(self, config: Config, storage: Storage, peers: Peers, registry: Registry, checker: ReplicaChecker) -> None:
         self._config, self._storage, self._peers = config, storage, peers
@@ -47,7 +47,7 @@ class FileRepair:
         self._checker = checker
 
     async def run(self, repository: RepoId, findings: Sequence[Finding], actions: list[str]) -> None:
-        """Adds what it did to ``actions``. Raises ``Unrepaired``."""
+        """Repairs the findings, and appends each step taken to ``actions``. Raises ``Unrepaired``."""
         if any(finding.part == "objects" for finding in findings):
             # All packs match their checksums, so a download would not help: no change ever contained the missing objects.
             raise Unrepaired(f"git reports missing objects, although every pack is intact: {findings[0].detail}")
@@ -68,8 +68,8 @@ class FileRepair:
 
     async def rewrite_all(self, register: Register) -> None:
         """Rewrites everything that may not be on the disk: refs, HEAD, configuration, and unsynced small packs. An fsync may
-        have failed in this repair, or in one before a restart, and the data that it lost may still be readable.
-        Other packs are links to files of the stage, which are synced before they get their names."""
+        have failed in this repair, or in one before a restart, and the data that it lost may still be readable. Other packs
+        need no rewrite: they are links to staged files, which are synced before they get their final names."""
         repository = register.repository
         unsynced = dict(await self._storage.journal.unsynced())
         try:
@@ -84,7 +84,7 @@ class FileRepair:
         await self._durably(register.repository, self._storage.store.sync(register.name))
 
     async def _durably(self, repository: RepoId, work: Awaitable[object]) -> None:
-        """Fails the journal if an fsync fails. It is never retried, because the next one would succeed and prove nothing."""
+        """Marks the journal as failed if an fsync fails. An fsync is never retried, because a later success proves nothing."""
         try:
             await work
         except DiskFailed as error:
@@ -111,16 +111,16 @@ class FileRepair:
 
     @asynccontextmanager
     async def _undeleted(self, register: Register) -> AsyncIterator[Register]:
-        """Yields the on-disk value; no change is applied within. Only packs that it lists may be restored. If a deleted or
-        swept one came back, this node alone would accept a push that depends on it (K3). Raises ``Unrepaired``."""
+        """Yields the on-disk value, and holds back changes meanwhile. Only packs that the value lists may be restored. If a
+        deleted or swept pack came back, only this node would accept a push that depends on it (K3). Raises ``Unrepaired``."""
         async with self._checker.paused(register.repository) as now:
             if now.deleted_at_version != register.deleted_at_version:
                 raise Unrepaired(f"{register.name} was deleted meanwhile")
             yield now
 
     async def _restore_page(self, register: Register, missing: dict[Digest, PackRef], failed: set[NodeId], since: int) -> None:
-        """Restores the small packs that peers include in one page of their history, and takes them out of ``missing``. Used if
-        many are missing, as after the loss of a folder. A peer that has ``failed`` is not waited for again."""
+        """Restores the small packs that peers include in one page of their history, and takes them out of ``missing``. Used
+        when many packs are missing, for example after a folder was lost. Peers in ``failed`` are skipped."""
         question = History(register.repository, since, HISTORY_PAGE)
         for peer in (peer for peer in sources(self._config, self._peers, register) if missing and peer not in failed):
             try:

@@ -1,7 +1,7 @@
 """Repairs one repository's rows in the journal (R3).
 
-A committed change is downloaded from any voter; the next change, or the acceptor record, names its digest. A certificate is
-verified by its signatures. Refs and value are rebuilt from history.
+A committed change is downloaded from any voter, and verified against the digest in the next change or in the acceptor record. A
+certificate is verified by its signatures. Refs and value are rebuilt from history.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ TRIES = 3
 
 
 class JournalRepair:
-    """Repairs what a check of the journal finds."""
+    """Repairs the damage that a check of the journal has found."""
 
     def __init__(
         self, env: Environment, storage: Storage, cluster: ClusterView, registry: Registry, checker: ReplicaChecker
@@ -52,7 +52,7 @@ class JournalRepair:
         self._checker = checker
 
     async def run(self, repository: RepoId, actions: list[str]) -> None:
-        """Repairs history first, because it proves everything else."""
+        """Repairs history first, because everything else is verified against it."""
         integrity = self._storage.journal.integrity
         await integrity.reindex()  # with a damaged index, rows seem to be missing
         damages = await self._checker.damages(repository)
@@ -81,7 +81,7 @@ class JournalRepair:
             raise Unrepaired(str(error)) from error
 
     async def _repair_history(self, repository: RepoId, versions: set[int], actions: list[str]) -> None:
-        """Repairs from the newest version down, with adjacent versions in one page: a damaged block loses hundreds (K7)."""
+        """Repairs from the newest version down. Fetches adjacent versions together, as a damaged block holds hundreds (K7)."""
         left = sorted(versions)
         while left:
             count = sum(version == left[-1] - number for number, version in enumerate(reversed(left[-HISTORY_PAGE:])))
@@ -105,7 +105,7 @@ class JournalRepair:
         raise Unrepaired(f"no reachable voter has version {last.version} of {repository} as it was committed here")
 
     async def _believed(self, entry: HistoryEntry, voters: VoterSet) -> HistoryEntry:
-        """The entry, without its certificate if that is flawed."""
+        """Returns the entry, dropping its certificate if the certificate is invalid."""
         await asyncio.sleep(0)
         proof, verify = entry.certificate, self._env.signer.verify_history
         flawed = proof is not None and (proof.position != entry.change.position or proof.flaw(voters, verify) is not None)

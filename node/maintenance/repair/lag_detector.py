@@ -1,4 +1,4 @@
-"""Notices newer versions on peers: heartbeats carry a peer's journal sequence, summaries name the changed repositories.
+"""Detects newer versions on peers. Heartbeats carry a peer's journal sequence, and summaries name the changed repositories.
 
 The node requests only what has changed since the last check, so idle repositories cost nothing. This is how a node that was
 offline learns what it missed, without any command. ``anti_entropy.py`` compares everything (R3). A heartbeat reply includes the
@@ -28,11 +28,11 @@ from node.protocol.unset import UNSET, Unset
 from node.replica.registry import Registry
 
 GRACE_S = 0.3
-"""Commits normally arrive within milliseconds. Summaries are for those that did not."""
+"""Commits normally arrive within milliseconds. Summaries are only needed for commits that take longer than this."""
 
 QUERY_TIMEOUT_S = 5.0
 PAGE_TIMEOUT_S = 30.0
-"""How long to wait for the repositories of one page, so that a node does not download all of a long absence at once."""
+"""How long to wait for one page of repositories to catch up. It keeps a node that is far behind from fetching all at once."""
 
 LATE_MAX = 1024
 
@@ -48,13 +48,13 @@ class _Seen:
     """The journal's id and its incarnation."""
     sequence: int = 0
     kept: int | None = None
-    """The sequence of its bookmark; ``None`` until that is read."""
+    """The sequence in the peer's bookmark, or ``None`` until the bookmark is loaded."""
     keep_at: float = 0.0
     following: bool = False
     ahead: tuple[int, float] | None = None
-    """A peer's sequence that this node has not read up to, and the time when it learned of it."""
+    """A sequence of the peer that this node has not read up to yet, and the time when this node learned of it."""
     missed: dict[RepoId, Summary] = field(default_factory=dict)
-    """Summaries whose repository could not be read on this node; tried again at every heartbeat."""
+    """Summaries whose repository could not be read on this node. They are retried at every heartbeat."""
 
 
 class LagDetector:
@@ -71,25 +71,25 @@ class LagDetector:
         self._tasks = tasks
         self._seen: dict[NodeId, _Seen] = {}
         self._late = BoundedDict[RepoId, tuple[int, float]](LATE_MAX)
-        """The repositories that did not catch up in time, each with the version that it lacks and since when."""
+        """The repositories that did not catch up in time, each with the missing version and the time when the wait began."""
 
     @property
     def behind_s(self) -> float:
-        """How long this node has known that it may lack a change. Silent peers are ignored: the others have their changes."""
+        """How long this node has known that it may lack a change. Ignores silent peers, as other peers have their changes."""
         now, answering = self._clock.now(), self._peers.others - self._peers.silent
         self._forget_caught_up()
         unread = [seen.ahead for peer, seen in self._seen.items() if seen.ahead and peer in answering]
         return now - min((since for _, since in (*unread, *self._late.values())), default=now)
 
     def stale_s(self, regions: Collection[str]) -> float:
-        """Returns how old this node's copies may be. A cut-off node cannot know what it lacks, so this includes the time since
-        it last reached a majority of the home region, or any node of each of these regions."""
+        """Returns how old this node's copies may be. A cut-off node cannot know what it lacks, so the result is at least the
+        time since it last reached a majority of the home region, and the time since it last reached each of ``regions``."""
         peers = self._peers
         unheard = (peers.heartbeats.unheard_s(1, peers.nodes.members_of(region)) for region in regions)
         return max(self.behind_s, peers.without_home_s, *unheard)
 
     def since(self, peer: NodeId) -> int | Unset:
-        """Returns the sequence for the next heartbeat. It is still valid at the reply, which alone starts ``_follow``."""
+        """Returns the sequence for the next heartbeat. It stays valid until the reply, as only a reply starts ``_follow``."""
         seen = self._seen.get(peer)
         return UNSET if seen is None or seen.kept is None or seen.following else seen.sequence
 
@@ -98,7 +98,7 @@ class LagDetector:
         seen, page = self._seen.setdefault(peer, _Seen()), pong.changes or None
         if seen.epoch != (pong.journal, pong.incarnation):
             seen = self._seen[peer] = _Seen((pong.journal, pong.incarnation))  # the old journal's task ends by itself
-            page = None  # it starts at a position in the old journal
+            page = None  # the page starts at a position in the old journal
         if seen.ahead is None and pong.sequence > seen.sequence:
             seen.ahead = pong.sequence, self._clock.now()
         if (seen.ahead or seen.missed) and not seen.following:
@@ -151,7 +151,7 @@ class LagDetector:
             seen.following = False
 
     async def _lacking(self, summaries: Sequence[Summary]) -> list[Summary]:
-        """Returns the summaries that this node is behind on. A replica in memory is more current than the journal."""
+        """Returns the summaries that are ahead of this node. A replica in memory is more current than the journal."""
         behind, unknown = [], []
         for summary in summaries:
             if (replica := self._registry.peek(summary.repository)) is None:
@@ -161,8 +161,8 @@ class LagDetector:
         return [*behind, *(await self._followed.lacking(unknown) if unknown else ())]
 
     async def _catch_up(self, peer: NodeId, seen: _Seen, summary: Summary) -> None:
-        """Returns when the repository has caught up, or after a timeout while catch-up continues: after a long absence,
-        repositories are downloaded page by page. A repository that cannot be read does not stop the others."""
+        """Waits until the repository has caught up. After a timeout it returns, and catch-up continues. Waiting makes a node
+        that is far behind download page by page. A repository that cannot be read does not stop the others."""
         repository, since = summary.repository, seen.ahead[1] if seen.ahead else self._clock.now()
         try:
             replica = await self._registry.get(repository)

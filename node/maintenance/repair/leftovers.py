@@ -20,7 +20,7 @@ log = structlog.get_logger()
 
 
 async def scan_folders(config: Config, storage: Storage, catalog: Catalog, registry: Registry) -> None:
-    """Raises ``StorageError``; ``NotAMember`` if the node begins to rejoin."""
+    """Raises ``StorageError``, or ``NotAMember`` if the node begins to rejoin."""
     async with aclosing(storage.store.cleanup.folders()) as names:
         async for name in names:
             with suppress(JournalDamaged, WrongKind, PermissionDenied):  # the scrub reports these; the next pass tries again
@@ -37,12 +37,12 @@ async def _scan_folder(config: Config, storage: Storage, catalog: Catalog, regis
             log.info("leftovers removed", repository=name, swept=dict(removed))
         return
     try:
-        replica = await registry.get(key)  # which deletes the folder of a repository that has moved
+        replica = await registry.get(key)  # loading deletes the folder of a repository that has moved
     except RepositoryAbsent:
         if catalog.get(key) is None:
             await keep_aside(storage.store, name)
         return
-    async with replica.paused() as on_disk:  # it may be created or deleted at this moment
+    async with replica.paused() as on_disk:  # the repository may be being created or deleted right now
         settled = on_disk is not None and on_disk.position == replica.register.position and not replica.aside
         if settled and orphaned(name, replica.register) and name in await storage.store.cleanup.namesakes(key):
             await keep_aside(storage.store, name)

@@ -5,7 +5,7 @@
     scrub    reads each file once in 30 days
     verify   reads the files of one repository now, for an operator
 
-A node without large files does none of it.
+A node without large files runs none of these jobs.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from node.replica.transfer.file_copies import FileCopies
 
 POLL_S = 60.0
 REST_SHARE = 20
-"""After a check, the reconciler pauses for this multiple of the time that the check took."""
+"""After a check, the reconciler pauses for the time that the check took, multiplied by this factor."""
 FETCHES_AT_ONCE, FETCHES_PAGE = 4, 1000
 RETRY_S, RETRY_S_MAX = 1.0, 30.0
 NAMED_MAX = 20
@@ -49,7 +49,7 @@ class LfsReconciler:
         self._beyond = 0
         """The number of missing files that did not fit into ``wanted``."""
         self._ours = False
-        """Whether the folder was filled under this journal. If not, it may hold the last copy of a file the journal lost."""
+        """Whether this journal owns the folder. If not, the folder may hold the last copy of a file that the journal lost."""
         self._trusted = True
         """Whether the last check found no damage. A damaged row could belong to any file, whatever its prefix."""
         self._any = asyncio.Event()
@@ -108,13 +108,13 @@ class LfsReconciler:
         return min(POLL_S, self._env.config.replaced_packs_keep_s) if young else POLL_S
 
     async def _scan_prefix(self, prefix: str, restoring: bool) -> tuple[int, int]:
-        """Returns the number of missing files that did not fit the queue, and of unreferenced files that stay for now."""
+        """Returns two counts: missing files that did not fit into the queue, and unreferenced files that are kept for now."""
         copies, rescue = self._copies, not self._ours
         wanted, listed = [file for file in copies.wanted if file.sha256.startswith(prefix)], set[LargeFile]()
 
         async def named() -> Collection[str]:
             found = await self._storage.journal.integrity.named_files(prefix)
-            self._storage.fence.check()  # a node that rejoins forgets rows
+            self._storage.fence.check()  # a rejoining node drops journal rows
             if self._storage.journal.failed:
                 raise StorageError(self._storage.journal.failed)
             listed.update(file for file in found.listed if not file.upload)
@@ -123,7 +123,7 @@ class LfsReconciler:
             return {file.sha256 for file in (*listed, *found.accepted)}
 
         older_s = 0 if rescue else self._env.config.replaced_packs_keep_s if self._trusted else math.inf
-        if restoring:  # a repository that is not restored yet may name any file
+        if restoring:  # a repository that is not restored yet may refer to any file
             older_s, rescue = math.inf, False
         gone, young = await self._store.remove_others(prefix, named, older_s, rescue=rescue)
         if gone and rescue:
@@ -165,7 +165,7 @@ class LfsReconciler:
                 if file not in copies.lost and self._failures.admits():
                     log.warning("large file not fetched", file=file.sha256, reason=problem)
                 copies.lost.add(file)
-                copies.wanted[file] = copies.wanted.pop(file)  # to the end
+                copies.wanted[file] = copies.wanted.pop(file)  # move it to the end of the queue
             else:
                 self._done(file)
 

@@ -1,14 +1,14 @@
 """Handles damage that requests run into. The repository is checked and repaired while the request waits.
 
     before git reads a repository  ensure_intact()  compares the stat of its files; checks those that another program changed
-    git, or a read, failed         failed()         the same, then the packs that the error names, then everything
-    a client may have received     doubt()          everything, in the background
+    git, or a read, failed         failed()         does the same, then checks packs named in the error, then everything
+    a client may have received     doubt()          checks everything, in the background
     broken data
 
-``ensure_intact`` takes milliseconds and names the files, and clients cannot provoke it. The other two read whole repositories,
-and clients can provoke them. So each check that finds nothing doubles the pause before that repository's next one. Symptoms
-that only this disk can cause are counted separately from those that any client can cause. The register defines what must exist:
-a request for an absent object, a bad pack or a broken connection is not damage.
+``ensure_intact`` takes milliseconds, identifies the affected files, and cannot be provoked by clients. The other two read whole
+repositories, and clients can provoke them. So each check that finds nothing doubles the pause before that repository's next
+check. Symptoms that only this disk can cause are counted separately from those that any client can cause. The register defines
+what must exist, so a request for an absent object, a bad pack or a broken connection does not count as damage.
 
 A request waits for ``HEAL_S`` at most. The repair continues without it.
 """
@@ -38,23 +38,23 @@ HEAL_S = 5.0
 """How long a request waits for a repair."""
 
 DOUBT_S = 1.0
-"""How long a client that repeats a request, or asks for an absent object, waits for the check that this causes."""
+"""How long a client waits for the check that it triggers by repeating a request or by asking for an absent object."""
 
 LATELY_S = 1.0
 FILES_PER_S = 2000.0
-"""For a push, a repository is compared again only after ``LATELY_S``, or after (files / ``FILES_PER_S``) seconds: a comparison
-may cost more than the push, and ``index-pack`` checks what it reads. ``upload-pack`` does not, so every fetch waits for one."""
+"""A push reuses the last comparison for max(``LATELY_S``, files / ``FILES_PER_S``) seconds, since comparing may cost more than
+the push, and ``index-pack`` verifies what it reads. ``upload-pack`` does not, so every fetch waits for a comparison."""
 
 GROWTH = 2
 DISK_PAUSE_S, DISK_PAUSE_S_MAX = 10.0, 600.0
 CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX = 60.0, 6 * 3600.0
-"""The pauses after a full check that found nothing: for symptoms that only the disk can cause, and for those of clients."""
+"""The pauses after a full check that found nothing, for symptoms that only the disk can cause and those that clients can."""
 
 CHECKS_MAX = 64
-"""The most full checks that wait or run per kind of symptom; further symptoms start none. One per kind runs at a time."""
+"""The limit on waiting or running full checks per kind of symptom; at the limit, none is added. One per kind runs at a time."""
 
 REPOSITORIES_MAX = 4096
-"""The most repositories whose last check is remembered."""
+"""The maximum number of repositories whose last check is remembered."""
 
 _PACK = re.compile(r"pack-[0-9a-f]{40}")
 _DISK = re.compile(
@@ -85,7 +85,7 @@ class Pauses:
         return self._clock.now() >= self._next.get(repository, (0.0, 0.0))[0]
 
     def record_check(self, repository: RepoId, *, found: bool) -> None:
-        """Records a check. The pause resets to the shortest once a repository was quiet for as long as its last pause."""
+        """Records a check. The pause is reset once a repository has stayed quiet for the length of its last pause."""
         until, last_s = self._next.pop(repository, (0.0, 0.0))
         if found:
             return
@@ -95,7 +95,7 @@ class Pauses:
 
 
 class _Comparisons:
-    """Comparisons of one repository's files, one at a time. ``begun`` and ``ended`` are the numbers of the latest."""
+    """Runs comparisons of one repository's files, one at a time. ``begun`` and ``ended`` count the comparisons."""
 
     def __init__(self) -> None:
         self.turn = asyncio.Lock()
@@ -112,9 +112,9 @@ class ReadRepair:
         self._checker = checker
         self._scrub = scrub
         self._checks: dict[tuple[RepoId, Pauses | None], asyncio.Task[str | None]] = {}
-        """The running checks. A repository has at most one of changed files (``None``) and one full check per kind of symptom,
-        so disk errors never wait behind checks that clients cause. The result is why the repository is damaged: empty if it is
-        not, and ``None`` if the check was not possible."""
+        """The running checks. A repository has at most one check of changed files (key ``None``), and one full check per kind
+        of symptom, so disk errors never wait behind checks that clients cause. A result describes the damage. It is an empty
+        string if there is no damage, and ``None`` if the check was not possible."""
         self._comparisons: WeakValueDictionary[str, _Comparisons] = WeakValueDictionary()
         self._closed = False
         self._disk = Pauses(clock, DISK_PAUSE_S, DISK_PAUSE_S_MAX)
@@ -148,11 +148,11 @@ class ReadRepair:
                 await self._ensure_intact(register, fresh_to)
 
     async def failed(self, register: Register, said: str, repairs: int | None = None) -> bool:
-        """Called when a git process, or a read by this node, failed or found an object absent. ``said`` is the error text,
-        ``repairs`` the ``repair_number`` from before it began: another request may have repaired the damage already.
+        """Called when git, or a read by this node, failed or found an object absent. ``said`` is the error text. ``repairs`` is
+        the ``repair_number`` from before the read began, because another request may have repaired the damage since.
 
-        Returns true if the caller should try again: the repository was damaged and is repaired; or only the disk can be the
-        cause, and nothing is wrong any more (a push may have written the file meanwhile). Raises like ``ensure_intact``."""
+        Returns true if the caller should retry. That is the case after a repair, and after a disk error if nothing is wrong any
+        more (a push may have written the file meanwhile). Raises the same errors as ``ensure_intact``."""
         repository, said = register.repository, _REPEATED.sub("", said)
         async with _patience(repository):
             before = self.repair_number(repository) if repairs is None else repairs
@@ -169,7 +169,7 @@ class ReadRepair:
             return pauses is self._disk or self.repair_number(repository) != before
 
     def doubt(self, register: Register, sign: str) -> None:
-        """A client may have received broken data, or a read or write failed. Checks the repository in the background."""
+        """Starts a background check, because a client may have received broken data, or a read or write failed."""
         repository, sign = register.repository, _REPEATED.sub("", sign)
         pauses = self._pauses(sign)
         if self._worth_it(repository, pauses) and (repository, pauses) not in self._checks:
@@ -193,7 +193,7 @@ class ReadRepair:
         return self._scrub.repair_number(repository)
 
     async def wait_in_service(self, repository: RepoId) -> bool:
-        """Waits for the repair of a replica that is set aside. Returns whether there was one. Raises like ``ensure_intact``."""
+        """Waits for the repair of a set-aside replica, and returns whether one was running. Raises like ``ensure_intact``."""
         replica = self._registry.peek(repository)
         if replica is not None and not replica.aside:
             return False
@@ -222,7 +222,7 @@ class ReadRepair:
                 raise ReadUnavailable(f"{register.name} {problem}")
 
     async def _compared(self, register: Register) -> Suspicion:
-        """The result of a comparison that began after this call. Requests that wait for the same one share it."""
+        """Returns the result of a comparison that began after this call. Concurrent requests share one comparison."""
         comparisons = self._comparisons.setdefault(register.name, _Comparisons())
         too_old = comparisons.begun
         async with comparisons.turn:
@@ -243,7 +243,7 @@ class ReadRepair:
         return problem
 
     async def _everything(self, register: Register, sign: str, pauses: Pauses) -> str:
-        """Starts with the quick checks and the packs that ``sign`` names. If they find damage, no request waits for more."""
+        """Runs the quick checks and verifies the packs that ``sign`` names. Checks all packs only if that finds no damage."""
         repository, found = register.repository, False
         log.info("looking for damage", repository=repository, sign=sign[:200])
         try:
@@ -265,7 +265,7 @@ class ReadRepair:
             return f"cannot be read on this node: {error}", False
         if not findings:
             return "", False
-        while await self._scrub.repaired(repository):  # another check had found damage too: see what is left
+        while await self._scrub.repaired(repository):  # another check also found damage, so recheck after its repair
             findings = await self._checker.quick_check(repository, {each.pack.name for each in findings if each.pack})
             if not findings:
                 return "", True
@@ -273,7 +273,7 @@ class ReadRepair:
         return report.problem and f"is damaged on this node, and not repaired yet: {report.problem}", True
 
     async def _joined(self, key: tuple[RepoId, Pauses | None], check: Callable[[], Coroutine[Any, Any, str]]) -> str | None:
-        """The result of the running check, or of a new one."""
+        """Returns the result of the running check, or starts a new check if none is running."""
         return await asyncio.shield(self._checks.get(key) or self._begin(key, check))
 
     def _begin(
@@ -285,7 +285,7 @@ class ReadRepair:
 
 
 async def _logging_errors(repository: RepoId, check: Coroutine[Any, Any, str]) -> str | None:
-    """Errors are logged, since the request may be gone. After an internal error git may still be able to read."""
+    """Logs errors, because the request may have ended. After an internal error, git may still be able to serve it."""
     try:
         return await check
     except Exception as error:

@@ -3,12 +3,12 @@
     packs, refs, HEAD              ``files.py``
     history and refs, as rows      ``journal.py``
     an acceptor record             not repaired: the node has forgotten what it promised. It rejoins (R4)
-    pages of the journal's file    likewise; the file is written again before the node learns anything
+    pages of the journal's file    the node rejoins too, and rewrites the file before it learns anything
 
 If only the repository on disk is damaged, the replica continues to vote and to serve its refs, which come from the journal.
-Requests that need git to read the repository wait (``read_repair``). Otherwise, and if a repair does not succeed at once, the
-replica is set aside durably: no votes, no reads. It comes back when a second check finds nothing, and then asks for the changes
-that it missed. What cannot be repaired now stays set aside, and the scrub tries again.
+Requests that need git to read the repository wait (``read_repair``). For other damage, or if a repair does not succeed at once,
+the replica is durably set aside, and neither votes nor serves reads. It returns to service when a second check finds no damage,
+and then fetches the changes that it missed. A replica that cannot be repaired yet stays set aside, and the scrub retries.
 """
 
 import asyncio
@@ -46,16 +46,16 @@ from node.replica.registry import Registry
 from node.replica.snapshots import NoSnapshot, snapshot_pages
 
 ROUNDS = 3
-"""A repair can reveal damage that could not be checked before: a repository that was gone has no packs either."""
+"""A repair can reveal more damage. For example, the packs of a missing repository can only be checked once it is recreated."""
 
 BREAK_OFF_S = 30.0
 """How long to wait for an aborted repair to end. By then it is only waiting for a git check to finish."""
 SHOWN_MAX = 5
 REPORTED_MAX = 20
-"""The most lines in a report. A missing folder may have had thousands of packs."""
+"""The maximum number of lines in a report. A missing folder may have had thousands of packs."""
 
 REPAIR_NUMBERS_MAX = 4096
-"""The most repositories whose last repair is remembered."""
+"""The maximum number of repositories whose last repair is remembered."""
 AMNESIA = frozenset({DamagedPart.RECORD, DamagedPart.DATABASE})
 
 log = structlog.get_logger()
@@ -66,11 +66,11 @@ class RepairReport:
     """Damage found in one repository (or in the journal's file), and the result of the repair. Times in milliseconds."""
 
     repository: str
-    """The repository, or empty for the journal's file."""
+    """The repository, or an empty string if the damage is in the journal's file."""
     found: tuple[str, ...]
     actions: tuple[str, ...]
     problem: str
-    """Why it is not repaired; empty when it is."""
+    """Why the damage is not repaired, or an empty string if it is."""
     found_at_ms: int
     ended_at_ms: int
 
@@ -109,7 +109,7 @@ class Repair:
 
     async def break_off(self) -> None:
         """Aborts all repairs, because none may write while the node rejoins (R4). Writes that the journal has accepted are
-        written before the rejoin mark. Work in a repository has ended when this returns."""
+        written before the rejoin mark. All work on repository files has ended when this returns."""
         under_way = list(self._under_way.values())
         for running in under_way:
             running.limit.reschedule(0.0)
@@ -122,7 +122,7 @@ class Repair:
         return repository in self._under_way
 
     async def ended(self, repository: RepoId) -> bool:
-        """Waits for the running repair of this repository. Returns whether there was one."""
+        """Waits for the running repair of this repository. Returns whether a repair was running."""
         running = self._under_way.get(repository)
         if running is not None:
             await running.ended.wait()
@@ -232,7 +232,7 @@ class Repair:
 
     async def _repair_in_place(self, repository: RepoId, findings: Sequence[Finding], actions: list[str]) -> None:
         """Repairs while the replica stays in use. Packs are verified by checksum before they are put in place, so they are not
-        read again: a repository of 3 GB with one damaged file is back as soon as that file is."""
+        read again: a 3 GB repository with one damaged file is usable as soon as that file is replaced."""
         aside = SetAside(Cause.DAMAGED, str(findings[0]))
         async with self._checker.paused(repository) as register:
             name, deleted_at_version = register.name, register.deleted_at_version
@@ -240,16 +240,16 @@ class Repair:
             unsure: set[str] = set()
             for _ in range(ROUNDS):
                 packs = [finding.pack for finding in findings if finding.pack is not None]
-                lengths = any(finding.part == "repository" for finding in findings)  # then no pack was checked yet
+                lengths = any(finding.part == "repository" for finding in findings)  # in that case no pack was checked yet
                 try:
                     await self._files.run(repository, findings, actions)
                 except (WrongKind, RepositoryAbsent):
-                    # More was damaged meanwhile. The next check finds it, and reads again what was to be repaired.
+                    # More damage occurred meanwhile. The next check finds it, and rereads the packs that were being repaired.
                     unsure |= {pack.name for pack in packs}
                     lengths = True
                 lengths = lengths or bool(
                     packs and await self._storage.store.checker.verify_presence(name, packs)
-                )  # lost again
+                )  # the restored packs may have been lost again
                 findings = await self._checker.quick_check(repository, unsure, lengths=lengths)
                 if not findings:
                     async with self._checker.paused(repository) as register:
@@ -265,7 +265,7 @@ class Repair:
 
     async def _gone_elsewhere(self, repository: RepoId, findings: Sequence[Finding]) -> bool:
         """Whether this replica has missed a deletion, or changes that replace the damaged packs. Then only a catch-up fixes the
-        damage. The catch-up verifies the peer's claim; if that was wrong, the next check finds the damage again."""
+        damage. The catch-up verifies the peer's claim; if the claim was false, the next check finds the damage again."""
         register = (await self._storage.journal.load(repository, self._env.config.voters)).register
         version, damaged = register.position.version, {finding.pack for finding in findings} - {None}
         for peer in sources(self._env.config, self._peers, register):
@@ -295,15 +295,15 @@ class Repair:
         replica = self._registry.peek(repository)
         if replica is not None:
             replica.set_aside(aside)
-        with suppress(JournalDamaged):  # then the next reader sees the damaged row itself
+        with suppress(JournalDamaged):  # on failure, the next reader finds the damaged row by itself
             await self._storage.journal.set_aside(repository, aside)
             # Nothing is learned or applied during the repair. A replica that was loaded a moment ago is set aside too.
             await self._registry.reload(repository, f"this replica is set aside: {aside}")
 
     async def _reinstate(self, repository: RepoId, actions: list[str], known: SetAside | None, *, files: bool = True) -> None:
-        """Makes the ``files`` durable, and returns the replica to service: it votes and reads again, and fetches the changes
-        that it missed. After an internal error this happens only if ``known`` shows that it was requested: the replica is
-        loaded from the journal, as after a crash, and nothing that it had not written was promised to another node."""
+        """Makes the ``files`` durable, and returns the replica to service, where it also fetches the changes that it missed.
+        After an internal error, this happens only on request, as shown by ``known``. That is safe: the replica is reloaded from
+        the journal, as after a crash, and every promise that it made to another node was written first."""
         journal = self._storage.journal
         loaded = await journal.load(repository, self._env.config.voters)
         if files:

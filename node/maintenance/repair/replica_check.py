@@ -1,7 +1,7 @@
-"""Checks what this node stores of a repository: first the journal's rows, then the repository on disk (R3).
+"""Checks this node's copy of a repository: first the journal's rows, then the repository on disk (R3).
 
-The checks bypass every cache, read at a bounded rate and change nothing. Pushes continue: a change that is committed while refs
-are compared is applied a moment later.
+The checks bypass every cache, read at a bounded rate and change nothing. Pushes continue meanwhile: a change that is committed
+while refs are being compared is applied a moment later.
 """
 
 import asyncio
@@ -22,11 +22,11 @@ PACKS_PAGE = 64
 
 QUIET_TRIES = 20
 QUIET_PAUSE_S = 0.25
-"""How long to wait for a repository whose objects are still being downloaded. Then it is skipped."""
+"""How long to wait for a repository whose objects are still being downloaded. After that, the repository is skipped."""
 
 
 class NotChecked(StorageError):
-    """The check has no result: committed changes are not all on this disk yet, for example."""
+    """The check has no result, for example because some committed changes are not on this disk yet."""
 
 
 class GitLimitExceeded(NotChecked):
@@ -42,7 +42,7 @@ class Pace:
         self._free_at = 0.0
         self.bytes = 0
         self.waited_for = False
-        """Whether a request is waiting for one repository. The rate is then not limited."""
+        """Whether a request is waiting for the check of one repository. If so, the rate is not limited."""
 
     async def spend(self, count: int) -> None:
         self.bytes += count
@@ -104,8 +104,8 @@ class ReplicaChecker:
     async def quick_check(self, repository: RepoId, packs: Collection[str] | None, *, lengths: bool = True) -> list[Finding]:
         """A faster ``findings`` for a waiting request, without a rate limit. It checks the refs, that every pack exists at full
         length, and the content of the packs in ``packs`` (``None`` for all). It does not have git check for missing objects,
-        because an unchanged pack still has all its objects. Without ``lengths`` it checks no other packs. Raises the same
-        errors as ``findings``."""
+        because an unchanged pack still has all its objects. If ``lengths`` is false, it skips all packs outside ``packs``.
+        Raises the same errors as ``findings``."""
         async with self.paused(repository) as register:
             found = [*await self._storage.store.checker.verify_refs(register)]
         if not register.exists or any(finding.part == "repository" for finding in found):
@@ -127,8 +127,8 @@ class ReplicaChecker:
         raise NotChecked(f"{repository} is still being written to disk; try again")
 
     async def _refs(self, repository: RepoId) -> tuple[Register, Sequence[Finding]]:
-        """The on-disk value and the refs that differ from it, at one moment. A replica that is not in memory has no changes
-        applied to it, so it is not loaded: a pass over all repositories would evict those that clients use."""
+        """Returns a consistent snapshot of the on-disk value and the refs that differ from it. An unloaded replica cannot
+        change, so it stays unloaded. Otherwise a pass over all repositories would evict the replicas that clients use."""
         if self._registry.peek(repository) is None:
             loaded = await self._storage.journal.load(repository, self._config.voters)
             if loaded.aside or loaded.synced >= loaded.register.position.version:
@@ -148,7 +148,7 @@ class ReplicaChecker:
     async def _broken(
         self, register: Register, spend: Spend, named: Collection[str] | None = None, *, lengths: bool = True
     ) -> list[Finding]:
-        """Returns the damaged packs. If ``named`` is given, other packs get only a length check, and only with ``lengths``."""
+        """Returns the damaged packs. Packs outside ``named``, if given, are skipped, or checked for length if ``lengths``."""
         store, broken = self._storage.store, list[Finding]()
         self._storage.dirty.checked(register)
         listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]
@@ -164,7 +164,7 @@ class ReplicaChecker:
         now = await self.register(register.repository) if broken else register
         if now.deleted_at_version != register.deleted_at_version:
             return broken
-        return [finding for finding in broken if finding.pack is None or finding.pack.name in now.packs]  # else it was replaced
+        return [finding for finding in broken if finding.pack is None or finding.pack.name in now.packs]  # skip replaced packs
 
     async def _verify_small(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
         """Verifies the small packs in one job. Returns the packs that need a separate check, which takes seven jobs."""

@@ -1,12 +1,12 @@
 """The scrub (R3): checks everything that this node stores from time to time, at a bounded rate, and repairs what is damaged.
 
-A pass checks all repositories in order of their keys (``replica_check.py``), then all folders (``leftovers.py``). A *thorough*
-pass also has git check every repository, and SQLite the journal's whole file. The first pass is thorough, then one a week, and
-each that an operator requests. The others run git only where something has changed; elsewhere equal checksums are enough.
+A pass checks all repositories in key order (``replica_check.py``), then all folders (``leftovers.py``). A *thorough* pass also
+runs git's check on every repository, and SQLite's check on the journal's file. The first pass, one pass a week, and every pass
+that an operator requests are thorough. Other passes run git only on changed repositories, and rely on checksums for the rest.
 
-Damage found elsewhere (a vote reads a damaged row) is handled within a second, even during a pass. Failed repairs are retried
-with growing pauses. An operator can start a pass, or the check of one repository, at any time. Only those also read large
-files, which otherwise have a slower cycle of their own (``lfs_reconciler.py``).
+Damage found elsewhere, for example by a vote, is handled within a second, even during a pass. Failed repairs are retried with
+growing pauses. An operator can start a pass, or the check of one repository, at any time. Only these requested checks also read
+large files, which are otherwise verified on a slower schedule (``lfs_reconciler.py``).
 """
 
 import asyncio
@@ -56,15 +56,15 @@ class RepairPlan:
 
     found: tuple[str, ...]
     would: str
-    """A description of the repair, or empty if nothing would be done."""
+    """A description of the repair, or an empty string if nothing would be done."""
 
 
 @dataclass(frozen=True, slots=True)
 class ScrubState:
-    """What the scrub does and has done. Times in milliseconds since 1970."""
+    """The scrub's current activity and past results. Times are in milliseconds since 1970."""
 
     run: int
-    """Number of the pass under way, or of the last one; counted since the node started."""
+    """The number of the current pass, or of the last pass if none is running. Numbering restarts with the node."""
     running: bool
     repository: str
     """The repository that is being checked now."""
@@ -73,7 +73,7 @@ class ScrubState:
     bytes_read: int
     """The bytes read from packs in this pass."""
     skipped: int
-    """The number of repositories skipped in this pass, because changes were being applied throughout or git could not check."""
+    """The number of repositories skipped in this pass, because they never stopped changing or git could not check them."""
     begun_at_ms: int
     ended_at_ms: int
     """The end of the last complete pass over everything, or 0 if there was none since the node started."""
@@ -108,7 +108,7 @@ class Scrub:
         self._state = ScrubState(0, False, "", 0, 0, 0, 0, 0, 0, 0, ())
         self._reports: deque[RepairReport] = deque(maxlen=REPORTS_MAX)
         self.checked_at_ms = env.clock.wall_ms()
-        """When a pass last checked a repository, or ended. A whole pass may take a week."""
+        """When the scrub last checked a repository or finished a pass. A whole pass may take a week."""
         self._wanted: set[RepoId] = set()
         self._opened = False
         """Whether the node has begun to serve since the list of set-aside replicas was last read."""
@@ -119,7 +119,7 @@ class Scrub:
         self._begun = asyncio.Event()
         self._wake = asyncio.Event()
         self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
-        """One check or repair at a time for each repository."""
+        """Allows only one check or repair at a time for each repository."""
         self._denied: dict[RepoId, str] = {}
         self._again: dict[RepoId, tuple[float, float]] = {}
         """The repositories whose check or repair failed, each with the time of the next try and the pause after it."""
@@ -146,7 +146,7 @@ class Scrub:
         await self._repair.break_off()
 
     def begin(self, repository: RepoId | None) -> int:
-        """Checks one repository, or all, now. Returns the pass's number. Calls are merged into a pass that has not begun."""
+        """Starts a check of one repository, or of all. Returns the number of the pass, which calls share until it begins."""
         if repository is None:
             self._all_wanted, self._thorough_at = True, float("-inf")
         else:
@@ -162,7 +162,7 @@ class Scrub:
         return RepairPlan((*map(str, damages), *map(str, findings)), would)
 
     async def repair(self, repository: RepoId) -> RepairReport:
-        """Raises ``NotAMember`` while the node rejoins: it learns its data again, and no repair runs beside that."""
+        """Raises ``NotAMember`` while the node rejoins, because no repair may run while the node relearns its data."""
         self._registry.check()
         async with self._locked(repository):
             self._registry.check()
@@ -173,13 +173,13 @@ class Scrub:
     # ------------------------------------------------------------ for requests that wait (``read_repair``)
 
     async def repair_findings(self, repository: RepoId, findings: Sequence[Finding]) -> RepairReport:
-        """Repairs what another component found. It is counted and tried again like the scrub's own findings."""
+        """Repairs damage that another component found. The damage is counted and retried like the scrub's own findings."""
         report = await self._repair.run(repository, (), findings)
         self._note(repository, report)
         return report
 
     def denied(self, repository: RepoId, error: PermissionDenied) -> None:
-        """Handles a file that a check may not read. That is not damage: it raises an alarm, and rechecks until it is fixed."""
+        """Handles a permission error in a check. This is not damage, so it raises an alarm and rechecks until it is fixed."""
         log.warning("not scrubbed", repository=repository, reason=str(error))
         self._denied[repository] = str(error)
         self._alarms.record(repository, str(error))
@@ -189,7 +189,7 @@ class Scrub:
         return self._repair.running(repository)
 
     async def repaired(self, repository: RepoId) -> bool:
-        """Waits for the running repair of this repository. Returns whether there was one."""
+        """Waits for the running repair of this repository. Returns whether a repair was running."""
         return await self._repair.ended(repository)
 
     def repair_number(self, repository: RepoId) -> int:
@@ -199,9 +199,8 @@ class Scrub:
     # ------------------------------------------------------------ background tasks
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
         interval_s = self._env.config.scrub_interval_s
-        due_at = self._env.clock.now() + self._env.entropy.uniform(interval_s)  # nodes do not all scrub at once
+        due_at = self._env.clock.now() + self._env.entropy.uniform(interval_s)  # so that nodes do not all scrub at once
         await self._resume()
         while True:
             try:
@@ -221,8 +220,8 @@ class Scrub:
             await self._pause(self._begun, POLL_S if waiting else max(POLL_S, due_at - self._env.clock.now()))
 
     async def run_repairs(self) -> None:
-        """Handles reported damage, replicas that are set aside, and earlier failures. A pass may take hours, and none of these
-        wait for it. Runs until it is cancelled."""
+        """Handles reported damage, replicas that are set aside, and earlier failures. This work does not wait for a pass, which
+        may take hours. Runs until it is cancelled."""
         while True:
             try:
                 if self._registry.open:
@@ -265,7 +264,7 @@ class Scrub:
 
     @property
     def _has_unlocated_damage(self) -> bool:
-        """Whether damage was reported whose repository is not known. Then everything is checked."""
+        """Whether damage was reported without a known repository. If so, all repositories are checked."""
         return any(damage.repository is None for damage in self._storage.journal.damages)
 
     def _waits(self, repository: RepoId) -> bool:
@@ -276,12 +275,12 @@ class Scrub:
         met = {damage.repository for damage in self._storage.journal.damages if damage.repository is not None}
         due = {each for each in met | self._again.keys() if not self._waits(each)}
         if self._has_unlocated_damage:
-            due.discard(_FILE)  # it is checked after everything else
+            due.discard(_FILE)  # the journal's file is checked last
             self._begun.set()
         return sorted(each for each in due if each not in self._locks or not self._locks[each].locked())
 
     async def _pass(self, repositories: set[RepoId] | None, *, requested: bool = False) -> None:
-        """Checks these repositories, or all."""
+        """Checks the given repositories, or all of them if ``repositories`` is ``None``."""
         self._requested = requested
         self._checker.pace.bytes = 0
         self._checker.pace.waited_for = repositories is not None
@@ -316,7 +315,7 @@ class Scrub:
                     await self._counted(repository, fsck=thorough or repository in changed)
                 after = page[-1]
         except JournalDamaged as error:
-            log.error("scrub interrupted", error=str(error))  # not before the whole file has been checked
+            log.error("scrub interrupted", error=str(error))  # cannot continue until the journal's file has been checked
             whole = False
         if thorough or not whole or self._has_unlocated_damage or self._state.skipped or self._state.found > found:
             await self._file()
@@ -326,7 +325,7 @@ class Scrub:
             self._thorough_at = self._env.clock.now() + THOROUGH_INTERVAL_S
         for damage in self._storage.journal.damages:
             if damage.repository is None:
-                self._storage.journal.repaired(damage)  # the pass has found the cause by now, and its repository
+                self._storage.journal.repaired(damage)  # by now the pass has traced the damage to its repository
         if self._registry.open:
             await scan_folders(self._env.config, self._storage, self._catalog, self._registry)
         self.checked_at_ms = self._env.clock.wall_ms()
@@ -374,7 +373,7 @@ class Scrub:
         except (NodeError, OSError):
             raise
         except Exception:
-            # An internal error in one repository must not keep the scrub from those after it.
+            # An internal error in one repository must not keep the scrub from checking the remaining ones.
             log.exception("scrub failed", repository=repository)
             self._later(repository)
         await asyncio.sleep(0)
@@ -427,15 +426,15 @@ class Scrub:
         self._later(repository)
 
     def _later(self, repository: RepoId, longest_s: float = RETRY_S_MAX) -> None:
-        """Schedules a retry. One that is already scheduled keeps its time, even if a request has tried in between."""
+        """Schedules a retry. An existing retry keeps its time, even if a request has attempted a repair since."""
         if not self._waits(repository):
             _, wait_s = self._again.get(repository, (0.0, RETRY_S))
             self._again[repository] = (self._env.clock.now() + wait_s, min(wait_s * 2, longest_s))
 
     async def _file(self) -> None:
         """Runs SQLite's integrity check. Damaged indexes are rebuilt. Any other damage may have lost promises, so the file is
-        rewritten. If the node is already rejoining, the check is repeated afterwards: nothing may be learned into a file that
-        is being rewritten."""
+        rewritten. If the node is already rejoining, the check is repeated afterwards: learned data must not be stored in a file
+        that is being rewritten."""
         async with self._locked(_FILE):
             await self._check_journal_file()
 
@@ -462,4 +461,4 @@ class Scrub:
 
 
 _FILE = RepoId("")
-"""The key that stands for the journal's whole file among the repositories whose repair is retried."""
+"""The pseudo repository key under which a retry for the journal's file is scheduled."""

@@ -28,11 +28,11 @@ QUERY_TIMEOUT_S = 5.0
 
 
 class Unrepaired(NodeError):
-    """It cannot be repaired now; the message says why."""
+    """The damage cannot be repaired now. The message gives the reason."""
 
 
 def sources(config: Config, peers: Peers, register: Register) -> list[NodeId]:
-    """The other voters, suspected ones last."""
+    """Returns the other voters, with the suspected ones last."""
     return sorted(register.voters.others(config.me), key=lambda node: node in peers.suspected)
 
 
@@ -67,7 +67,7 @@ async def _voters_of_peers(cluster: ClusterView, repository: RepoId) -> VoterSet
 
 
 async def history_up_to(peers: Peers, peer: NodeId, repository: RepoId, last: Position, count: int) -> tuple[HistoryEntry, ...]:
-    """Fetches unverified history up to ``last``. A page is short if its changes are large, or the peer has skipped some too."""
+    """Fetches unverified history up to ``last``. Returns fewer changes if they are large or the peer also lacks some."""
     while True:
         question = History(repository, last.version - count, count, with_packs=False)
         entries = (await peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)).entries

@@ -1,4 +1,4 @@
-"""The steps of one move: the new voters copy the repository, the old ones hand over, and the replaced one deletes its copy."""
+"""The steps of a move: the new voters copy the repository, the old voters hand over, and the replaced voter drops its copy."""
 
 import asyncio
 from contextlib import suppress
@@ -27,7 +27,7 @@ REQUEST_TIMEOUT_S = ANSWER_S + 10.0
 NEAR, ROUNDS_MAX = 8, 8
 """The handover is proposed once a new voter is fewer than ``NEAR`` changes behind, or after ``ROUNDS_MAX`` attempts."""
 KEEP_S = 5.0
-"""How long a copy stays after it took part in a handover. By then a handover that relies on it has been proposed."""
+"""How long a copy is kept after it took part in a handover. By then, any handover that relies on the copy has been proposed."""
 
 log = structlog.get_logger()
 
@@ -47,7 +47,7 @@ class Handovers:
         self._reader = Reader(env, cluster)
 
     async def current(self, repository: RepoId) -> ReplicaHost:
-        """Returns the replica once it knows the voters in force. The voters that it last knew may all have left."""
+        """Returns the replica once it knows the current voters. All of its last known voters may have left."""
         replica = await self._registry.get(repository)
         try:
             await self._reader.linearizable(replica)
@@ -61,9 +61,9 @@ class Handovers:
         return replica
 
     async def hand_over(self, repository: RepoId, old: VoterSet, new: VoterSet, *, urgent: bool = False) -> None:
-        """Copies the repository and hands it over. It is ``urgent`` if the replaced copy is lost or on a draining node."""
+        """Copies the repository and hands it over. A move is ``urgent`` if the replaced copy is lost or on a draining node."""
         config = self._env.config
-        if not self._cluster.catalog.complete:  # which implies level 2
+        if not self._cluster.catalog.complete:  # a complete list implies level 2
             raise NotMoved("the list of repositories is not complete")
         for node in sorted(set(new.nodes) - set(old.nodes)):
             await self._copy_to(node, repository, new, urgent)
@@ -108,9 +108,9 @@ class Handovers:
         return recent or repository in transfers.incoming or self._cluster.locator.in_use(repository)
 
     async def release(self, repository: RepoId) -> bool:
-        """Deletes a copy that does not vote, if every voter's is complete (P13). Returns false if it is needed after all.
+        """Deletes a non-voting copy if every voter has a complete copy (P13). Returns false if the copy is still needed.
 
-        Every node keeps ``gitquorum/access``. For that, this only confirms that a majority no longer needs this node (P8).
+        Every node keeps ``gitquorum/access``. For it, this method only confirms that a majority no longer needs this node (P8).
         """
         replica = await self.current(repository)
         register = replica.register

@@ -21,14 +21,14 @@ from node.replica.transfer.moves import Incoming
 AT_ONCE = 2
 WAITING_MAX = 128
 ANSWER_S = 2.0
-"""The sender gets an answer after at most this time, and then repeats its request."""
+"""The maximum time before the sender gets an answer. The sender then repeats its request."""
 STALL_S = 120.0
-"""A copy that makes no progress for this long gives up its turn."""
+"""A copy that makes no progress for this long gives up its slot."""
 POLL_S, POLL_S_MAX = 0.02, 2.0
 
 
 class IncomingCopies:
-    """Receives copies. ``copy_marks`` fetches the webhook marks of some nodes, and returns whether one of them answered."""
+    """Receives copies. ``copy_marks`` fetches the webhook marks from the given nodes, and returns whether any answered."""
 
     def __init__(
         self,

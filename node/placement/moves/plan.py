@@ -1,4 +1,4 @@
-"""Chooses the next handover of a repository, from its voters and those that placement wants. It changes one voter (P9)."""
+"""Chooses a repository's next handover by comparing its current and desired voters. Each handover changes one voter (P9)."""
 
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet

@@ -1,4 +1,4 @@
-"""Keeps this node's read replicas: copies without a vote, of repositories whose home is another region.
+"""Maintains this node's read replicas: non-voting copies of repositories whose home is in another region.
 
 A read replica is created like a future voter's copy, and then follows its voters by ordinary catch-up (R2), triggered by
 commits and heartbeats. The rebalancer's pass finds the copies that are missing or no longer wanted.
@@ -28,7 +28,7 @@ class ReadReplicas:
         self, config: Config, cluster: ClusterView, transfers: Transfers, registry: Registry, copies: IncomingCopies
     ) -> None:
         self.uncreated = BoundedDict[RepoId, None](UNCREATED_MAX)
-        """Listed repositories that their voters had not created yet. There is nothing to copy until a peer announces one."""
+        """Listed repositories that their voters had not created yet. There is nothing to copy until a peer announces them."""
         self._config, self._cluster, self._transfers = config, cluster, transfers
         self._registry = registry
         self._copies = copies
@@ -47,7 +47,7 @@ class ReadReplicas:
 
     async def copy(self, repository: RepoId) -> None:
         """Makes the first copy. Raises ``NodeError``."""
-        self.uncreated[repository] = None  # set before the query, so that an announcement in between removes it
+        self.uncreated[repository] = None  # set before the query, so that an announcement in between removes the entry
         try:
             found = (await self._cluster.locator.find_all((repository,), sizes=True)).get(repository)
             if found is None:
@@ -67,8 +67,8 @@ class ReadReplicas:
         await self.compare([Held(repository, state.committed, state.voters, found.exists)])  # announcements were deferred
 
     async def compare(self, copies: Sequence[Held]) -> bool:
-        """Catches up with what no summary has announced: a peer names only the repositories that it believes are kept here.
-        Returns whether a voter has answered for each of them."""
+        """Catches up on changes that no summary has announced, because a peer announces only the repositories that it believes
+        this node keeps. Returns whether a voter has answered for each of the copies."""
         found = await self._cluster.locator.find_all([each.repository for each in copies])
         for each in copies:
             if (location := found.get(each.repository)) and location.position.version > each.position.version:

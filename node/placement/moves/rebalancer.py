@@ -35,17 +35,17 @@ from node.replica.registry import Registry
 AT_ONCE = 2
 PAGE = 128
 QUEUE_MAX = 4096
-"""The most jobs that one pass queues. The next pass finds the rest."""
+"""The maximum number of jobs that one pass queues. The next pass finds the rest."""
 PASS_S, IDLE_PASS_S = 1.0, 3600.0
 REST_SHARE = 20
-"""A pass is followed by a pause this many times as long as its work on the event loop."""
+"""After a pass, the rebalancer pauses for the time that the pass spent on the event loop, multiplied by this factor."""
 BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
-"""While clients write, an optional move holds back the next ones this many times as long as it took."""
+"""While clients write, an optional move is followed by a pause: its duration multiplied by this factor, up to the maximum."""
 STEP_IN_S, OPTIONAL_STEP_IN_S = 60.0, 600.0
-"""How long each voter leaves a move to the one before it, which may be pausing."""
+"""How long each voter waits for the voter ranked before it to make a move, since that voter may be pausing."""
 RETRY_S, RETRY_S_MAX = 1.0, 60.0
 COPIES_MIN = 3
-"""While a node is gone, voter sets keep this size, unless ``replicas`` names another."""
+"""While a node is gone, voter sets keep this size, unless ``replicas`` sets a different size."""
 
 log = structlog.get_logger()
 
@@ -59,7 +59,7 @@ class _Job(NamedTuple):
     is_fork: bool
     repository: RepoId
     optional: bool = False
-    """Whether it only improves the balance, because no copy is missing."""
+    """Whether the move only improves the balance, and no copy is missing."""
 
 
 class _Failure(NamedTuple):
@@ -81,7 +81,7 @@ class _View:
         self._home_of = cluster.catalog.home_of
 
     def least(self, repository: RepoId, wanted: int) -> int:
-        """Returns how many voters the repository needs. A gone node lowers that number only if enough are left."""
+        """Returns how many voters the repository needs. A gone node lowers that number only if enough voters remain."""
         floor = COPIES_MIN if repository == REGISTER.key else self._replicas or COPIES_MIN
         return max(1, wanted, min(floor, wanted + self._gone[self._home_of(repository)]))
 
@@ -146,7 +146,6 @@ class Rebalancer:
         self.enter()
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
         changed = self._transfers.changed
         async with asyncio.TaskGroup() as group:
             for _ in range(AT_ONCE):
@@ -200,8 +199,8 @@ class Rebalancer:
         return 0.0 if restoring else tally.again_at
 
     async def _pages(self) -> AsyncIterator[list[Held]]:
-        """Yields this node's copies, its missing read replicas, and listed repositories for which it is a first voter but has
-        no version. Their creation may still arrive, so they must not stay on a node that leaves."""
+        """Yields this node's copies, its missing read replicas, and listed repositories that name it as a first voter but do
+        not exist here yet. The latter may still be created, so they must be moved off a node that is leaving."""
         journal, catalog, me = self._storage.journal, self._cluster.catalog, self._env.config.me
         after = ""
         while True:

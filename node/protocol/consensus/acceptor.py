@@ -17,7 +17,7 @@ from node.protocol.model.register import Register
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """What this voter accepted last. ``change`` is ``None`` for "no change at this base" (V4)."""
+    """The last value that this voter accepted. ``change`` is ``None`` for "no change at this base" (V4)."""
 
     ballot: Ballot
     base: Position
@@ -63,8 +63,8 @@ class AcceptorRecord:
         return AcceptorRecord(self.promised, self.accepted, committed)
 
     def updated(self, written: "AcceptorRecord") -> "AcceptorRecord":
-        """This record after a write that left ``written`` in the journal. A record only grows: results may arrive out of
-        order, and a commit may be known that the journal does not have yet (J1)."""
+        """Returns this record merged with ``written``, which a write left in the journal. A record only advances, because
+        results may arrive out of order, and the node may know of a commit that is not in the journal yet (J1)."""
         if written.promised < self.promised:
             return self
         return written.at(self.committed) if written.committed.version < self.committed.version else written
@@ -78,12 +78,12 @@ class WriteVerdict(Enum):
     REPEATED = "repeated"
     """The record already had this value. Nothing was written, and the same answer may be sent again."""
     REFUSED = "refused"
-    """A higher ballot is promised. If the record that comes back promises no higher ballot, the disk failed: what it holds is
+    """A higher ballot was promised. If the returned record shows no higher promise, the disk has failed, and its content is
     unknown until the node restarts."""
     MOVED = "moved"
     """The base is not the committed position; check again."""
     DIVERGENT = "divergent"
-    """Two values at one ballot, or two digests at one version: an alarm, and no more votes on this repository."""
+    """One ballot has two values, or one version has two digests. Raises an alarm, and stops voting on the repository."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,7 +158,7 @@ class SnapshotOp:
 
 @dataclass(frozen=True, slots=True)
 class RejoinOp:
-    """Adopts a majority's record of a repository, after its history (R4). This lowers nothing and causes no vote."""
+    """Adopts a majority's record of a repository, once its history is restored (R4). This lowers nothing and causes no vote."""
 
     repository: RepoId
     promised: Ballot

@@ -1,8 +1,8 @@
 """Group commit: combines the requests that wait for one repository into one change, in order (C1).
 
 Requests that fail by themselves (stale old values, names, conflicts) are rejected here, before any prepare, and leave the
-batch. After the prepare the batch has one outcome. Pushes share a change, and so do uploads. Everything else gets
-one of its own.
+batch. After the prepare the batch has one outcome. Pushes share a change, and so do uploads. Any other request gets its own
+change.
 """
 
 from collections.abc import Sequence
@@ -24,7 +24,7 @@ from node.protocol.model.refs import Draft
 from node.protocol.model.register import LABELED_MEANWHILE, MARKED_MEANWHILE, Register
 
 CHANGE_BYTES_MAX = 6 * 1024 * 1024
-"""The approximate limit on a batch's ref updates as JSON. A prepare, or a promise with the change, must fit in one envelope."""
+"""The approximate limit on a batch's ref updates as JSON. A prepare or promise carrying the change must fit in one envelope."""
 
 HEAD = RefName("HEAD")
 
@@ -36,16 +36,16 @@ _SHARED = (ChangeKind.UPDATE, ChangeKind.UPLOAD)
 
 @dataclass(slots=True)
 class Pending:
-    """One submitted request on its way to an outcome."""
+    """One submitted request that has no outcome yet."""
 
     submitted: Submitted
     txn: TxnId
-    """Id of the current try; the first try has ``submitted.request.txn``."""
+    """The ID of the current attempt. The first attempt uses ``submitted.request.txn``."""
     tries: int = 1
     alone: bool = False
-    """Whether the request gets a change of its own, because it is large or its batch got a no vote."""
+    """Whether the request gets a change of its own, because it is large or its batch was voted down."""
     answered: bool = False
-    """The client has an answer already (``unknown``); the settled outcome is only recorded."""
+    """Whether the client was already answered with ``unknown``. If so, the settled outcome is only recorded."""
     rejections: tuple[tuple[RefName, str], ...] = ()
 
     @classmethod
@@ -54,7 +54,7 @@ class Pending:
         return cls(submitted, TxnId(f"{txn}.{tries}") if tries > 1 else txn, tries)
 
     def again(self, *, alone: bool = False) -> "Pending":
-        """Returns the same request with a new id, for a new change. The old change must be certainly aborted (C6)."""
+        """Returns the same request with a new id, for a new change. The old change must be known to be aborted (C6)."""
         tries = self.tries + 1
         return replace(self, txn=TxnId(f"{self.submitted.request.txn}.{tries}"), tries=tries, alone=alone, rejections=())
 
@@ -139,7 +139,7 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
 
 
 def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Request | None:
-    """The part of one push that the draft accepts, or ``None`` if nothing is left; the push is then in ``batch.rejected``."""
+    """Returns the part of a push that the draft accepts, or ``None`` after adding the whole push to ``batch.rejected``."""
     asked = pending.submitted
     if not register.exists:
         batch.rejected.append((pending, "repository does not exist"))
@@ -166,7 +166,7 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
 
 
 def _sift(draft: Draft, request: Request, judged_head: RefName | None) -> tuple[list[RefUpdate], list[tuple[RefName, str]]]:
-    """Split one push into (what fits, what does not). Deletions go first, so that ``a/b`` can replace ``a``; HEAD last."""
+    """Splits a push into the updates that fit and the rest. Deletions go first, so ``a/b`` can replace ``a``; HEAD is last."""
     trial = draft.copy()
     fitting: list[RefUpdate] = []
     refused: list[tuple[RefName, str]] = []

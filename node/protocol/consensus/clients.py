@@ -7,7 +7,7 @@ A request waits in one of three places:
   The doubt stays until history or a blocking set determines the outcome (C5, C6).
 - In a ``PendingAnswer``. Its change is decided. The answer waits a moment so that it can name all voters.
 
-The coordinator reports what happens to a change. The only effects are answers.
+The coordinator reports what happens to each change. The only effects that this module returns are answers to clients.
 """
 
 from collections.abc import Callable
@@ -28,7 +28,7 @@ from node.protocol.model.register import Register
 from node.protocol.timing import Timing
 
 QUEUE_MAX = 1024
-"""Requests that may wait for one repository; further ones are refused at once."""
+"""The maximum number of requests that may wait for one repository. Further requests are refused at once."""
 
 T = TypeVar("T")
 
@@ -43,7 +43,7 @@ class Doubt:
     """The proposal in which the change was first proposed. Clients see its votes."""
     reason: str = ""
     fruitless: bool = False
-    """It was given up because the quorum did not answer: trying again at once would not help."""
+    """Whether the change was abandoned because no quorum answered. If so, an immediate retry would not help."""
 
 
 @dataclass(slots=True)
@@ -56,7 +56,7 @@ class PendingAnswer:
     answer_at: float
 
     def due(self, reach: Reach, now: float) -> bool:
-        """Whether every live voter has voted, or the time for that is over."""
+        """Whether every live voter has voted, or the grace period for votes has ended."""
         awaited = set(reach.peers) - set(self.proposal.yes) - set(self.proposal.noes)
         return not awaited or now >= self.answer_at
 
@@ -83,7 +83,7 @@ class Clients:
 
     @property
     def waiting(self) -> bool:
-        """Whether any request waits, if only for its answer."""
+        """Whether any request is waiting, even if it only waits for its answer to be sent."""
         return bool(self._queue or self.doubt or self._pending_answers)
 
     # ------------------------------------------------------------ the queue
@@ -124,7 +124,7 @@ class Clients:
         least_s = self._timing.prepare_s * 0.2
         fresh, late = _split(self._queue, lambda pending: pending.submitted.deadline_at - now >= least_s)
         answers = [self.refuse(each, "waited too long for other changes of this repository; nothing was sent") for each in late]
-        for pending in fresh:  # a batch has the earliest deadline of its requests, and a large one needs its own
+        for pending in fresh:  # a batch uses its earliest deadline, and a large request needs its own deadline
             pending.alone |= pending.submitted.request.update_count > self._timing.updates_in_time
         batch = form(register, fresh)
         self._queue = batch.left
@@ -137,7 +137,7 @@ class Clients:
         self.doubt = Doubt(change, pendings, proposal)
 
     def on_not_accepted(self) -> None:
-        """The change was never sent and never accepted, not even here: its requests can wait for the next one."""
+        """Requeues the requests of a change that was never sent and never accepted, not even by this node."""
         if self.doubt is not None:
             self._queue = [pending.again() for pending in self.doubt.pendings] + self._queue
             self.doubt = None
@@ -149,8 +149,8 @@ class Clients:
             self.doubt.fruitless = True
 
     def on_committed(self, event: Committed, counted: Proposal | None, now: float) -> list[Answer]:
-        """Settles the doubt by the change at ``history[base.version + 1]`` (C6). ``counted`` is the proposal if this node has
-        just decided it; the answer then waits for more votes."""
+        """Settles the doubt using the change at ``history[base.version + 1]`` (C6). ``counted`` is the proposal if this node
+        has just decided it; the answer then waits for more votes."""
         doubt = self.doubt
         self._grant_time(self._queue, now)
         if doubt is None or event.change.base.version < doubt.change.base.version:
@@ -167,7 +167,7 @@ class Clients:
         return []
 
     def _skipped(self, doubt: Doubt) -> list[Answer]:
-        """Answers ``unknown``: a snapshot skipped the deciding version (K9), and no later "no change" reveals the outcome."""
+        """Answers ``unknown``, as a snapshot skipped the deciding version (K9). No later "no change" can reveal the outcome."""
         self.doubt = None
         reason = f"this node has skipped version {doubt.change.position.version}, which determines the outcome"
         return [self._answer(OutcomeKind.UNKNOWN, each, doubt.proposal, reason) for each in doubt.pendings if not each.answered]
@@ -188,8 +188,8 @@ class Clients:
                 answer.proposal.yes[sender] = vote
 
     def on_aborted(self, now: float) -> list[Answer]:
-        """The change in doubt is certainly aborted. Requests that may still succeed are tried again as a new change with a new
-        id, within their deadline (C1, C6)."""
+        """Handles the confirmed abort of the change in doubt. Requests that may still succeed are tried again as a new change
+        with a new id, within their deadline (C1, C6)."""
         doubt, self.doubt = self.doubt, None
         if doubt is None:
             return []
@@ -210,7 +210,7 @@ class Clients:
 
     @property
     def deadlines(self) -> list[float]:
-        """When ``on_time`` has something to do."""
+        """Returns the times at which ``on_time`` has work to do."""
         times = []
         for answer in self._pending_answers:
             times.append(answer.answer_at)
@@ -234,7 +234,7 @@ class Clients:
         return [self.refuse(pending, why_queued()) for pending in late]
 
     def _admit_doubt(self, now: float) -> list[Answer]:
-        """Answer ``unknown`` to clients whose change may still be committed, once the time for an abort is over, too."""
+        """Answers ``unknown`` to clients whose change may still be committed, once the time for an abort has also run out."""
         answers: list[Answer] = []
         if self.doubt is not None:
             for pending in self.doubt.pendings:

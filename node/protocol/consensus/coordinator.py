@@ -6,8 +6,8 @@ or "no change" to abort or settle. ``coordinator_states.py`` has the transition 
 Client requests wait in ``clients.py``, which tracks the change in doubt and decides the outcome reported to each client.
 Ownership is kept in memory only: after a restart a node owns nothing and claims a higher round.
 
-The machine tracks the newest known incarnation of each node, and ignores votes and promises from older ones. Any that it has
-already counted are dropped if the count is still open (R4).
+The machine tracks the newest known incarnation of each node, and ignores votes and promises from older ones. Votes and promises
+that were already counted are dropped if the count is not finished (R4).
 """
 
 import math
@@ -172,8 +172,8 @@ class Coordinator:
             self._resume_at = now + self._timing.resend_s
 
     def _claim(self, now: float) -> None:
-        """Start a claim. Before sending it, this node promises itself a round above any that it has promised (C2, V1).
-        It skips one round per loss, so of two nodes that claim at once, the one that has lost more often wins (C7)."""
+        """Start a claim. Before sending it, this node promises itself a round above any that it has promised (C2, V1). It skips
+        a round for each claim that it has lost, so if two nodes claim at once, the more frequent loser wins (C7)."""
         if self.state is State.IDLE or self.state is State.WAITING:
             self._move(Trigger.WORK)
         self._seen_round = max(self._seen_round, self.register.voters.first_round)  # each voter set has its own rounds (P11)
@@ -239,7 +239,7 @@ class Coordinator:
                 self._learn(now)
 
     def _learn(self, now: float) -> None:
-        """Catch up to the highest committed version in the promises, then examine their accepted records (C3)."""
+        """Catch up to the highest committed version in the promises, then examine the accepted records in them (C3)."""
         highest, here = self._promises.highest(), self.register.position
         if clash := self._promises.clash(here):
             self._alarm(f"a voter stands at {clash}, this node at {here}")
@@ -295,7 +295,7 @@ class Coordinator:
                 self._on_refused(sender, refused, now)
 
     def _fresh(self, sender: NodeId, incarnation: int, known: Incarnations) -> bool:
-        """Merge ``known`` into the known incarnations, then return whether the answer comes from the sender's newest (R4)."""
+        """Merge ``known`` into the known incarnations. Return whether the sender answered from its newest incarnation (R4)."""
         if not known and not self._incarnations and incarnation == FIRST:
             return True
         self._record_incarnations(merged(known, ((sender, incarnation),)))
@@ -340,7 +340,7 @@ class Coordinator:
                 self._out.append(CatchUp(vote.committed.version, (sender,), known_committed=vote.committed))
 
     def _count(self, now: float) -> None:
-        """Count the votes. Decide or complete an abort if there are enough; give up a new change that cannot win (C4, C5)."""
+        """Count the votes. Decide or complete an abort if there are enough; abandon a new change that cannot win (C4, C5)."""
         proposal = self._proposal
         if proposal is None or self.state not in (State.PREPARING, State.ABORTING):
             return
@@ -378,7 +378,7 @@ class Coordinator:
             holders = tuple(dict.fromkeys((*moved.voters.others(self.me), sender)))
             self._out.append(CatchUp(moved.committed.version, holders, known_committed=moved.committed))
         elif refused.promised.set_number > self.register.voters.number:
-            self._note(f"{sender} has promised for a later set")  # do not outbid another set; a resend gets ``moved`` (P11)
+            self._note(f"{sender} has promised for a later set")  # never outbid another set; a resend returns ``moved`` (P11)
         elif refused.promised > self._ballot and not refused.promised.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, refused.promised.round)
             self._pause(now)
@@ -404,7 +404,7 @@ class Coordinator:
             self._on_foreign(event.op.ballot, now)
 
     def _on_foreign(self, ballot: Ballot, now: float) -> None:
-        """Pause if this node's voter has promised another node a higher round: continuing would only collect refusals (C6)."""
+        """Pause if this node's voter has promised another node a higher round: further attempts would only be refused (C6)."""
         owning = self.state in (State.OWNING, State.PREPARING, State.ABORTING, State.CLAIMING, State.LEARNING, State.STAGING)
         if ballot > self._ballot and not ballot.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, ballot.round)
@@ -486,7 +486,7 @@ class Coordinator:
             else:
                 self._pause(now)
         elif self.state is State.OWNING:
-            self._pause(now)  # another node got a change decided: it owns a higher round
+            self._pause(now)  # another node got a change decided, so it owns a higher round
         self._out += self._clients.on_committed(event, counted, now)
         if event.register.voters != before:
             self._on_other_voters(now)
@@ -535,9 +535,9 @@ class Coordinator:
             self._resend(proposal, now)
 
     def _resend(self, proposal: Proposal, now: float) -> None:
-        """Send the identical message to peers that have not voted. A found change or an abort is never given up while this node
-        owns the round, so peers that said no (because objects were unreachable, for example) are asked again. For a new
-        change, a no is final."""
+        """Send the identical message to peers that have not voted. A found change or an abort is never abandoned while this
+        node owns the round, so peers that said no (because objects were unreachable, for example) are asked again. For a new
+        change, a no vote is final."""
         if now >= proposal.resend_at:
             if now >= proposal.deadline_at:
                 proposal.deadline_at = now + self._timing.of(proposal.change).prepare_s
@@ -570,7 +570,7 @@ class Coordinator:
             self._out.append(Wake(max(now, min(wishes))))
 
     def _pause(self, now: float) -> None:
-        """Back off after losing a round or a claim. Each pause is longer; the preferred voter's is shorter (C6, C7)."""
+        """Back off after losing a round or a claim. Pauses grow each time, and are shorter for the preferred voter (C6, C7)."""
         self._move(Trigger.LOST)
         self._proposal = None
         self._readiness = None
@@ -584,7 +584,7 @@ class Coordinator:
         self._resume_at = now + longest_s * (0.25 + 0.5 * draw if first else 0.5 + draw)
 
     def _pause_end(self) -> float:
-        """Return when the pause ends. A live rival is given time for its turn, and more if a large change is in doubt.
+        """Return when the pause ends. A live rival is given time for its turn, and extra time if a large change is in doubt.
         Otherwise two nodes could preempt each other forever (C7)."""
         timing, reach, rival = self._timing, self._reach, self.record.promised.node
         if rival == self.me or rival in reach.suspected or reach.alive < self.register.voters.majority:
@@ -595,8 +595,9 @@ class Coordinator:
         return self._resume_at + timing.turn_s + extra_s
 
     def _turn_is_over(self) -> bool:
-        """Whether this node has accepted a change that the owner of the highest round proposed for itself (C7). A new claim
-        would then find that change, not undo it. A quorum above the majority may be slower than a claim, so wait for it."""
+        """Whether this node has accepted a change that the owner of the highest round proposed for its own clients (C7). A new
+        claim would then find that change instead of undoing it. If the quorum is larger than a majority, its votes may take
+        longer than a claim, so the decision is awaited."""
         accepted, promised = self.record.accepted, self.record.promised
         if self._reach.quorum > self.register.voters.majority and self.record.in_doubt is not None:
             return False

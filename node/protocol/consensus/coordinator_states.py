@@ -21,7 +21,7 @@ class State(Enum):
     OWNING = "owning"
     """Owns the round; nothing is in flight."""
     ISSUING = "issuing"
-    """This node is accepting the next attempt durably, before it is sent (C4)."""
+    """This node is durably accepting the next attempt, before sending it to the peers (C4)."""
     PREPARING = "preparing"
     """Counting votes for a change."""
     ABORTING = "aborting"

@@ -1,4 +1,4 @@
-"""The outcome that a client gets. Outcomes are values, not errors; ``unknown`` is first class and never called "failed"."""
+"""The outcome that a client gets. Outcomes are values, not errors. ``unknown`` is never reported as "failed"."""
 
 from dataclasses import dataclass
 from enum import Enum
@@ -32,9 +32,9 @@ class VoterReport:
     after_ms: float | None = None
     """The time from the first request to the voter's reply. The runtime adds the times (``replica/transactions/times.py``)."""
     held_ms: float | None = None
-    """How much of ``after_ms`` the voter held the request. The rest was spent in transit."""
+    """The part of ``after_ms`` that the request spent at the voter. The rest was spent in transit."""
     disk_ms: float | None = None
-    """How much of ``held_ms`` it waited for its journal."""
+    """The part of ``held_ms`` that the voter spent waiting for its journal."""
     after_decision: bool = False
     """Whether the reply arrived after the change was decided or abandoned."""
 
@@ -61,15 +61,15 @@ class Outcome:
     voters: int = 0
     votes: tuple[VoterReport, ...] = ()
     position: Position | None = None
-    """The position after the change; only if it is committed."""
+    """The position after the change. It is set only if the change was committed."""
     change: Change | None = None
     certificate: Certificate | None = None
     reason: str = ""
     """A short lower-case fact, for example ``quorum not reached (1/2): node-2 no answer``."""
     rejections: tuple[tuple[RefName, str], ...] = ()
-    """Per ref, why it was refused. A committed outcome may have some, if the push was not atomic."""
+    """Why each refused ref was refused. A committed outcome may also have rejections, if the push was not atomic."""
     sent: bool = True
-    """Whether anything was sent to a voter. An aborted request with False was refused at once (C8)."""
+    """Whether anything was sent to a voter. If this is false for an aborted request, the request was refused at once (C8)."""
     base: Base | None = None
     """The base of ``txn``, if the outcome is unknown. The runtime adds it (``replica/waiting_clients.py``)."""
 
@@ -80,7 +80,7 @@ class Outcome:
 
     @property
     def moved(self) -> bool:
-        """Whether the request was aborted because this node does not vote on the repository. A voter may then take it."""
+        """Whether the request was aborted because this node does not vote on the repository. It may then go to a voter."""
         return not self.sent and self.reason in (Abstention.NO_VOTER.value, Abstention.SUPERSEDED.value)
 
     @property

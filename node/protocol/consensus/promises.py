@@ -1,6 +1,6 @@
 """The promises that a claim has collected, and what the coordinator derives from them (C3).
 
-They count only once there is a majority. The coordinator checks that; this module decides nothing.
+The promises count only once a majority has sent one. The coordinator checks this; this module decides nothing.
 """
 
 from node.protocol.consensus.acceptor import Accepted
@@ -18,7 +18,7 @@ class Promises:
         self._of: dict[NodeId, Promise] = {}
 
     def add(self, node: NodeId, promise: Promise) -> None:
-        """Add a promise. Drop any promise whose sender has a newer epoch according to another promise (R4)."""
+        """Add a promise. Drop any promise if another promise reports a newer epoch of its sender (R4)."""
         self._of[node] = promise
         if promise.seen:
             told = [(sender, each) for sender, held in self._of.items() for each in held.seen or ()]
@@ -65,7 +65,7 @@ class Promises:
         return tuple(dict.fromkeys(a.change for a in accepted if a.change is not None and a.base == base))
 
     def objects_of(self, digest: Digest) -> tuple[tuple[NodeId, ...], tuple[InlinePack, ...]]:
-        """Return the nodes that have staged the accepted change that leads to ``digest``, and that change's small packs."""
+        """Return the nodes that have staged the accepted change leading to ``digest``, and the small packs of that change."""
         carriers = [(node, promise) for node, promise in self._of.items() if _carries(promise, digest)]
         holders = tuple(node for node, promise in carriers if promise.staged)
         packs = {pack.sha256: pack for _, promise in carriers for pack in promise.packs}

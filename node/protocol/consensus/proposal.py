@@ -1,7 +1,7 @@
 """One ballot's proposal and its tally, and the reports that clients get about it.
 
-Votes for a ``Proposal`` count as long as its ballot is the highest that this node has issued (C4). ``clients.py`` keeps it
-longer, to report the votes.
+Votes for a ``Proposal`` count as long as its ballot is the highest that this node has issued (C4). ``clients.py`` keeps the
+proposal longer, to report the votes.
 """
 
 from dataclasses import dataclass, field
@@ -26,7 +26,7 @@ class ProposalKind(Enum):
     FOUND = "found"
     """A change found by a claim. It is never aborted, and never replaced by "no change" (C3)."""
     NONE = "none"
-    """No change: to abort one of this node's changes, or to settle a doubt."""
+    """"No change", proposed to abort one of this node's changes or to settle a doubt."""
 
 
 @dataclass(slots=True)

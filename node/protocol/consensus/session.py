@@ -18,19 +18,19 @@ class Phase(Enum):
     ARRIVED = "arrived"
     """The request has not been examined yet."""
     HELD = "held"
-    """Another node's claim is delayed, once, so that a recent change can be decided (C7)."""
+    """Another node's claim is delayed so that a recent change can be decided first. A claim is delayed only once (C7)."""
     PROMISING = "promising"
     """The promise is being written (V1)."""
     CATCHING_UP = "catching up"
     """This node's history ends before the request's base, so the request waits for catch-up (V2, V3)."""
     INFERRING = "inferring"
-    """The base proves that the change that this node accepted is committed. That change is about to take effect (V2)."""
+    """The request's base proves that this node's accepted change is committed. That change is about to take effect (V2)."""
     STAGING = "staging"
     """The change's objects are being downloaded and checked (V2)."""
     ACCEPTING = "accepting"
     """The acceptance is being written (V2, V4)."""
     ANSWERED = "answered"
-    """The reply is sent. A commit has none."""
+    """The reply has been sent, unless the request was a commit, which has no reply."""
 
 
 class VoterTrigger(Enum):
@@ -79,7 +79,7 @@ class VoterSession:
     message: TransportRequest
     deadline_at: float
     obstacle: str = ""
-    """Why this node can accept no change."""
+    """Why this node cannot accept any change."""
     phase: Phase = Phase.ARRIVED
     held_until: float = 0.0
 

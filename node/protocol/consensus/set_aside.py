@@ -1,7 +1,7 @@
 """Why a replica is set aside: it casts no votes and serves no reads until the cause is removed.
 
-Causes are ordered by how hard they are to remove. The first reason is kept, since it causes later ones. A reason that is harder
-to remove replaces it; otherwise the repair of one would end both.
+Causes are ordered by how hard they are to remove. The first reason is kept, because later ones usually follow from it. Only a
+reason that is harder to remove replaces it, so that fixing the easier one does not clear both.
 """
 
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ class Cause(IntEnum):
     """Why a replica is set aside. The journal stores the last three causes, by name."""
 
     CLOSED = 1
-    """This object is closed. The next request gets a new one."""
+    """This object is closed. The next request gets a new object."""
     NOT_APPLIED = 2
     """A committed change cannot be written to disk. The node replays the journal at its next start."""
     DAMAGED = 3

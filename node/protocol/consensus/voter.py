@@ -4,7 +4,7 @@ Each request is a session with its own phase; ``session.py`` has the transition 
 becomes durable (``acceptor.py``): this machine asks for a conditional write and acts on the result. So if a claim overtakes a
 prepare that waits for objects, the prepare cannot undo the promise.
 
-It has no access to clocks, disks, sockets or keys. ``node/replica/host.py`` performs its effects, in order.
+The voter has no access to clocks, disks, sockets or keys. ``node/replica/host.py`` performs its effects, in order.
 
 Every promise and vote carries this node's incarnation (R4). A rejoining node has no ``Voter`` at all until its mark is cleared
 (``rejoin.py``).
@@ -49,7 +49,7 @@ from node.protocol.timing import Timing
 from node.protocol.unset import UNSET
 
 SESSIONS_MAX = 256
-"""The maximum number of pending requests per repository. Further ones get ``lagging`` at once, and are resent."""
+"""The maximum number of pending requests per repository. Further requests are answered ``lagging``, and are resent later."""
 
 JOURNAL_REFUSED = "its journal refused the write"
 
@@ -81,11 +81,11 @@ class Voter:
         self._spread = spread
         self._sessions: dict[int, VoterSession] = {}
         self._staged: dict[Digest, tuple[Change, Ballot]] = {}
-        """Changes whose objects are durable on this node and that are neither committed nor given up, with the highest ballot
-        at which each was prepared. An abort gives up lower ballots only (V4): a pending write may still accept a higher one."""
+        """Changes with durable objects on this node that are neither committed nor abandoned, each with the highest ballot at
+        which it was prepared. An abort abandons only lower ballots (V4), as a pending write may still accept a higher one."""
         self._suspected: frozenset[NodeId] = frozenset()
         self._held: dict[tuple[int, NodeId], float] = {}
-        """When each round's claim is released, set on its first arrival so that a duplicate cannot pass sooner (C7)."""
+        """The release time of each round's claim. It is set on first arrival, so that a duplicate cannot pass sooner (C7)."""
         self._accepted_at = now
         self._settle_at = self._next_settle(now)
         self._out: list[Effect] = []
@@ -116,7 +116,7 @@ class Voter:
         return out
 
     def status(self, applied: int, set_aside: str = "") -> Status:
-        """Return the reply to a read's query (R5). A reply for a set that this node has left does not count (P7)."""
+        """Return the reply to a read's query (R5). A reply for a voter set that this node has left does not count (P7)."""
         record, voters = self.record, self.register.voters
         if self.abstains is Abstention.SUPERSEDED:
             set_aside = set_aside or self.abstains.value
@@ -169,7 +169,7 @@ class Voter:
                 self._check_commit(session, session.message)
 
     def _check_other_set(self, session: VoterSession) -> None:
-        """Handle a request for another voter set. A voter that is ahead answers ``moved``; one behind catches up first (P1)."""
+        """Handle a request for another voter set (P1). Answer ``moved`` if this voter is ahead; catch up first if behind."""
         message, register = session.message, self.register
         ballot = message.certificate.ballot if isinstance(message, Commit) else message.ballot
         committed = _committed_by(message)
@@ -203,7 +203,8 @@ class Voter:
             self._out.append(Write(PromiseOp(claim.repository, claim.ballot)))
 
     def _hold_until(self, claim: Ballot) -> float:
-        """Return until when a claim waits, once, for the change in doubt: 0 if its owner is suspected or is claiming (C7)."""
+        """Return the time until which a claim is held for the change in doubt (C7). A claim is held only once, and not at all
+        (0) if the change's owner is suspected or is the claimant."""
         accepted = self.record.accepted
         if accepted is None or self.record.in_doubt is None:
             return 0.0
@@ -278,7 +279,7 @@ class Voter:
             self._diverged(session, f"{session.sender} uses ballot {held.ballot} for two values")
 
     def _grow(self, session: VoterSession, base: Position) -> None:
-        """Advance to a base that is ahead. If the accepted change leads exactly to it, the base proves it committed (V2)."""
+        """Advance to a base that is ahead. If the accepted change leads to that base, the change must be committed (V2)."""
         own = self.record.in_doubt
         if own is not None and own.base == self.register.position and own.position == base:
             session.move(VoterTrigger.INFER)
@@ -287,7 +288,7 @@ class Voter:
             self._lag(session, base)
 
     def _check_commit(self, session: VoterSession, commit: Commit) -> None:
-        """Handle a commit (V3). The certificate's ballot need not match that of this node's accepted record."""
+        """Handle a commit (V3). The certificate's ballot need not match the ballot in this node's accepted record."""
         position = self.register.position
         own = self.record.in_doubt
         if commit.position.version <= position.version:
@@ -353,7 +354,7 @@ class Voter:
                 case WriteVerdict.MOVED if self.register.position == event.record.committed:
                     self._again(session, now)
                 case WriteVerdict.MOVED:
-                    # History grew, and the event that says so is about to arrive: wait for it instead of trying again at once.
+                    # History grew, and the event that reports it is about to arrive. Wait for it instead of retrying at once.
                     session.move(VoterTrigger.LAG)
         for session in lagging:
             self._again(session, now)
@@ -491,7 +492,7 @@ class Voter:
 
 
 def _committed_by(message: TransportRequest) -> Position:
-    """The position that a request proves committed."""
+    """Return the position that a request proves to be committed."""
     match message:
         case Claim():
             return message.committed or ORIGIN
