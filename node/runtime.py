@@ -107,7 +107,7 @@ log = structlog.get_logger()
 DISK_WATCH_S, SHORT_WATCH_S = 5.0, 1.0
 """How often free space is checked: normally, and when it is low. Each write also triggers a check."""
 JOURNAL_WATCH_S = 2.0
-"""Interval between checks that the journal's files are still there; each transaction checks too."""
+"""The interval between checks that the journal's files still exist. Each transaction also checks this."""
 
 
 class Runtime:
@@ -139,13 +139,14 @@ class Runtime:
         grace_s: float = 0.0,
     ) -> None:
         """``epochs`` identifies the sender of every envelope, and adapters read it. Pass ``budget`` if an adapter retries
-        requests itself and must share it. The runtime only monitors ``certificate``, and compares ``host_keys`` with peers'."""
+        requests itself and must share it. ``certificate`` is only monitored. ``host_keys`` are compared with the peers'
+        keys."""
         self._host_keys = host_keys
         self._bucket = bucket
         self._tasks = tasks = Tasks()
         self._supervisor = supervisor = Supervisor(clock)
         self.journal_abandoned = asyncio.Event()
-        """Set when the journal is gone and no longer in use. ``serve.py`` then starts over with a new one."""
+        """Set when the journal has vanished and is no longer in use. ``serve.py`` then starts over with a new journal."""
 
         # The basic parts.
         self.env = env = Environment(config, clock, entropy, signer, Faults(config.fault_points))
@@ -296,7 +297,7 @@ class Runtime:
         self._subscribe()
 
     def _subscribe(self) -> None:
-        """Makes every connection by which a basic part calls one that is built on it. Subscribers are called in this order."""
+        """Subscribes the higher-level components to the events of the basic parts. Subscribers are called in this order."""
         peers, catalog, registry, restorer = self.cluster.peers, self.cluster.catalog, self._registry, self.membership.restorer
         fenced = registry, restorer, self._reconciler, self.integrity, self, self._backfill, self.rebalancer
         self.storage.fence.subscribe(self.membership, restorer, *fenced)
@@ -347,7 +348,7 @@ class Runtime:
         log.info("node started", node=identity.node, transport=peers.transport.name, journal=identity.journal)
 
     async def stop(self) -> None:
-        """Stop taking requests, end every task, close the journal last, even if a step fails."""
+        """Stop accepting requests, end every task, and close the journal last. Every step runs even if an earlier one fails."""
         self.status.started = False
         async with AsyncExitStack() as stack:
             stack.push_async_callback(self.storage.journal.close)
@@ -381,7 +382,7 @@ class Runtime:
     # ------------------------------------------------------------ monitoring
 
     async def _watch_disk(self) -> None:
-        """Log when the disk fails, runs short of space, and has space again."""
+        """Log when the disk fails, when it runs low on space, and when it has enough space again."""
         told = False
         while not self._disk.failed:
             short = self._disk.short

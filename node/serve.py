@@ -3,8 +3,8 @@
 Order matters: the data directory is locked and the journal opened first (a second process is refused before it touches
 anything), then replay and the protocol, then the front end. Shutdown is in reverse order.
 
-If the journal is gone, the node does all of it again with another one (``reopen.py``). The old front end keeps running until
-that journal is open, to report what the node waits for. Then all clients are disconnected, as by a crash.
+If the journal vanishes, the node repeats these steps with a new journal (``reopen.py``). The old front end keeps running until
+that journal is open, to report what the node is waiting for. Then all clients are disconnected, as in a crash.
 """
 
 import asyncio
@@ -79,8 +79,8 @@ from node.workers.pool import Workers
 log = structlog.get_logger()
 
 SWITCH_INTERVAL_S = 0.0001
-"""A busy event loop must not take the interpreter lock from the journal's thread each time SQLite releases it. With Python's
-default of 5 ms, a push beside a saturated loop took 41 s; with this value, 7 ms."""
+"""Keeps a busy event loop from holding on to the GIL each time SQLite releases it in the journal's thread. With Python's
+default of 5 ms, a push took 41 s while the loop was saturated. With this value, it took 7 ms."""
 
 PROBE_S = 10.0
 LEARN_ACCESS_S = 3.0
@@ -98,7 +98,7 @@ DESCRIPTORS = 8192
 def serve(config_path: Path, log_file: Path | None = None) -> None:
     """Run until SIGTERM or SIGINT. Exits 1 with one clear line when the node cannot start."""
     one_heap()
-    faulthandler.enable(2)  # if the interpreter crashes, the log says where
+    faulthandler.enable(2)  # if the interpreter crashes, log a traceback
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     raise_file_limit()
     try:
@@ -154,7 +154,7 @@ async def _serve(config: Config) -> None:
         except (NodeError, OSError) as error:
             if not again:
                 raise
-            log.error("journal not reopened", reason=str(error))  # lost again, before /health could say so
+            log.error("journal not reopened", reason=str(error))  # it was lost again before /health could report it
             following = await reopen_journal(journal, open_, lambda wants: None)
         again = True
     log.info("node stopped", node=config.node_id)
@@ -169,7 +169,7 @@ async def _live(
     journal: SqliteJournal,
     open_: Open,
 ) -> SqliteJournal | None:
-    """Run the node as long as this journal lasts. Returns the next one, or ``None`` if the process was told to stop."""
+    """Run the node as long as this journal lasts. Returns the next journal, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
     epochs = SeenEpochs(journal.epochs)
     clock = SystemClock()
@@ -342,7 +342,7 @@ def _keyring(config: Config) -> Keyring:
 
 
 async def _probe(config: Config, own: Keyring, epochs: SeenEpochs, node: NodeId, record: NodeRecord) -> Pong:
-    """Implements ``Probe``, with its own keys and connection so that a wrong address disturbs nothing."""
+    """Implements ``Probe``. It uses its own keys and connection, so that a wrong address does not affect other traffic."""
     signer = Keyring(config.me, own.private, {config.me: [public_text(own.private)], node: record.public_keys})
     mutual = None if config.mutual_tls == "off" else PeerTls(signer.private, signer.public_keys)
     peers = HttpPeers(Codec(config.signed_cluster, config.me, signer, epochs), {node: record.url}, mutual=mutual)
@@ -355,7 +355,7 @@ async def _probe(config: Config, own: Keyring, epochs: SeenEpochs, node: NodeId,
 def _bucket(config: Config) -> Bucket | None:
     if config.lfs_store is None:
         return None
-    from node.storage.lfs.bucket import S3Bucket  # botocore takes time and memory
+    from node.storage.lfs.bucket import S3Bucket  # importing botocore costs time and memory
 
     return S3Bucket(config)
 

@@ -1,4 +1,4 @@
-"""Queries about repositories that the sender may not store itself (N3). They need level 2."""
+"""Queries about repositories that the sender might not store itself (N3). They require cluster level 2."""
 
 from dataclasses import dataclass
 
@@ -64,4 +64,4 @@ class LatestPage:
     """The reply to ``Latest``, newest first."""
 
     rows: tuple[tuple[int, RepoId, str, int], ...]
-    """Sequence, ID, name at creation, and time of the last change in milliseconds."""
+    """Each row has the sequence number, the ID, the name at creation, and the time of the last change in milliseconds."""

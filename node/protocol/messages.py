@@ -1,6 +1,6 @@
 """The messages between nodes. The codec verifies them before a machine sees them; each one is safe to repeat.
 
-The envelope identifies the sender, its journal epoch, and the incarnations that it knows (R4).
+The envelope identifies the sender and its journal epoch, and lists the incarnations known to the sender (R4).
 
 Claim, prepare, abort and commit travel over the transport (AMQP or direct HTTP), as do their replies: promise, refused and
 vote. All other requests (``DirectRequest``) and their replies always use direct HTTP, so reads and catch-up work while the
@@ -29,13 +29,13 @@ from node.protocol.recovery.incarnations import Incarnations
 from node.protocol.unset import UNSET, Unset
 
 INLINE_PACK_BYTES_MAX = 64 * 1024
-"""Above this, a pack travels by claim check: 8 MB took 77 ms by AMQP and 32 ms by HTTP; RabbitMQ 4 refuses > 16 MB."""
+"""Larger packs are downloaded separately: 8 MB took 77 ms by AMQP and 32 ms by HTTP, and RabbitMQ 4 refuses over 16 MB."""
 
 INLINE_TOTAL_BYTES_MAX = 1024 * 1024
-"""Total size of the packs in one message; a batch that would exceed it is split."""
+"""The maximum total size of the packs in one message. A batch that would exceed it is split."""
 
 Seen = tuple[tuple[NodeId, JournalEpoch], ...]
-"""The newest epoch that the sender has seen of each of these nodes."""
+"""For each of these nodes, the newest epoch that the sender has seen."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class VoteKind(Enum):
     YES = "yes"
     """The voter accepted and synced the proposal before it sent this vote."""
     NO = "no"
-    """Refused for the reason given; counts against the quorum."""
+    """The voter refused for the given reason. This counts against the quorum."""
     LAGGING = "lagging"
     """The voter was still catching up at the deadline. This does not count as a no."""
     BEHIND_COORDINATOR = "behind-coordinator"
@@ -92,7 +92,7 @@ class Promise:
     packs: tuple[InlinePack, ...] = ()
     """The accepted change's small packs."""
     seen: Seen | Unset = UNSET
-    """The newest epochs seen of all voters, including the sender. They expose a voter whose disk was rolled back (R4)."""
+    """The newest known epoch of every voter, including the sender. They reveal a voter whose disk was rolled back (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +124,7 @@ class Prepare:
     change: Change
     quorum: int
     deadline_s: float
-    """How long the coordinator counts votes after sending this. Relative, so clocks need not agree."""
+    """How long the coordinator counts votes after sending this message. It is a duration, so clocks need not agree."""
     packs: tuple[InlinePack, ...] = ()
     holders: tuple[NodeId, ...] = ()
     """Nodes that have the objects, the sender first."""
@@ -168,9 +168,9 @@ class Vote:
     reason: str = ""
     signature: bytes = b""
     held_ms: float | None = None
-    """How long the voter held the request. This and ``disk_ms`` are only for display; older releases omit both."""
+    """How long the voter took to answer. This field and ``disk_ms`` are only for display; older releases omit both."""
     disk_ms: float | None = None
-    """How much of that time it waited for its journal."""
+    """How much of that time the voter spent waiting for its journal."""
 
     @property
     def statement(self) -> Statement:
@@ -202,11 +202,11 @@ class Stage:
     replaces: tuple[str, ...] = ()
     """For a repack, the packs that the single new pack replaces. The receiver also verifies the repack (K2)."""
     version: int = 0
-    """A version that lists the replaced packs."""
+    """A version of the repository that lists the replaced packs."""
     marked: int = 0
-    """For a sweep, the version of the mark. The new pack holds the objects that the mark retains, not all of them (K3)."""
+    """For a sweep, the version of the mark. The new pack contains only the objects that the mark retains (K3)."""
     parent: str = ""
-    """For a fork, the repository that the packs come from. The receiver links those that its copy of the parent has."""
+    """For a fork, the repository that the packs come from. The receiver links any that are in its copy of the parent."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -379,15 +379,15 @@ class Pong:
     life: JournalEpoch | None = None
     """The answering node's journal epoch."""
     seen: JournalEpoch | None = None
-    """The newest epoch of the asking node that the answering one has seen."""
+    """The asking node's newest epoch, as seen by the answering node."""
     member_record: MemberRecord | None = None
     """The membership state of the answering node's journal (``epochs.py``)."""
     root: str = ""
-    """Root of the hash tree over all committed positions (R3); empty if not given."""
+    """The root of the hash tree over all committed positions (R3). It may be empty."""
     granted: int = 1
     """As in ``Ping``."""
     at_ms: int = 0
-    """Time by the answering node's clock, in milliseconds since 1970."""
+    """The time on the answering node's clock, in milliseconds since 1970."""
     version: str = ""
     """The answering node's release. It is empty for releases that predate webhooks."""
     free_bytes: int | None = None
@@ -395,9 +395,9 @@ class Pong:
     behind_s: float | Unset = UNSET
     """Upper bound on the age of the answering node's copies, for display only. Set only in a cluster with several regions."""
     host_keys: tuple[str, ...] = ()
-    """The fingerprints of its SSH host keys (S8)."""
+    """The fingerprints of the answering node's SSH host keys (S8)."""
     http_fallback: bool = False
-    """Whether it accepts the protocol's messages over HTTP as well as through its broker."""
+    """Whether the answering node accepts protocol messages over HTTP as well as through its broker."""
     levels: Levels = UNAWARE
     members: tuple[NodeId, ...] = ()
     """The sender's ``members`` setting. Earlier releases do not send it."""
@@ -409,12 +409,12 @@ class Pong:
     progress: Progress | None = None
     """The progress of the sender's repository moves, once the cluster has a node list."""
     others: Seen | Unset = UNSET
-    """The newest epochs seen of ``unheard`` and ``Ping.about``, which the sender cannot warn of a rollback directly (R4)."""
+    """The newest known epochs of ``unheard`` and ``Ping.about``, as the sender cannot warn those nodes of a rollback (R4)."""
     outposts: tuple[OutpostReport, ...] | Unset = UNSET
     changes: SummaryPage | Unset = UNSET
     """The summaries after ``Ping.since``, if there are any and they could be read immediately."""
     voucher: bytes | Unset = UNSET
-    """Proof of membership. The asking node stores it, and shows it if the answering node forgets that it is a member (I6)."""
+    """Proof of the asking node's membership. That node stores it, and presents it if the answering node forgets it (I6)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -461,7 +461,7 @@ class HeldRecord:
     accepted: Accepted | None
     committed: Position
     set_aside: bool = False
-    """If set, the replica serves no history, since that may be what is damaged. Its promise and acceptance still count."""
+    """If set, the replica serves no history, which may be damaged. Its promise and acceptance still count."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -478,12 +478,12 @@ class AcceptorPage:
     life: JournalEpoch | None = None
     """The answering node's journal epoch."""
     seen: Seen = ()
-    """The newest epoch that the answering node has seen of each other node. A node that answers from an older epoch cannot be
-    a source, and the asking node must remember that."""
+    """For each other node, the newest epoch that the answering node has seen. A node that answers from an older epoch cannot be
+    a source, and the asking node must remember this."""
     unrestored: tuple[RepoId, ...] | Unset = UNSET
     """Repositories that the answering node has not restored yet, and for which it cannot be a source (P6)."""
     by_repository: bool | Unset = UNSET
-    """The cluster lists its repositories, so they are restored one by one."""
+    """Whether the cluster keeps a list of its repositories, in which case they are restored one by one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -509,12 +509,12 @@ class Status:
     accepted_ballot: Ballot
     accepted_base: Position
     accepted_change: bool
-    """False for "no change", and if nothing was accepted."""
+    """Whether a change was accepted. It is false if the voter accepted "no change", or has accepted nothing."""
     applied: int
     set_aside: str = ""
     """Why this replica neither votes nor serves reads. If set, the reply is for display only, and does not count (R3)."""
     in_force: VoterSet | Unset = UNSET
-    """After a handover, the set whose digest is ``voters``. A node that is behind learns from it which nodes to query (P1)."""
+    """After a handover, the voter set whose digest is ``voters``. It tells a node that is behind which nodes to query (P1)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -541,7 +541,7 @@ class HistoryEntry:
     change: Change
     certificate: Certificate | None
     committed_at_ms: int
-    """When this node learned of the decision, by its clock."""
+    """When this node learned of the decision, according to its own clock."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -552,7 +552,7 @@ class HistoryPage:
     entries: tuple[HistoryEntry, ...]
     committed: Position
     deleted_at_version: int
-    """Version of the last deletion: packs of changes up to it are gone and not needed."""
+    """The version of the last deletion. The packs of all changes up to that version are gone, and are not needed."""
     packs: tuple[InlinePack, ...] = ()
     """Small packs of these changes, up to ``INLINE_TOTAL_BYTES_MAX``; the others are downloaded one by one."""
     snapshot_is_shorter: bool = False
@@ -701,7 +701,7 @@ class UploadPage:
     named: tuple[str, ...]
     nodes_version: int | Unset = UNSET
     generation: str | Unset = UNSET
-    """Changes when the node restarts, or stops listing a file with this prefix."""
+    """This value changes when the node restarts, or stops listing a file with this prefix."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -720,7 +720,7 @@ class HookMark:
     hook: str
     repository: RepoId
     taken: int
-    """The version at the end of the last event that the receiver accepted, or 0 before the first."""
+    """The last version in the last event that the receiver accepted, or 0 if it has accepted none."""
     seen: int
     """The version up to which nothing is left to deliver."""
 
@@ -735,7 +735,7 @@ class HookPause:
     hook: str
     at_ms: int = 0
     until_ms: int | None = 0
-    """When the pause ends. ``None`` means when a test of the hook succeeds."""
+    """When the pause ends. If ``None``, the pause lasts until a test of the hook succeeds."""
     reason: str = ""
 
 

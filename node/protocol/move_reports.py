@@ -1,4 +1,4 @@
-"""One node's progress in moving its repositories to the placement that the node list implies."""
+"""One node's progress in moving its repositories to where the node list says they belong."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -13,18 +13,18 @@ class Progress:
     version: int = 0
     """The version of the node list that the pass used, or 0 if nothing has been counted."""
     copies: int = 0
-    """Copies that the cluster may still need, including deleted repositories. At 0, the node can be shut down (P8)."""
+    """The copies that the cluster may still need, even of deleted repositories. If 0, the node can be shut down (P8)."""
     voting: int = 0
-    """Existing repositories that it votes on, without ``gitquorum/access``."""
+    """The number of existing repositories that this node votes on, excluding ``gitquorum/access``."""
     outgoing: int = 0
-    """Copies that this node is due to give up."""
+    """The number of copies that will move away from this node."""
     incoming: Mapping[NodeId, int] = field(default_factory=dict)
-    """Copies that each node is to receive. Only the first live voter counts a repository, so all nodes' figures add up."""
+    """How many copies each node will receive. Only a repository's first live voter counts it, so the figures can be summed."""
     under_replicated: int = 0
-    """Repositories with too few live voters, counted by the first of them, and those that this node has yet to restore."""
+    """Repositories with too few live voters (counted by the first live voter), plus those that this node must still restore."""
     without_quorum: int = 0
-    """Repositories that it votes on, and whose quorum it cannot reach."""
+    """The number of repositories that this node votes on, but for which it cannot reach a quorum."""
     read_replicas: int = 0
-    """Existing repositories that it keeps without a vote."""
+    """The number of existing repositories that this node stores without voting on them."""
     problem: str = ""
     """Why a move has failed. It is cleared when the move succeeds or is no longer needed."""

@@ -1,4 +1,4 @@
-"""What a node's heartbeats say about the outposts that it reconciles with home."""
+"""What a node's heartbeats report about the outposts that it reconciles with their homes."""
 
 from dataclasses import dataclass
 
@@ -17,13 +17,13 @@ class OutpostReport:
 
     outpost: RepoId
     unsent: int = 0
-    """Refs whose value home does not have."""
+    """The number of refs whose current value has not reached home."""
     oldest_ms: int = 0
-    """When the oldest push that has not reached home was accepted; 0 if there is none."""
+    """When the outpost accepted the oldest push that has not reached home yet, or 0 if there is no such push."""
     conflicts: int = 0
     problem: str = ""
     """Why the last attempt to reconcile failed."""
     failing_since_ms: int = 0
-    """Since when every attempt has failed. An older node drops this field and the next, which are only informational (U2)."""
+    """When the current run of failures began. Older nodes drop this field and the next; both are only informational (U2)."""
     pack_bytes_needed: int = 0
-    """A value of ``pack_bytes_max`` that should be enough, set if one ref has gained more than the current limit."""
+    """A ``pack_bytes_max`` that should be large enough. It is set if the new objects of one ref exceed the current limit."""

@@ -1,8 +1,8 @@
 """Chooses the packs to repack into one (K1). Safety does not depend on the choice, because a quorum verifies the result (K2).
 
-All small packs are chosen, as is each pack that is less than twice as large as all smaller ones together, so each byte is
-rewritten only a few times. Pushed packs shrink to a tenth when repacked, so going by size alone would rewrite a whole history
-too early. A pack is therefore also left alone if it has ``OBJECTS_FACTOR`` times as many objects as all smaller ones.
+All small packs are chosen. So is any pack under twice the combined size of the smaller packs, so each byte is rewritten only a
+few times. Pushed packs shrink to a tenth when repacked, so going by size alone would rewrite a whole history too early. A pack
+is therefore also left alone if it has ``OBJECTS_FACTOR`` times as many objects as the smaller packs combined.
 """
 
 from collections.abc import Iterable
@@ -53,5 +53,4 @@ def _objects_in(pack: PackRef) -> int:
 
 
 def size_of(pack: PackRef) -> int:
-    """Return the size of the pack plus its index."""
     return pack.size_bytes + pack.index_size_bytes

@@ -1,15 +1,15 @@
 """One repository on one node, as a single state machine: its voter, its coordinator, and the committed value that they share.
 
-The machine decides in which order its two halves get events. Each event goes to the half that it is for, or to both, the voter
-first. Four rules hold in nodes and in simulations:
+The voter and the coordinator are the machine's two *halves*. Each event goes to the half that it is meant for, or to both, the
+voter first. Four rules hold both in real nodes and in simulations:
 
 - A decided change that this node has accepted takes effect at once (J1). History from peers takes effect when it is written.
-- New history comes first (``Committed``), then the result of the write.
-- An alarm from either half sets both aside before either does anything more.
+- The halves receive new history (``Committed``) before they receive the result of the write.
+- An alarm from either half sets both halves aside before they do anything else.
 - If a half raises an exception, its effects are lost and its state cannot be trusted. The replica is set aside. If the half
   raises again, it gets no more events.
 
-Signatures, disk and network are not part of it. The host performs the effects, in order.
+Signatures, disk and network are outside the machine. The host performs the effects, in order.
 """
 
 import math
@@ -95,7 +95,7 @@ class Replica:
         return out
 
     def can_handle(self, event: Requested | Submitted) -> bool:
-        """Whether the half that the event is for still answers."""
+        """Whether the half that this event is meant for can still handle events."""
         return not self._halves[isinstance(event, Submitted)].broken
 
     def _decided(self, decided: Decided, now: float) -> None:
@@ -109,7 +109,7 @@ class Replica:
 
     def _commit(self, change: Change, certificate: Certificate | None, now: float) -> None:
         self.register = self._applied(self.register, change)
-        if change.value and change.value != self.register.value and self.aside is None:  # a quorum has another value (K6)
+        if change.value and change.value != self.register.value and self.aside is None:  # a quorum computed another value (K6)
             self._alarm(SetAside(Cause.INTERNAL_ERROR, f"its value is not that of version {change.position.version}"), now)
         self._out.append(Apply(change, self.register, certificate))
         self._deliver_to_both(Committed(change, self.register, certificate), now)
@@ -180,8 +180,8 @@ def machines(
     incarnations: Incarnations = (),
     departed: int = 0,
 ) -> tuple[Voter, Coordinator]:
-    """Build a replica's voter and coordinator from its journal state. ``spread``, in [0, 1), makes their pauses differ from
-    other nodes'. For ``departed``, see ``handover.abstention``."""
+    """Build a replica's voter and coordinator from its journal state. ``spread``, in [0, 1), staggers their pauses relative to
+    other nodes. For ``departed``, see ``handover.abstention``."""
     voter = Voter(me, incarnation, record, register, timing, now=now, spread=spread, aside=aside, departed=departed)
     coordinator = Coordinator(
         me,

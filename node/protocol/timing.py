@@ -10,22 +10,22 @@ class Timing:
     """Timeouts and delays, in seconds. Messages and documentation call ``prepare_s`` "the deadline"."""
 
     prepare_s: float = 2.0
-    """Quorum deadline of a request, from its submission to its decision."""
+    """The time that a request has to reach a quorum, from its submission to its decision."""
     abort_s: float = 0.6
-    """How much longer a client waits for the abort of its change before it gets ``unknown``."""
+    """How much longer a client waits for its change to be aborted before it is told that the outcome is ``unknown``."""
     hold_s: float = 0.3
-    """How long after an acceptance another node's claim may be delayed (C7)."""
+    """For how long after accepting a change a voter may delay another node's claim (C7)."""
     turn_s: float = 0.3
     """How much longer a node pauses for a rival that has claimed but not yet proposed (C7). 0 disables taking turns."""
     doubt_jitter_s: float = 0.4
     """Staggers the nodes that settle a doubt, so that they do not preempt each other (R1)."""
     backoff_s: float = 0.03
-    """First pause after a lost claim; doubles up to ``backoff_max_s``."""
+    """The first pause after a failed claim. It doubles up to ``backoff_max_s``."""
     backoff_max_s: float = 1.0
     resend_s: float = 0.5
     """The interval between identical resends of a message that must not be abandoned."""
     grace_s: float = 0.1
-    """How long after a decision the client's answer waits for the other live voters, so that it can list their votes."""
+    """How long after a decision the reply to the client waits for the other live voters, so that it can list their votes."""
     ready_s: float = 0.5
     """How long a handover may delay other requests while the new voters catch up (P3)."""
     updates_in_time: int = 2_500

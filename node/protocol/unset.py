@@ -1,6 +1,6 @@
-"""Fields that level 1 does not have. They are not encoded while unset, so its messages and rows keep their bytes (U2).
+"""Marks fields that level 1 lacks. An unset field is not encoded, so level 1 messages and rows stay byte-identical (U2).
 
-``UNSET`` is false, like ``None``. The protocol takes only these declarations from msgspec, and encodes nothing itself.
+``UNSET`` is falsy, like ``None``. The protocol imports only these declarations from msgspec, and encodes nothing itself.
 """
 
 from msgspec import UNSET, Struct

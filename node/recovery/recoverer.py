@@ -1,16 +1,16 @@
 """Recovers a repository that has lost a majority of its voters, from this node's copy.
 
-No quorum could sign a handover, so the old ID is abandoned. Returning voters know nothing of what takes its place:
+No quorum could sign a handover, so the old ID is abandoned. Voters that return know nothing of its replacement:
 
     live, trash             The copy continues under a new ID (``successor.py``), with the same name, state and outposts.
     outpost                 Its unsent pushes become conflict refs at home (``outposts/salvage.py``). If this node cannot
                             write them there, the copy continues as a repository of its own.
     any other, or no copy   Nothing is kept.
 
-A repository whose history no node has any more can be recovered in the same way, although it has a majority.
+A repository whose history is lost on all nodes can be recovered in the same way, even though it has a majority.
 
-The last step is one write of the list of repositories. No label can be written (N5). The new ID follows from the copy's
-position, so a repeated request continues the work. The old copies stay on their disks.
+The last step is a single write to the list of repositories. No label can be written (N5). The new ID is derived from the copy's
+position, so a repeated request resumes the work. The old copies stay on their disks.
 """
 
 from collections.abc import Callable
@@ -63,7 +63,7 @@ class _Job:
     stored: Stored
     listing: Listing
     source: Register
-    """The copy that is kept. It does not exist if there is none."""
+    """The copy to keep. If no copy is left, this is a register that does not exist."""
     missing: frozenset[LargeFile]
     report: RecoveryReport
     """The plan of a recovery that keeps nothing."""
@@ -98,7 +98,7 @@ class RecoveryService:
         self.stranded, self.stored = self._survey.stranded, self._survey.stored
 
     async def recover(self, actor: str, name: RepositoryName, *, accept_loss: bool, by_id: bool = False) -> RecoveryReport:
-        """Takes the next steps from this node's copy; repeat it until it is done. Without ``accept_loss`` it only plans.
+        """Runs the next recovery steps on this node's copy. Call it until it is done. Without ``accept_loss`` it only plans.
 
         Raises:
             RecoveryRefused, RepositoryAbsent, ReadUnavailable.
@@ -148,15 +148,15 @@ class RecoveryService:
         return repository, listing
 
     def _check_drained(self, stored: Stored) -> None:
-        """Refuses while a silent voter has not been drained: it may have the last copy and only be restarting."""
+        """Refuses while an unresponsive voter has not been drained: it may just be restarting, and may have the last copy."""
         silent = self._cluster.peers.heartbeats.unanswering.intersection(stored.voters)
         if active := ", ".join(sorted(node for node in silent if self._cluster.nodes.state(node) == "active")):
             raise RecoveryRefused(f"no copy is reachable: start {active}, or run 'gitquorum node drain' for each first")
 
     async def _frozen(self, actor: str, stored: Stored, listing: Listing, accept_loss: bool) -> Stored:
-        """Makes sure that a repository with a majority takes no more pushes, and that this node has all that it took.
+        """Ensures that a repository with a majority accepts no more pushes, and that this node has all pushes accepted so far.
 
-        A label makes every node judge later pushes by rights that include the archived flag (N5).
+        Writing a label forces every node to check later pushes against access records that include the archived flag (N5).
         """
         name = RepositoryName.parse(stored.id)
         if not self._is_frozen(self._access.snapshot, listing):
@@ -165,7 +165,7 @@ class RecoveryService:
                 way = f"archive it first: gitquorum repo edit {listing.name} --archived"
             raise RecoveryRefused(f"it has lost history, but still takes pushes, which its copy would miss; {way}")
         if accept_loss and not self._survey.successors(stored.id):
-            label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)  # webhooks ignore this one
+            label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)  # webhooks ignore this label
             request = Request(self._env.entropy.txn_id(), actor, self._env.config.me, self._env.clock.wall_ms(), label=label)
             outcome = await self._writes.submit(ChangeKind.LABEL, name, request, always)
             if outcome.kind is not OutcomeKind.COMMITTED:
@@ -174,11 +174,11 @@ class RecoveryService:
         return await self._survey.examine(stored.id)
 
     def _is_frozen(self, access: Snapshot, listing: Listing) -> bool:
-        """Whether the repository takes no pushes. An open cluster ignores the archived flag."""
+        """Whether the repository refuses all pushes. A cluster with open access ignores the archived flag."""
         return listing.state == "trash" or (not self._access.open and access.named(listing.key).archived)
 
     def _namesakes(self, repository: RepoId) -> str:
-        """Names the earlier holders of a name, one of which the operator may have meant."""
+        """Lists the earlier repositories with this name, because the operator may have meant one of them."""
         lists, found = self._catalog.lists, []
         listing = lists.get(repository)
         for _ in range(NAMESAKES_SHOWN):
@@ -189,7 +189,7 @@ class RecoveryService:
         return f"; its name was used before by {', '.join(found)}" if found else ""
 
     async def _job(self, actor: str, accept_loss: bool, stored: Stored, listing: Listing, successor: Stored | None) -> _Job:
-        """Refuses unless this node has the best copy. ``successor`` stands in for a repository of which no copy is left."""
+        """Refuses unless this node has the best copy. If no copy of the repository is left, ``successor`` is used instead."""
         holder, report = successor or stored, _empty_report(stored)
         if holder.source is None or (successor and successor.has_majority):
             return _Job(actor, accept_loss, stored, listing, Register(stored.id, VoterSet(stored.voters)), frozenset(), report)
@@ -211,7 +211,7 @@ class RecoveryService:
         return await self._finish(job, job.report, lambda lists: edits.abandoned(lists, [job.stored.id]))
 
     async def _continue(self, job: _Job, made: RepoId | None) -> RecoveryReport:
-        """Continues under a new ID. ``made`` is that ID if an earlier recovery has made the copy."""
+        """Continues the repository under a new ID. ``made`` is that ID if an earlier recovery has already created the copy."""
         stored, old_id = job.stored, job.stored.id
         if dead := self._survey.undrained(stored):
             raise RecoveryRefused(f"its copies would go to {', '.join(dead)} again: run 'gitquorum node drain' for each first")
@@ -238,7 +238,7 @@ class RecoveryService:
         return await self._finish(job, report, edit)
 
     async def _salvage(self, job: _Job) -> RecoveryReport | None:
-        """Keeps an outpost's refs at home. Returns ``None`` if they need a repository of their own instead."""
+        """Saves an outpost's refs in its home repository. Returns ``None`` if they need a repository of their own instead."""
         stored, outpost = job.stored, job.source
         assert stored.home_id is not None, "every outpost has a home"
         if not outpost.exists:

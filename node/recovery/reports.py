@@ -14,48 +14,48 @@ class RecoveryRefused(NodeError):
 
 @dataclass(frozen=True, slots=True)
 class StoredCopy:
-    """What one answering node has of a repository."""
+    """The copy of a repository on one node that answered."""
 
     node: NodeId
     version: int
     digest: str
     applied: int
     set_aside: str
-    """Why this copy cannot be used, or empty."""
+    """Why this copy cannot be used. It is empty if the copy is usable."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A repository in any state, as the nodes that answer know it."""
+    """A repository in any state, as reported by the nodes that answered."""
 
     id: RepoId
     name: str
-    """Its present or last name. An outpost has its home's."""
+    """The repository's current or last name. An outpost has the name of its home."""
     state: State
     reference: str
-    """How messages name it."""
+    """How messages refer to the repository."""
     voters: tuple[NodeId, ...]
     answering: tuple[NodeId, ...]
     """The voters that count towards its majority."""
     unrestored: tuple[NodeId, ...]
-    """The voters that run, but have lost their data and have not restored this repository (P6)."""
+    """The voters that are running, but have lost their data and have not yet restored this repository (P6)."""
     has_majority: bool
     copies: tuple[StoredCopy, ...]
-    """Its copies, newest first, including those of read replicas and replaced voters."""
+    """The repository's copies, newest first, including the copies on read replicas and on replaced voters."""
     source: NodeId | None
     """The node that should run the recovery, or ``None`` if any node can."""
     version: int
     """The version that a recovery would keep, or 0 if no usable copy is reachable."""
     home_id: RepoId | None = None
-    """The ID of its home. Like ``region``, it is set only for an outpost."""
+    """The ID of the home repository. Like ``region``, it is set only for an outpost."""
     region: str = ""
     commands: tuple[str, ...] = ()
-    """The commands that recover it, in order, if it has no majority. They give up whatever only the silent nodes have."""
+    """The recovery commands, in order, if there is no majority. They discard any data that only unreachable nodes have."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredPage:
-    """One page of repositories. It may be empty although more follow."""
+    """One page of repositories. It may be empty even if more pages follow."""
 
     repositories: tuple[Stored, ...]
     next: str | None
@@ -63,12 +63,12 @@ class StoredPage:
 
 @dataclass(frozen=True, slots=True)
 class RecoveryReport:
-    """What a recovery keeps and gives up, and how far it has got."""
+    """What a recovery keeps and discards, and its progress."""
 
     state: Literal["planned", "copying", "done"]
     old_id: RepoId
     new_id: RepoId | None
-    """The new ID, or ``None`` if no repository continues under one."""
+    """The new ID, or ``None`` if the repository does not continue under a new ID."""
     version: int
     refs: int
     lost_voters: tuple[NodeId, ...]
@@ -77,8 +77,8 @@ class RecoveryReport:
     old_state: State
     reference: str
     kept_in: str
-    """The name of the repository that has the kept refs, or empty if nothing is kept."""
+    """The name of the repository that holds the recovered refs. It is empty if nothing is kept."""
     old_copies: tuple[NodeId, ...]
-    """The answering nodes on whose disks the files of the old ID stay."""
+    """The reachable nodes that still have the old ID's files on disk."""
     unusable_copies: tuple[NodeId, ...]
     """The nodes with a newer copy that is set aside."""

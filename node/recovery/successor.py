@@ -1,7 +1,7 @@
-"""Copies this node's copy of a repository to a new ID, for a recovery. Every step can be repeated.
+"""Duplicates this node's copy of a repository under a new ID, for a recovery. Every step can be repeated.
 
 The new ID is listed as ``abandoned`` with this node as its only voter, and is filled like a fork. It then becomes
-``recovering``, and the rebalancer gives it its other voters. Until the recovery ends, its ``follows`` names the original.
+``recovering``, and the rebalancer adds the other voters. Until the recovery ends, its ``follows`` field names the original.
 """
 
 from collections.abc import Collection
@@ -29,7 +29,7 @@ from node.service.write.writes import Writes, always
 
 
 class Successors:
-    """Makes the new repositories of this node's recoveries. Methods raise ``NodeError``."""
+    """Creates the new repositories for this node's recoveries. Methods raise ``NodeError``."""
 
     def __init__(self, env: Environment, cluster: ClusterView, registry: Registry, writes: Writes, writer: ListWriter) -> None:
         self._env, self._locator = env, cluster.locator
@@ -59,11 +59,11 @@ class Successors:
             raise RecoveryRefused(f"the ID {new_id} is in use")
 
     async def is_replicated(self, new_id: RepoId) -> bool:
-        """Whether it has as many voters as placement wants."""
+        """Whether the new repository has as many voters as placement requires."""
         return len((await self._locator.find(new_id)).voters.nodes) >= len(self._catalog.wanted(new_id))
 
     async def _fill(self, actor: str, old: Register, new_id: RepoId, missing: Collection[LargeFile]) -> None:
-        """Copies all but the hidden refs. An outpost learns from the absence of its receipt that its home was recovered."""
+        """Copies everything except the hidden refs. The missing receipt ref tells an outpost that its home was recovered."""
 
         async def submit(kind: ChangeKind, **parts: Any) -> None:
             txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()

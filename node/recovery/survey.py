@@ -1,7 +1,7 @@
 """Finds the repositories that have no majority, and the copies that are left of them.
 
-It works from this node's list of repositories and from what the other nodes answer, so it needs no majority itself. A page is
-screened with a few batched questions. Only the repositories that fail the screening cost a question to every node.
+The survey uses this node's list of repositories and the other nodes' answers, so it needs no majority itself. Each page is
+screened with a few batched queries. Every node is queried only about the repositories that fail the screening.
 """
 
 import asyncio
@@ -42,8 +42,8 @@ class Survey:
         self._registry = registry
 
     async def stranded(self, after: str = "", *, voter: NodeId | None = None) -> StoredPage:
-        """The repositories after this ID that have no majority now, and those that ``voter`` votes on. It needs no majority
-        for anything, and changes nothing."""
+        """Returns the repositories after this ID that have no majority now, and those that ``voter`` votes on. This call needs
+        no majority, and changes nothing."""
         catalog = self._catalog
         await self._load(refresh=not after)
         if not catalog.complete:
@@ -58,14 +58,14 @@ class Survey:
         return StoredPage(listed, ids[-1] if len(ids) == EXAMINED_MAX else None)
 
     async def stored(self, repository: RepoId) -> Stored:
-        """One repository, whether or not it has a majority. Raises ``RepositoryAbsent``."""
+        """Returns one repository, whether or not it has a majority. Raises ``RepositoryAbsent``."""
         await self._load(refresh=True)
         if self._catalog.complete and repository != REGISTER.key and self._catalog.get(repository) is None:
             raise RepositoryAbsent(f"no repository has the ID {repository}")
         return await self._advised(repository)
 
     async def _load(self, *, refresh: bool) -> None:
-        """Loads the newest list if a majority answers quickly, and otherwise this node's own."""
+        """Loads the newest list if a majority answers quickly. Otherwise loads this node's own copy of the list."""
         self._registry.check()
         await self._catalog.source.load()
         if refresh and self._catalog.enabled:
@@ -76,7 +76,7 @@ class Survey:
     # ------------------------------------------------------------ screening
 
     async def _screen(self, repositories: Sequence[RepoId], voter: NodeId | None) -> list[RepoId]:
-        """Leaves out those for which a majority of the voters answers with the same voters, unless ``voter`` is one."""
+        """Filters out each repository whose voter set is confirmed by a majority, unless ``voter`` is in that set."""
         found = await self._cluster.locator.find_all(repositories)
         asked = defaultdict[NodeId, list[RepoId]](list)
         for repository, location in found.items():
@@ -104,7 +104,7 @@ class Survey:
     # ------------------------------------------------------------ one repository
 
     async def examine(self, repository: RepoId, *, silent_too: bool = False) -> Stored:
-        """Asks every node. The result has no commands. ``silent_too`` also tries the nodes that miss their heartbeats."""
+        """Queries every node. The result has no commands. ``silent_too`` also tries the nodes that miss their heartbeats."""
         lists, statuses = self._catalog.lists, await self._statuses(repository, silent_too)
         listing = lists.get(repository)
         known = [status.in_force for status in statuses.values() if isinstance(status.in_force, VoterSet)]
@@ -154,7 +154,7 @@ class Survey:
         return [key for key, each in listings if each and (each.state, each.follows) == ("recovering", repository)]
 
     async def best_successor(self, repository: RepoId) -> Stored | None:
-        """Returns a successor that has a majority, or else one that has a usable copy."""
+        """Returns a successor that has a majority. If there is none, returns a successor that has a usable copy."""
         found = [await self.examine(each) for each in self.successors(repository)]
         return max((each for each in found if each.source), key=lambda each: each.has_majority, default=None)
 
@@ -170,7 +170,7 @@ class Survey:
         return None if found.has_majority else found
 
     def undrained(self, stored: Stored) -> list[NodeId]:
-        """The silent nodes on which placement would put its new copies."""
+        """The unresponsive nodes on which placement would put the repository's new copies."""
         wanted = self._catalog.wanted(stored.home_id or stored.id)
         return sorted(self._cluster.peers.heartbeats.unanswering.intersection(wanted))
 
@@ -197,7 +197,7 @@ def recover_command(stored: Stored) -> str:
 
 
 def _copies(statuses: Mapping[NodeId, Status]) -> tuple[StoredCopy, ...]:
-    """Lists the copies, newest first. A node that has deleted its copy still reports a version (P7), but has applied none."""
+    """Lists the copies, newest first. A node that deleted its copy reports a committed version (P7), but no applied one."""
     found = (
         StoredCopy(node, each.committed.version, each.committed.digest, each.applied, each.set_aside)
         for node, each in statuses.items()

@@ -34,7 +34,7 @@ class Alarms:
         self._reasons.clear()
 
     def last(self, lists: Lists) -> str:
-        """The latest alarm in words, or empty."""
+        """A description of the latest alarm, or "" if there is none."""
         if not self._reasons:
             return ""
         repository, reason = next(reversed(self._reasons.items()))

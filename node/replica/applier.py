@@ -4,8 +4,8 @@
     written out  its files exist. This waits a second to batch many changes, or less if git needs the files (F2)
     synced       its files are durable. Until then the journal keeps its small packs (F3)
 
-The journal is authoritative, and the repository follows it. Only objects reach it before their commit is in the journal (F1).
-While writing a change fails, reads see the value on disk, which git can serve.
+The journal is authoritative, and the repository on disk follows it. Only objects may be written before their commit is in the
+journal (F1). As long as a change cannot be written, reads see the value on disk, which git can serve.
 
 A *gap* is the part of history that was committed before this object was created and may not be on stable storage: its objects
 were missing during replay, its replica was reloaded halfway, or its last sync failed. A snapshot also opens a gap (K9). The gap
@@ -46,15 +46,15 @@ SYNC_DELAY_S, SYNC_PAUSE_S_MAX = 1.0, 60.0
 
 APPLY_TRIES = 5
 APPLY_PAUSE_S, APPLY_PAUSE_S_MAX = 0.2, 5.0
-"""A change that cannot be written is retried after this pause, which doubles each time. On disk errors, the replica is set
-aside after ``APPLY_TRIES``. If the disk is full, or no reachable node has a pack that this one lost, there is no limit."""
+"""The pause before a failed write is retried. It doubles each time. After ``APPLY_TRIES`` disk errors, the replica is set
+aside. Retries are unlimited if the disk is full, or if no reachable node has a pack that this node lost."""
 
 
 Writing = asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
 
 
 def unwritten(commit: Writing) -> str:
-    """Return why a commit's finished journal write failed, or "" if it succeeded."""
+    """Given a commit's finished journal write, return why it failed, or "" if it succeeded."""
     if (error := commit.exception()) is not None:
         return str(error) or type(error).__name__
     verdict, _ = commit.result()
@@ -80,11 +80,11 @@ class Applier:
         self.register = self.disk_register = loaded.register
         """The value that reads see, and the value of the repository on disk."""
         self.applied = self._disk_version = loaded.synced
-        """The versions of those two values, or lower ones while there is a gap."""
+        """The versions of ``register`` and ``disk_register``. They are lower while there is a gap."""
         self._gap = loaded.synced < loaded.register.position.version and not loaded.aside
         """Whether part of the loaded value may not be on stable storage. A replica that is set aside is repaired instead."""
         self.deleted_at_version = 0
-        """Version of the last known deletion: packs of changes up to it are gone everywhere, and not needed."""
+        """The version of the last known deletion. The packs of all changes up to it are gone everywhere, and are not needed."""
         self._storage, self._alarms = storage, alarms
         self._repository = replica.repository
         self._packs = packs
@@ -94,7 +94,7 @@ class Applier:
         self._waiting: deque[tuple[Change, Register]] = deque()
         """Changes that are not written out yet, each with the value after it."""
         self._skipped: list[Change] = []
-        """Changes that were waiting when a gap opened. Their packs stay staged until it is closed."""
+        """The changes that were waiting when a gap opened. Their packs stay staged until the gap is closed."""
         self._wanted = 0
         """The version up to which changes must be written out without further delay."""
         self._objects = 0
@@ -113,9 +113,9 @@ class Applier:
         """The value at the end of the gap."""
         self._syncing = False
         self._rewrite_first = False
-        """Whether the last sync failed: its changes are then written again, into new files, before the next one."""
+        """Whether the last sync failed. If so, its changes are written again, into new files, before the next sync."""
         self._synced = self._disk_version
-        """Version that is known to be on stable storage."""
+        """The last version that is known to be on stable storage."""
         self._want(0)
 
     @property
@@ -132,12 +132,12 @@ class Applier:
         return None if self._gap else {*self.disk_register.packs, *waiting}
 
     def unwritten(self, version: int, commit: Writing) -> None:
-        """Record that the commit of the next change to be added is not in the journal yet."""
+        """Record that the next change passed to ``add`` does not have its commit in the journal yet."""
         self._pending_commits.append((version, commit))
 
     def add(self, change: Change, after: Register) -> None:
-        """Queue a committed change that leads to ``after``. Calls must be in order. Writing is delayed for batching, except
-        for history from another node, a deletion, or a change with a large pack or many refs, which take up much space."""
+        """Queue a committed change that leads to ``after``. Calls must be in order. Writes are delayed for batching, except for
+        history from another node, deletions, and changes that take up much space (a large pack or many refs)."""
         self._waiting.append((change, after))
         version = after.position.version
         accepted_here = self._pending_commits and self._pending_commits[-1][0] == version
@@ -149,7 +149,7 @@ class Applier:
         self._sync_soon()
 
     def skip_to(self, after: Register) -> None:
-        """Make everything up to ``after``, which is in the journal, a gap: waiting changes may name packs that are gone."""
+        """Open a gap up to ``after``, which is already in the journal, because waiting changes may name packs that are gone."""
         self._gap, self._loaded = True, after
         self._show()
         self._want(0)
@@ -202,7 +202,7 @@ class Applier:
         return max(self._objects, self._disk_version)
 
     async def _write_small_packs(self) -> bool:
-        """Write out the waiting changes' small packs from memory. Return False if more is needed, or if the write fails."""
+        """Write out the waiting changes' small packs from memory. Return False if that is not enough, or if the write fails."""
         store = self._storage.store
         async with self._disk:
             changes = [change for change, after in self._waiting if after.position.version > self._objects]
@@ -276,11 +276,11 @@ class Applier:
             self._writing = False
 
     async def _wait_for_journal(self) -> None:
-        """Wait until the journal has the next change's commit, and if possible those of all due changes (F1).
+        """Wait until the next change's commit is in the journal, and if possible the commits of all due changes (F1).
 
         Raises:
-            NotReady: the journal does not have it yet.
-            StorageError: the journal will never have it.
+            NotReady: the commit is not in the journal yet.
+            StorageError: the commit will never be written.
         """
         if any(version <= self._wanted and not commit.done() for version, commit in self._pending_commits):
             try:
@@ -299,7 +299,7 @@ class Applier:
             self._tasks.spawn(self._sync())
 
     def _next_run(self) -> list[tuple[Change, Register]]:
-        """The next changes that can be written out together. A deletion, and what it removed, is written out separately."""
+        """The next changes that can be written out together. A deletion and the changes it erased are written separately."""
         run: list[tuple[Change, Register]] = []
         for change, after in islice(self._waiting, 1 if self._refusals else RUN_MAX):
             if self._pending_commits and after.position.version >= self._pending_commits[0][0]:
@@ -319,9 +319,9 @@ class Applier:
         said = repr(error) if ours else str(error)
         log.error("change not applied", repository=self._repository, version=version, tries=tries, error=said, exc_info=ours)
         if self._storage.journal.failed and self._pending_commits:
-            return True  # the next start replays
+            return True  # the next start replays the journal
         if isinstance(error, DiskFull | OutOfResources | NotReady | ObjectsMissing):
-            pass  # space, memory, a peer or the journal is missing; nothing is wrong with the replica
+            pass  # space, memory, a peer or the journal is unavailable; the replica itself is fine
         elif isinstance(error, PermissionDenied):
             self._report_denied(error)
         elif tries < APPLY_TRIES:
@@ -334,7 +334,7 @@ class Applier:
         return False
 
     def _report_denied(self, error: PermissionDenied) -> None:
-        """Raises an alarm until the next sync. A repair can reset the mode of the node's own files; others need an operator."""
+        """Raises an alarm until the next sync. A repair can fix the mode of the node's own files; others need an operator."""
         self._denied = str(error)
         self._alarms.record(self._repository, self._denied)
         self._storage.damage_signs.add(self.disk_register, f"a change cannot be applied: {error}")
@@ -357,7 +357,7 @@ class Applier:
         return bool(deletions)
 
     def _skip_replaced(self) -> None:
-        """After a failure, skip to a waiting change that replaces packs, because no node may still have a replaced pack."""
+        """After a failure, skip to a waiting change that replaces packs, since the replaced packs may be gone everywhere."""
         written = min(
             (version for version, commit in self._pending_commits if not commit.done() or unwritten(commit)), default=inf
         )
@@ -390,7 +390,7 @@ class Applier:
         changes, after = [change for change, _ in run], run[-1][1]
         always = (ChangeKind.CREATE, ChangeKind.DELETE)
         wanted = [change for change in changes if change.kind in always or not self._gone(after)]
-        if not after.exists:  # a handover or a label must not bring the folder back
+        if not after.exists:  # a handover or a label must not recreate the folder
             wanted = [change for change in wanted if change.kind not in ADMINISTRATIVE]
         if wanted:
             packs = [pack for change in wanted for pack in (await self._packs.small(change)).values()]
@@ -402,8 +402,8 @@ class Applier:
     async def _sync(self) -> None:
         """Write out the waiting changes, sync them, then let the journal drop its copies of small packs.
 
-        A failed fsync is never just repeated: the next one would succeed and prove nothing. If the disk fails, this node stops
-        voting until it is restarted and replays. If the disk was full, everything since the last sync is written again.
+        A failed fsync is never simply retried, because the retry would succeed without proving anything. If the disk fails,
+        this node stops voting until it restarts and replays. If the disk was full, everything since the last sync is rewritten.
         """
         try:
             await self._sync_all()
@@ -417,7 +417,7 @@ class Applier:
             if self._waiting:
                 await self.write_out(self._waiting[-1][1].position.version, SYNC_DELAY_S)
             if self._storage.journal.failed:
-                return  # nothing can be recorded any more; the next start replays
+                return  # nothing can be recorded any more; the next start replays the journal
             if self._disk_version == self._synced and not self._rewrite_first:
                 return  # the next change that is written out schedules another sync
             try:
@@ -450,7 +450,7 @@ class Applier:
                 return
 
     async def _rewrite(self) -> bool:
-        """Rewrite everything since the last sync, into new files. False if changes are being written out now."""
+        """Rewrite everything since the last sync, into new files. Return False if changes are being written out right now."""
         if self._writing:
             return False
         self._writing = True

@@ -39,31 +39,31 @@ PAGE_TIMEOUT_S = 5.0
 """The timeout for one page from one holder. Suspected peers are asked last."""
 
 NEXT_HOLDER_S = 0.25
-"""How long to wait for one holder before the next is asked too. A page takes milliseconds."""
+"""How long to wait for one holder before also asking the next one. A page normally takes milliseconds."""
 
 LEARN_BYTES_MAX = 64 * 1024**2
-"""Total size of the packs that are staged before their changes are committed. A larger page is learned in several parts."""
+"""The maximum total size of the packs that are staged before their changes are committed. Larger pages are split."""
 
 APPLY_BEHIND_MAX = 256
-"""The most changes that may be committed but not yet written out. Each is kept in memory, with the value after it."""
+"""The maximum number of changes that are committed but not written out. Each stays in memory, with its resulting value."""
 
 APPLY_WAIT_S = 60.0
 DIGEST_TIMEOUT_S = 5.0
 
 DOWNLOADS_AT_ONCE = 4
-"""Changes of one page whose packs are downloaded in parallel."""
+"""How many changes of one page may have their packs downloaded in parallel."""
 
 COMMIT_GRACE_S = 0.05
 """How long to wait for a commit that is probably on its way, before downloading history."""
 
 CATCH_UP_PAUSE_S_MAX = 5.0
-"""Longest pause between tries while no peer can provide what is known to exist. A replica that is behind never gives up."""
+"""The longest pause between tries while no peer can provide changes known to exist. A replica that is behind never gives up."""
 
 BUDGET_PAUSE_S = 1.0
-"""Pause while the retry budget is spent: thousands of repositories may be behind at once."""
+"""The pause while the retry budget is exhausted. Thousands of repositories may be behind at once."""
 
 KNOWN_COMMITTED_MAX = 256
-"""Positions that peers have named, remembered during a catch-up."""
+"""How many committed positions reported by peers are remembered during a catch-up."""
 
 
 class CatchUpFailed(NodeError):
@@ -80,7 +80,7 @@ class Learned:
 
     steps: Sequence[Step]
     deleted_at_version: int
-    """Version of the last deletion in the holder's history: changes up to it have no objects any more."""
+    """The version of the last deletion in the holder's history. The objects of all changes up to that version are gone."""
 
 
 class Learner(Protocol):
@@ -124,7 +124,7 @@ class CatchingUp:
         self._running = False
 
     def to(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
-        """Learn history up to ``version`` in the background. ``known_committed``: a verified message named it as committed."""
+        """Learn history up to ``version`` in the background. A verified message reported ``known_committed`` as committed."""
         if version <= self._here:
             return
         if known_committed is not None and len(self._known_committed) < KNOWN_COMMITTED_MAX:
@@ -163,7 +163,7 @@ class CatchingUp:
             self._known_committed.clear()
 
     async def _once(self, *, anywhere: bool) -> None:
-        """Makes one attempt. ``anywhere`` queries all members, since the repository may have left all known holders."""
+        """Makes one attempt. ``anywhere`` queries all members, since the repository may have moved off all known holders."""
         replica, suspected = self._replica, self._cluster.peers.suspected
         members = self._cluster.peers.others
         peers = (*replica.peers, *(sorted(members) if anywhere else ()))
@@ -189,7 +189,8 @@ class CatchingUp:
             log.info("catch-up moves to another peer", repository=replica.register.repository, error=str(error))
 
     async def _majority_agrees(self) -> bool:
-        """Whether a majority has this node's history. A disk that returns after an accepted loss must not get it set aside."""
+        """Whether a majority shares this node's history. If so, a disk that returns after an accepted loss must not cause this
+        replica to be set aside."""
         here, peers = self._replica.register, self._cluster.peers
         asked = peers.others.intersection(here.voters.nodes)
         digests = await asyncio.gather(*(digest_at(peers, node, here.repository, here.position.version) for node in asked))
@@ -206,7 +207,7 @@ class CatchingUp:
 
 
 async def digest_at(peers: Peers, node: NodeId, repository: RepoId, version: int) -> str:
-    """The digest of that version on that node; empty if the node does not answer."""
+    """Returns the digest of ``version`` on ``node``, or "" if the node does not answer."""
     with suppress(TransportError):
         status = await peers.request(node, Query(repository), timeout_s=DIGEST_TIMEOUT_S)
         if not status.set_aside:
@@ -228,13 +229,13 @@ async def staged_history(
     *,
     lossy: bool = False,
 ) -> AsyncGenerator[Learned, None]:
-    """Yields one page of history after ``here`` from the first holder that has it, as far as its objects are available.
+    """Yields one page of history after ``here`` from the first holder that has it, up to the first unavailable pack.
 
-    ``lossy``: an operator accepted the loss of objects that no node has.
+    ``lossy`` means that an operator has accepted the loss of objects that no node has.
 
     Raises:
-        CatchUpFailed: if no holder has more; ``SnapshotNeeded`` if one has.
-        HistoryRefused: if a holder's history does not continue this node's.
+        CatchUpFailed: no holder can supply more history. It is a ``SnapshotNeeded`` if a holder is ahead nevertheless.
+        HistoryRefused: a holder's history does not continue this node's history.
     """
     failures: list[str] = []
     refused: HistoryRefused | None = None
@@ -256,7 +257,7 @@ async def staged_history(
             except HistoryRefused as error:
                 if error.divergent:
                     raise
-                refused = HistoryRefused(f"{holder}: {error}")  # another holder's may be better
+                refused = HistoryRefused(f"{holder}: {error}")  # another holder may have valid history
             except (CatchUpFailed, PackRefused) as error:
                 failures.append(f"{holder}: {error}")
             else:
@@ -325,7 +326,7 @@ async def _staged(
 async def _stage_all(
     packs: Packs, some: Sequence[Step], deleted_at_version: int, holders: tuple[NodeId, ...], lossy: bool
 ) -> list[str]:
-    """Stages the objects of all steps. Returns for each one why that failed, or an empty string."""
+    """Stages the objects of all steps. Returns an error message for each step, which is empty on success."""
     turns = asyncio.Semaphore(DOWNLOADS_AT_ONCE)
 
     async def one(change: Change) -> str:
@@ -334,7 +335,7 @@ async def _stage_all(
         async with turns:
             try:
                 problem = await packs.stage_change(change, holders)
-            except StorageError as error:  # the task group would hide it from the callers in an ExceptionGroup
+            except StorageError as error:  # the task group would wrap it in an ExceptionGroup, which callers do not catch
                 return str(error)
         if problem and lossy:
             log.error("rejoined without objects", repository=change.repository, version=change.position.version, error=problem)

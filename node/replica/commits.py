@@ -49,7 +49,7 @@ class Commits:
         self._answers = answers
         self._tasks = tasks
         self.certified: Position | None = None
-        """The position of the last commit that had its certificate. A repeat of it can be checked without reading history."""
+        """The position of the last commit that came with a certificate. A duplicate can be checked without reading history."""
 
     def apply(self, effect: Apply) -> None:
         me, change, certificate = self._env.config.me, effect.change, effect.certificate
@@ -85,7 +85,7 @@ class Commits:
                 break
 
     async def check_history(self, certificate: Certificate) -> None:
-        """Check a commit at or below this node's version. Store a missing certificate, or alarm if the digest differs (V3)."""
+        """Check a commit at or below this node's version. Store a missing certificate. Raise an alarm on a mismatch (V3)."""
         version = certificate.position.version
         try:
             entries = await self._storage.journal.history(self._host.repository, version - 1, 1)
@@ -109,7 +109,7 @@ class Commits:
                     await self.check_history(certificate)
 
     def _send_to_followers(self, followers: frozenset[NodeId], certificate: Certificate, voters: VoterSet) -> None:
-        """Send the commit to non-voters, so they need not wait for the next heartbeat. Every node follows the access rights."""
+        """Send the commit to non-voters, so they need not wait for a heartbeat. All nodes follow ``gitquorum/access``."""
         peers = self._cluster.peers
         for node in sorted(followers.difference(voters.nodes, peers.silent)):
             peers.outbox.send_commit(node, Commit(self._host.repository, certificate.voters, certificate.position, certificate))

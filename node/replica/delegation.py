@@ -1,8 +1,8 @@
 """Passes a validated request from a node that does not vote on a repository to a voter, which coordinates it (P15).
 
-This lets a push survive the handover that replaces its node, and lets every node write to ``gitquorum/access``. A request that
-may have reached one voter is never sent to another: without an answer, its outcome is unknown. ``service/cluster/delegated.py``
-is the receiving side.
+This lets a push survive a handover that replaces its node, and lets every node write to ``gitquorum/access``. A request that
+may have reached one voter is never sent to another. If that voter does not answer, the outcome is unknown.
+``service/cluster/delegated.py`` is the receiving side.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ from node.replica.parts import ClusterView
 
 PROBE_S = 1.0
 STAGE_S = 60.0
-"""How long the voter may take to fetch the objects. Large ones are already on a quorum."""
+"""How long the voter may take to fetch the objects. Large packs have already been copied to a quorum."""
 
 
 async def delegate(
@@ -48,7 +48,7 @@ async def delegate(
     )
     voters, problems = register.voters, dict[NodeId, str]()
     while peer := _next(cluster, register, voters, problems):
-        try:  # a voter that has just died must not turn a safe retry into an unknown outcome
+        try:  # probe first: sending to a dead voter would turn a safe retry into an unknown outcome
             status = await cluster.peers.request(peer, Query(repository), timeout_s=PROBE_S)
         except TransportError as error:
             problems[peer] = str(error)
@@ -84,7 +84,7 @@ async def _send(config: Config, peers: Peers, peer: NodeId, message: Delegate) -
 
 
 def _next(cluster: ClusterView, register: Register, voters: VoterSet, tried: dict[NodeId, str]) -> NodeId | None:
-    """Choose the next node to try: a known voter if possible, or else any other, since all voters may have left the cluster."""
+    """Choose the next node to try. Prefer a known voter, but fall back to any node, since all voters may have been removed."""
     live = cluster.peers.others - cluster.peers.silent - tried.keys()
     ranked = cluster.locator.ranked(register.repository, live.intersection(voters.nodes) or live)
     return ranked[0] if ranked else None

@@ -1,4 +1,4 @@
-"""The repositories that were changed or checked since the last pass of pack maintenance, which therefore never has to poll."""
+"""Tracks the repositories that were changed or checked since the last pass of pack maintenance, so that it need not poll."""
 
 import asyncio
 from dataclasses import dataclass
@@ -8,7 +8,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 
 MOVES_MAX = 4096
-"""The maximum number of entries, each of which waits a second. Other repositories wait for their next change or the scrub."""
+"""The maximum number of entries. Each waits one second. A repository that does not fit waits for its next change or scrub."""
 
 
 @dataclass(slots=True)
@@ -19,9 +19,9 @@ class DirtyEntry:
     changed: bool = False
     checked: bool = False
     walked: bool = False
-    """Whether the scrub has had git verify that every object is present."""
+    """Whether git has verified, during a scrub, that every object is present."""
     marked: bool | None = None
-    """Whether this node decided a mark, or ``None`` if there was no mark."""
+    """Whether this node was the one that decided the mark, or ``None`` if there was no mark."""
     swept: bool = False
     """A sweep may have ended."""
     replaced: bool = False

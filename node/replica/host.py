@@ -1,7 +1,7 @@
 """One repository on this node: feeds events to its machine (``protocol/replica.py``) and dispatches the effects.
 
-Everything runs on the event loop. The results of writes, staging and catch-up are events again; a small push needs no task. A
-caller that needs a version waits until it is applied, git until it is written out (``applier.py``).
+Everything runs on the event loop. The results of writes, staging and catch-up are fed back as events, and a small push needs no
+task. A caller that needs a version waits until it is applied. git has to wait until it is written out (``applier.py``).
 
     messaging.py         requests and replies of voters     journal_writer.py   writes to the journal
     staging.py         objects for a vote                 commits.py          what follows a commit
@@ -82,7 +82,7 @@ from node.replica.waiting_clients import WaitingClients
 REASON_SHOWN_MAX = 500
 
 WRITE_OUT_S = 2.0
-"""How long to wait for files, where the work can go on without them."""
+"""How long to wait for files to be written out, if the caller can continue without them."""
 
 log = structlog.get_logger()
 
@@ -126,7 +126,7 @@ class ReplicaHost:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
         self._next: deque[Event] = deque()
-        """Results that were available immediately. The machine gets them after the effects that are being performed."""
+        """Results that were available immediately. They are fed to the machine once the current effects have been performed."""
         self._tasks = Tasks(repository=repository)
         self._alarms = Tasks(repository=repository)
         """Writes of alarms to the journal. Closing this object waits for them instead of cancelling them."""
@@ -217,7 +217,8 @@ class ReplicaHost:
                 self._messaging.reply(request, refused(message, str(error)))
 
     def _flaw(self, commit: Commit) -> str | None:
-        """Returns the certificate's flaw. Another set's is checked against history, and only triggers catch-up (P12)."""
+        """Returns the certificate's flaw. Another voter set's certificate is checked against history, and only triggers
+        catch-up (P12)."""
         voters = self._machine.register.voters
         if commit.voters == voters.digest:
             return commit.certificate.flaw(voters, self._env.signer.verify_history)
@@ -236,12 +237,12 @@ class ReplicaHost:
         self.feed(Received(sender, message, self._cluster.peers.epochs.incarnations))
 
     async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
-        """Submit a client's request. Returns its outcome, at the latest at its deadline plus the time for an abort.
+        """Submit a client's request, and return its outcome. This takes at most the deadline plus the time for an abort.
 
         Raises:
-            NotAMember: this object was closed before; nothing was submitted.
+            NotAMember: this object is already closed, so nothing was submitted.
         """
-        if self._closed:  # its machine gets no events: a request would wait forever
+        if self._closed:  # a closed machine gets no events, so the request would wait forever
             raise NotAMember(str(self.aside))
         txn = submitted.request.txn
         answer = self._answers.expect(submitted)
@@ -254,25 +255,25 @@ class ReplicaHost:
         return await answer
 
     def set_aside(self, aside: SetAside) -> None:
-        """End votes and reads from this object. Nothing is written: the caller does that, or the next start replays."""
+        """Stop voting and serving reads. This writes nothing: either the caller does, or the next start replays the journal."""
         self._report_alarm(str(aside), set_aside=True)
         self.feed(aside)
         self._applier.set_aside()
 
     def set_aside_durably(self, aside: SetAside) -> None:
-        """Like ``set_aside``, and writes the reason to the journal."""
+        """Like ``set_aside``, but also writes the reason to the journal."""
         self.feed(aside)
         self._keep_aside(aside)
 
     def alarm(self, reason: str, *, set_aside: bool) -> None:
-        """Reports a violated invariant. With ``set_aside`` the replica is set aside, and no repair undoes that."""
+        """Reports a violated invariant. With ``set_aside``, the replica is also set aside, and no repair brings it back."""
         if set_aside:
             self.set_aside_durably(SetAside(Cause.HISTORY, reason))
         else:
             self._report_alarm(reason, set_aside=False)
 
     def _keep_aside(self, aside: SetAside) -> None:
-        """Writes the reason to the journal even if already set aside, because a repair clears only the reason that it knew."""
+        """Writes the reason to the journal even if the replica is already set aside: a repair clears only the reason it saw."""
         self._report_alarm(str(aside), set_aside=True)
         self._alarms.spawn(self._storage.journal.set_aside(self.repository, aside))
         self._applier.set_aside()
@@ -290,7 +291,7 @@ class ReplicaHost:
         self.feed(Suspected(nodes))
 
     def enrolled(self, node: NodeId, incarnation: int) -> None:
-        """Records that a node's newer incarnation is durable here. Called before that node is answered (R4)."""
+        """Records that a node's newer incarnation is durable here. It is called before replying to that node (R4)."""
         self.feed(Enrolled(node, incarnation))
 
     def settle(self, version: int) -> None:
@@ -304,7 +305,7 @@ class ReplicaHost:
 
     @property
     def lags(self) -> bool:
-        """Whether it knows of committed changes that reads do not show yet."""
+        """Whether this replica knows of committed changes that are not yet visible to reads."""
         return self._catching_up.running or self.applied < self.register.position.version
 
     def follow(self, later: Moved) -> None:
@@ -313,12 +314,12 @@ class ReplicaHost:
 
     @property
     def applied(self) -> int:
-        """The version that reads get."""
+        """The version that is visible to reads."""
         return self._applier.applied
 
     @property
     def applied_register(self) -> Register:
-        """The value that reads may get."""
+        """The value that is visible to reads."""
         return self._applier.register
 
     async def wait_applied(self, version: int, timeout_s: float) -> bool:
@@ -336,7 +337,7 @@ class ReplicaHost:
         return self._applier.synced
 
     def packs_needed(self) -> set[str] | None:
-        """Returns the packs that a committed value, a waiting change or the accepted one names, or ``None`` if unknown (K4)."""
+        """Returns the packs of committed values, waiting changes and the accepted change, or ``None`` if unknown (K4)."""
         if (needed := self._applier.packs_needed()) is None:
             return None
         accepted = self.voter.record.in_doubt
@@ -356,14 +357,14 @@ class ReplicaHost:
         )
 
     async def write_out_objects(self) -> bool:
-        """Writes out objects for the git process that validates a push (F2). Returns False if git may miss committed ones."""
+        """Writes out objects for the git process that validates a push (F2). Returns False if some may still be missing."""
         return self.register.position.version <= await self._applier.write_out_objects(WRITE_OUT_S)
 
     async def read_blobs(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
         """Reads blobs of a value that came from this replica. A blob that is absent from the result is lost.
 
         Raises:
-            ReadUnavailable: they have not been written to disk yet (F2).
+            ReadUnavailable: the blobs have not been written to disk yet (F2).
         """
         if not oids:
             return {}
@@ -372,7 +373,7 @@ class ReplicaHost:
         return await self._storage.store.reader.read_blobs(register.name, oids)
 
     async def close(self, reason: str = STOPPING) -> None:
-        """End every task and timer. Waiting peers are refused; waiting clients get ``unknown``."""
+        """End every task and timer. Waiting peers are refused, and waiting clients receive the outcome ``unknown``."""
         self._closed = SetAside(Cause.CLOSED, reason)  # a read that still holds this object must not be answered from it
         if self._timer is not None:
             self._timer.cancel()
@@ -404,8 +405,8 @@ class ReplicaHost:
             self.feed(self._next.popleft())
 
     def _on_crash(self, error: Exception) -> None:
-        """The machine's effects are lost, so the waiting requests are answered here. Peers are refused, as by any replica that
-        is set aside. Clients get what the machine still answers within their time, or ``unknown``."""
+        """Answers the waiting requests, because the machine's effects are lost. Peers are refused, as by any replica that is
+        set aside. A client receives the machine's answer if one still comes in time, and the outcome ``unknown`` otherwise."""
         log.error("machine failed", repository=self.repository, exc_info=error)
         reason = str(self.aside)
         self._messaging.refuse_all(reason)
@@ -464,7 +465,7 @@ class ReplicaHost:
                 log.debug("nothing done", repository=self.repository, reason=reason)
 
     async def _delegate(self, txn: TxnId, outcome: Outcome) -> None:
-        """Passes a request to the current voters (P15), except for most maintenance, which they do themselves."""
+        """Passes a request to the current voters (P15). Most maintenance is not passed on: the voters do it themselves."""
         submitted = self._answers.submitted(txn)
         if submitted is not None and submitted.kind not in MAINTENANCE - {ChangeKind.LABEL, ChangeKind.MARK}:
             self._activity.transactions.delegated(txn)
@@ -476,7 +477,7 @@ class ReplicaHost:
             self._answers.answer(txn, outcome)
 
     def _wake(self, at: float) -> None:
-        """Sets the timer, unless it is due earlier. In that case the machine requests another wake-up."""
+        """Sets the timer, unless it is already set for an earlier time. The machine then requests another wake-up."""
         if at < self._timer_at:
             if self._timer is not None:
                 self._timer.cancel()
@@ -499,7 +500,7 @@ class ReplicaHost:
             self._tasks.spawn(self._settle_doubt())
 
     async def _settle_doubt(self) -> None:
-        """Queries a majority and catches up. If no node knows more, the coordinator claims and settles (R1)."""
+        """Queries a majority and catches up. If no node is ahead, the coordinator claims a round and settles the doubt (R1)."""
         try:
             answers = await self._cluster.majority.answers(self.register.voters, self.status())
             holder, highest = max(answers.items(), key=lambda answer: answer[1].committed.version)

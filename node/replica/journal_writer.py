@@ -73,7 +73,7 @@ class JournalWriter:
         self.pending = 0
         """The number of writes that the journal has not finished."""
         self.accepted_at = env.clock.now()
-        """When the change in doubt was first accepted here, or loaded."""
+        """When this node first accepted the change in doubt, or loaded it from the journal."""
 
     def write(self, op: Op, certificate: Certificate | None) -> None:
         """Start a conditional write, and feed its result back as an event. An acceptance is written with its small packs."""
@@ -92,7 +92,7 @@ class JournalWriter:
             self._tasks.spawn(self._accept_large(op, change))
 
     def write_later(self, op: CommitOp, certificate: Certificate | None) -> None:
-        """Queue a commit (J1); its packs were stored with the acceptance. The replica stays busy until it is written (J3)."""
+        """Queue a commit (J1), whose packs were stored with the acceptance. The replica is busy until the write ends (J3)."""
         writing = self._storage.journal.write(op, at_ms=self._env.clock.wall_ms(), certificate=certificate, later=True)
         writing.add_done_callback(partial(self._written_later, op.change.position))
         self.pending += 1
@@ -100,8 +100,8 @@ class JournalWriter:
 
     async def learn(self, proved: Sequence[Step]) -> None:
         """Commit proven changes whose objects are staged, in order (R2). The journal performs writes in call order, and writes
-        that are queued together share one fsync. If a commit arrived meanwhile, the journal refuses the write that no longer
-        fits, and those that follow it."""
+        that are queued together share one fsync. If a commit arrived in the meantime, the journal refuses the write whose base
+        is now out of date, and all writes after it."""
         store = self._storage.store
         writes = []
         for step in proved:
@@ -194,7 +194,7 @@ class JournalWriter:
         self._host.feed(Written(op, WriteVerdict.REFUSED, self._host.voter.record))
 
     def _written_later(self, position: Position, writing: Writing) -> None:
-        """Set the replica aside if a queued commit failed, since memory is then ahead (J2). A failed journal ends all votes."""
+        """Set the replica aside if a queued commit failed, as memory is then ahead (J2). A failed journal stops all voting."""
         self.pending -= 1
         if problem := unwritten(writing):
             log.error("journal refused a write", repository=self._host.repository, op="CommitOp", error=problem)

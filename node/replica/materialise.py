@@ -1,7 +1,7 @@
 """Rewrites one repository's objects, refs and HEAD on disk to match the journal (V6). This is used for replay, after a failed
 sync, and after a snapshot. It needs no history, because the register lists the packs (K1).
 
-The store writes new files even if they already exist, because bytes that can be read back are not necessarily on the disk.
+The store writes new files even if the files already exist, because data that can be read back is not necessarily durable.
 """
 
 from collections.abc import Sequence
@@ -22,13 +22,13 @@ class ObjectsMissing(Exception):
 
 
 async def write_register(journal: Journal, store: ObjectStore, register: Register, since: int) -> None:
-    """Write the packs that came after version ``since``, and the refs of ``register``. The caller runs ``store.sync``.
+    """Write the packs that were added after version ``since``, and the refs of ``register``. The caller runs ``store.sync``.
 
-    After a deletion since then, the folder may still be the deleted repository's, so all unlisted packs are removed.
+    If the repository was deleted after ``since``, the folder may still hold its old packs, so all unlisted packs are removed.
 
     Raises:
         ObjectsMissing: neither packs nor refs were written.
-        StorageError: if the journal or the disk refuses.
+        StorageError: the journal or the disk has failed the request.
     """
     if since < register.deleted_at_version:
         await store.clear(register)

@@ -46,7 +46,7 @@ class _PeerRequest:
     number: str
     message: Claim | Prepare | Abort
     disk_s: float = 0.0
-    """How long the journal took to write its acceptance."""
+    """How long the journal took to write the acceptance of this request."""
 
 
 class Messaging:
@@ -105,7 +105,7 @@ class Messaging:
         self._prepare = (None, None)
 
     def _repeats(self, to: NodeId, message: Claim | Prepare | Abort) -> bool:
-        """Whether this is the same request as the last one of its kind to this peer, sent again for lack of an answer."""
+        """Whether this request is a resend of the last request of its kind to this peer, which went unanswered."""
         again = self._last_sent.get((to, type(message))) == message.ballot
         self._last_sent[to, type(message)] = message.ballot
         return again
@@ -128,7 +128,7 @@ class Messaging:
         self._post(request, message)
 
     def with_epochs(self, promise: Promise, peers: tuple[NodeId, ...]) -> Promise:
-        """Add the voters' epochs to a promise: only this node may know that another voter's disk was rolled back (R4)."""
+        """Add the voters' epochs to a promise: this node may be the only one that knows of another voter's rollback (R4)."""
         if self._storage.journal.levels.current.active == LOWEST:
             return promise
         return replace(
@@ -145,7 +145,7 @@ class Messaging:
         """Add this node's timings to a vote, and sign it if it is a yes."""
         signature = self._env.signer.sign(vote.statement.encode()) if vote.kind is VoteKind.YES else b""
         held_s = self._env.clock.now() - self._peers.outbox.arrived_at(request.sender, request.number)
-        disk_s = request.disk_s if request.disk_s < held_s else held_s  # a repeated prepare came during the write
+        disk_s = request.disk_s if request.disk_s < held_s else held_s  # a duplicate prepare arrived during the write
         return replace(vote, signature=signature, held_ms=round(held_s * 1000, 3), disk_ms=round(disk_s * 1000, 3))
 
     def refuse_all(self, reason: str) -> None:
@@ -153,13 +153,13 @@ class Messaging:
             self._post(number, refused(request.message, reason))
 
     async def _reply_promise(self, request: int, message: Promise, change: Change) -> None:
-        """Send a promise with the accepted change's small packs, and with whether this node has all its objects (V1)."""
+        """Send a promise. It includes the accepted change's small packs, and says whether all its objects are here (V1)."""
         try:
             packs = await self._packs.small(change)
             missing = [pack for pack in await self._storage.store.missing(change) if pack.sha256 not in packs]
         except NodeError as error:
             log.error("objects of an accepted change unreadable", repository=self._repository, error=str(error))
-            self._post(request, message)  # the promise holds; another node may have the objects
+            self._post(request, message)  # the promise is still valid; another node may have the objects
             return
         along = () if change.requests[0].parent else tuple(packs.values())
         self._post(request, replace(message, staged=not missing, packs=along))

@@ -1,6 +1,6 @@
 """The basic parts of a node, in four groups. ``runtime.py`` builds them first.
 
-A class or function takes a group if it needs several of its parts, and otherwise the one part.
+A class or function takes a whole group if it needs several of its parts. Otherwise it takes just the part that it needs.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from node.replica.transfer.moves import Transfers
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """What the process is given: settings, time, randomness, keys, and the faults that a test injects."""
+    """The process's inputs: settings, time, randomness, keys, and the faults that a test injects."""
 
     config: Config
     clock: Clock

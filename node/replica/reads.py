@@ -1,17 +1,17 @@
 """Linearizable, bounded and local reads, which every node serves.
 
-A linearizable read queries a majority, then waits until this node has applied the version that they know (R5). The query
-(``peers/majority.py``) is sent after the read arrived, even if several reads share it (M7). If the highest accepted record has
-a change, the read waits for its commit. Meanwhile it repeats the query, because the change may end as "no change"; a later
-query is equally valid. The voters settle a lasting doubt themselves (R1).
+A linearizable read queries a majority, then waits until this node has applied the highest version they report (R5). The query
+(``peers/majority.py``) is sent after the read arrived, even if several reads share it (M7). If the highest accepted record
+contains a change, the read waits for its commit. Meanwhile it repeats the query, because the change may end as "no change"; a
+later query is equally valid. If the doubt persists, the voters settle it themselves (R1).
 
 A bounded read serves the applied value, if a linearizable read confirmed the copy recently enough
 (``protocol/reads/staleness.py``).
 
-A local read serves the applied value at once. If the client names a version that it has already seen, any read waits a
-limited time for it, unless a majority does not know that version: every majority knows all acknowledged versions.
+A local read serves the applied value at once. If the client names a version that it has already seen, any read waits a limited
+time for it. The wait ends if a majority does not know that version, as every majority knows all acknowledged versions.
 
-A replica that is set aside serves no reads: its data may be wrong, not only old.
+A replica that is set aside serves no reads, because its data may be wrong rather than merely stale.
 """
 
 import asyncio
@@ -29,14 +29,14 @@ from node.replica.parts import ClusterView, Environment
 
 PAUSE_S = 0.05
 PAUSE_S_MAX = 0.5
-"""The pause between two queries of a read that cannot be served yet doubles up to this. For a read that has waited long, it is
-an eighth of the time waited. One read thus sends about 13 queries in 5 seconds, and 35 in a minute."""
+"""While a read cannot be served, the pause between its queries doubles up to this limit. After a long wait, the pause is an
+eighth of the time waited so far. One read thus sends about 13 queries in 5 seconds, and 35 in a minute."""
 
 BUDGET_PAUSE_S = 2.0
-"""The pause while the retry budget is spent."""
+"""The pause while the retry budget is exhausted."""
 
 CATCH_UP_S = 60.0
-"""How long a read replica may download what a read needs. Forwarding the read would send the same bytes over the same link."""
+"""How long a read replica may spend downloading for a read. Forwarding the read would send the same bytes over the link."""
 
 
 class Reader:
@@ -50,10 +50,10 @@ class Reader:
         self._clock = env.clock
         self._timeout_s = env.config.read_timeout_s
         self._doubt_s = env.config.prepare_timeout_s
-        """How long a change in doubt is left to its coordinator."""
+        """How long a read waits for the coordinator to resolve a change in doubt."""
 
     async def linearizable(self, replica: ReplicaHost, at_least: int = 0) -> Register:
-        """The applied value, with every change acknowledged before this call, and at version ``at_least`` or later.
+        """Return the applied value, once it includes all changes acknowledged before this call and version ``at_least``.
 
         Raises:
             ReadUnavailable: no majority answered, the version cannot be reached in time, or this replica is set aside.
@@ -77,10 +77,10 @@ class Reader:
         return replica.confirmation.within(max_age_s, self._clock.instant())
 
     async def local(self, replica: ReplicaHost, at_least: int = 0) -> Register:
-        """The applied value. Peers are asked only if it is older than ``at_least``.
+        """Return the applied value. Peers are queried only if that value is older than ``at_least``.
 
         Raises:
-            ReadUnavailable: this replica is set aside, or its disk lacks objects of changes committed before the start.
+            ReadUnavailable: this replica is set aside, or its disk lacks objects of changes committed before startup.
             VersionNotReached: ``at_least`` was not applied in time, or a majority does not know it.
         """
         refuse_if_set_aside(replica)
@@ -140,7 +140,7 @@ class _Read:
             raise changed
 
     def _beyond(self, wall: Barrier) -> bool:
-        """Whether the wanted version cannot exist. A change in doubt may be a handover, which others have continued (P4)."""
+        """Whether the wanted version cannot exist. If the change in doubt is a handover, the new voters may be ahead (P4)."""
         return wall.applied < self._at_least and not (wall.doubtful and self._reader._nodes.listed)
 
     def _unknown(self, wall: Barrier) -> VersionNotReached:
@@ -170,7 +170,7 @@ class _Linearizable(_Read):
             except VotersChanged as changed:
                 await self._follow(changed)
                 continue
-            refuse_if_set_aside(replica)  # it may have been closed meanwhile: this node rejoins
+            refuse_if_set_aside(replica)  # it may have been closed meanwhile, if this node is rejoining
             wall = barrier(answers.values())
             if self._beyond(wall):
                 raise self._unknown(wall)
@@ -184,7 +184,7 @@ class _Linearizable(_Read):
                 replica.settle(wall.applied - 1)
             if await self._applied(wall.applied, ask_again=wall.doubtful):
                 refuse_if_set_aside(replica)
-                # If the change was a handover, query the new voters, which may have acknowledged more since (P4).
+                # If the change was a handover, query the new voters, which may have acknowledged later changes (P4).
                 if replica.applied >= self._at_least and wall.holds(asked, replica.applied_register.voters):
                     return replica.applied_register
             if not self._left_s:
@@ -226,7 +226,7 @@ class _LocalRead(_Read):
 
 
 def refuse_if_set_aside(replica: ReplicaHost) -> None:
-    """Raise ``ReadUnavailable`` if this replica's data may be wrong, or if this node has none."""
+    """Raise ``ReadUnavailable`` if this replica's data may be wrong, or if this node has no copy."""
     if replica.voter.abstains and not replica.has_copy and replica.repository != REGISTER.key:
         raise NotAVoter(replica.voters)
     if replica.aside:

@@ -22,13 +22,13 @@ from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.replay import replay
 
 REPLICAS_MAX = 1024
-"""How many replicas are kept in memory, at 10 KB each plus refs. Beyond it, idle ones are dropped; the journal has them all."""
+"""How many replicas are kept in memory, at 10 KB each plus refs. Surplus idle ones are dropped, and reloaded on demand."""
 
 log = structlog.get_logger()
 
 
 class Registry:
-    """The replicas in memory, by their register's key."""
+    """The replicas in memory, keyed by repository ID."""
 
     def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity) -> None:
         self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
@@ -44,13 +44,13 @@ class Registry:
         """Replicas loaded at version 0 before the repository list was complete. Their first voters may still change (N2)."""
 
     async def get(self, repository: RepoId) -> ReplicaHost:
-        """Return the repository's replica, loading it if needed. Concurrent callers get one object. Loading copies nothing.
+        """Return the repository's replica, loading it if needed. Concurrent callers share one object. Loading copies no data.
 
         Raises:
-            RepositoryAbsent: the list of repositories is complete, and lacks it.
-            NotAMember: this node serves no repository now.
-            StorageError: it cannot be loaded.
-            BadRepositoryName: older programs would refuse any message or row with this name (U2).
+            RepositoryAbsent: the list of repositories is complete, and does not include this one.
+            NotAMember: this node is not serving any repositories now.
+            StorageError: the replica cannot be loaded.
+            BadRepositoryName: older releases would refuse any message or row with this name (U2).
         """
         self.check()
         if (known := self.at_hand(repository)) is not None:
@@ -79,7 +79,7 @@ class Registry:
 
     @property
     def doubt_s(self) -> float:
-        """The age of the oldest change in doubt. A replica that has one stays in memory."""
+        """The age of the oldest change in doubt. A replica with a change in doubt stays in memory."""
         now = self._env.clock.now()
         return now - min((replica.accepted_at for replica in self._replicas.values() if replica.in_doubt), default=now)
 
@@ -106,7 +106,7 @@ class Registry:
                     self._activity.alarms.record(repository, str(aside))
 
     async def _load_doubts(self) -> None:
-        """Load repositories with changes in doubt or missing objects: once in memory, they settle and download them."""
+        """Load the replicas with changes in doubt or missing objects, so that they settle the doubts and fetch the objects."""
         await self._journal.flush()
         unsynced = [repository for repository, _ in await self._journal.unsynced()]
         for repository in dict.fromkeys((*await self._journal.in_doubt(), *unsynced)):
@@ -117,7 +117,7 @@ class Registry:
                 log.warning("not loaded at startup", repository=repository, error=str(error), exc_info=ours)
 
     async def leave(self, reason: str) -> None:
-        """Close every replica, because the node is rejoining (R4). Waiting clients get ``unknown``."""
+        """Close every replica, because the node is rejoining (R4). Waiting clients receive the outcome ``unknown``."""
         self._drops += 1
         replicas = list(self._replicas.values())
         self._replicas.clear()
@@ -138,7 +138,7 @@ class Registry:
         miss what that write commits.
 
         Raises:
-            NotAMember, StorageError: as ``get``.
+            NotAMember, StorageError: as for ``get``.
         """
         work = self._reload_state(repository, self._replicas.pop(repository, None), self._loading.get(repository), reason)
         return await asyncio.shield(self._load_by(repository, work))
@@ -167,7 +167,7 @@ class Registry:
         for replica in list(self._replicas.values()):
             try:
                 replica.suspect(nodes)
-            except Exception:  # a broken replica must not keep the event from the others
+            except Exception:  # one broken replica must not stop the others from getting the event
                 log.exception("machine failed", repository=replica.repository, told="Suspected")
 
     def enrolled(self, node: NodeId, incarnation: int) -> None:
@@ -180,7 +180,7 @@ class Registry:
         for loading in list(self._loading.values()):
             loading.cancel()
         await asyncio.gather(*self._loading.values(), *self._closing, return_exceptions=True)
-        await asyncio.gather(*(replica.write_out() for replica in self._replicas.values() if replica.busy))  # for stock git
+        await asyncio.gather(*(replica.write_out() for replica in self._replicas.values() if replica.busy))  # for plain git
         for replica in list(self._replicas.values()):
             await replica.close()
 
@@ -224,7 +224,7 @@ class Registry:
         return replica
 
     async def _without_copy(self, loaded: Loaded) -> Loaded:
-        """Take the first voters from the list (N2). After a departure, delete the folder here, so a crash only delays that."""
+        """Read the first voters from the list (N2). A dropped copy's folder is deleted here, so a crash only delays that."""
         repository, catalog, store = loaded.register.repository, self._cluster.catalog, self._storage.store
         if loaded.departure:
             for name in await store.cleanup.namesakes(repository):

@@ -1,18 +1,18 @@
 """Replay at startup: removes unused files, then durably brings the disk in line with the journal (V6).
 
-The journal is the truth; the refs on disk are its materialised view. Changes that were applied but not synced when the process
-ended are written again. So are torn packs of a change in doubt (F4). The code is the same after a SIGKILL and
+The journal is the source of truth, and the refs on disk are its materialised view. Changes that were applied but not synced
+when the process ended are written again, as are torn packs of a change in doubt (F4). The same code runs after a SIGKILL and
 after a power cut.
 
-Only repositories that are unsynced or in doubt were being written, so startup examines no others; the scrub does that
-(``maintenance/repair/leftovers.py``). The exception is a node that has lost its journal, which examines every folder.
+Only repositories that are unsynced or in doubt can have had writes in progress, so startup examines only those. The scrub
+examines the rest (``maintenance/repair/leftovers.py``). However, a node that has lost its journal examines every folder.
 
 A change whose objects are nowhere on this disk does not prevent startup. A node that crashed while it fetched history from
 before a deletion has such changes, and does not need their objects. The repository stays unapplied, and serves no linearizable
 read, until its packs are downloaded, or until the node learns of a deletion that makes them unnecessary (``applier.py``).
 
-Nor does a damaged row of the journal, or a folder where a file should be. The scrub repairs damage once the node has started.
-Until then that repository is set aside, durably, and nothing that may belong to it is swept.
+A damaged journal row, or a folder in place of a file, does not prevent startup either. The scrub repairs the damage once the
+node has started. Until then the repository is durably set aside, and no file that may belong to it is removed.
 """
 
 from collections import Counter
@@ -41,7 +41,7 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
     lost = journal.epochs.member_record.state is MemberState.REJOINING and not journal.epochs.unrestored
     swept = await _sweep_all(config, journal, store) if lost else Counter[str]()
     for repository in dict.fromkeys((*dict(unsynced), *in_doubt)):
-        with suppress(JournalDamaged, WrongKind, PermissionDenied):  # these recur below, and are reported there
+        with suppress(JournalDamaged, WrongKind, PermissionDenied):  # these errors recur below, and are reported there
             swept.update(await _sweep_one(store, await journal.load(repository, config.voters)))
     swept.update(await store.cleanup.remove_leftovers(await _packs_in_use(journal)))
     for repository, synced in unsynced:
@@ -54,7 +54,7 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
 
 
 def orphaned(name: str, register: Register) -> bool:
-    """Whether the folder ``name`` is unused, because its repository was never created, is deleted, or has a different case."""
+    """Whether the folder ``name`` is unused: its repository was never created, is deleted, or differs in letter case."""
     return not register.exists or register.name != name
 
 
@@ -78,7 +78,7 @@ async def _aside_if_damaged(journal: Journal, repository: RepoId) -> AsyncIterat
 
 
 async def _rewrite_early_packs(config: Config, journal: Journal, store: ObjectStore, repository: RepoId) -> None:
-    """Rewrite torn packs of the change in doubt. If it was decided, they may have been written for git but not synced (F4)."""
+    """Rewrite torn packs of the change in doubt. If it was decided, its packs may have been written out but not synced (F4)."""
     loaded = await journal.load(repository, config.voters)
     if (change := loaded.record.in_doubt) is not None and loaded.register.exists:
         small = [(pack, inline) for pack in change.packs if (inline := await journal.inline_pack(pack)) is not None]
@@ -87,7 +87,7 @@ async def _rewrite_early_packs(config: Config, journal: Journal, store: ObjectSt
 
 async def set_aside(journal: Journal, repository: RepoId, error: Exception | str) -> None:
     """Set the repository aside, for the scrub to repair."""
-    with suppress(JournalDamaged):  # then loading its row reports the damage
+    with suppress(JournalDamaged):  # in that case, loading the row reports the damage
         await journal.set_aside(repository, SetAside(Cause.DAMAGED, str(error)))
 
 
@@ -105,7 +105,8 @@ async def _sweep_one(store: ObjectStore, loaded: Loaded) -> Counter[str]:
 
 
 async def _sweep_all(config: Config, journal: Journal, store: ObjectStore) -> Counter[str]:
-    """Tidy all folders after a journal loss. Keep unknown ones aside: if a loss is accepted, they may be the last copy (R4)."""
+    """Tidy all folders after a journal loss. Unknown folders are moved aside, because they may be the last copy if the loss is
+    accepted (R4)."""
     swept = Counter[str]()
     async with aclosing(store.cleanup.folders()) as names:
         async for name in names:
@@ -132,7 +133,7 @@ async def _packs_in_use(journal: Journal) -> set[str] | None:
 
 
 async def replay_one(config: Config, journal: Journal, store: ObjectStore, repository: RepoId, synced: int) -> bool:
-    """Write what was committed after version ``synced`` to disk, durably. False if objects are missing."""
+    """Durably write everything committed after version ``synced`` to disk. Return False if objects are missing."""
     register = (await journal.load(repository, config.voters)).register
     if register.exists and store.obsolete_packs is not None:
         await store.obsolete_packs.drop_torn(register.name, register.packs)

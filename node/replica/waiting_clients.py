@@ -1,7 +1,7 @@
 """The clients that wait at this node for the outcome of a request to one repository.
 
-``protocol/consensus/clients.py`` decides each client's outcome, and this module delivers it. A client that gets "committed" can
-read its change on this node, unless the disk is slow.
+``protocol/consensus/clients.py`` decides each client's outcome, and this module delivers it. A client whose change is committed
+can immediately read it on this node, unless the disk is slow.
 """
 
 import asyncio
@@ -66,7 +66,7 @@ class WaitingClients:
             self._tasks.spawn(self._transactions.end_again(txn, outcome))
 
     async def give_up(self, reason: str, voters: VoterSet) -> None:
-        """Answer the current waiters with ``unknown`` once their deadlines have passed. The machine may have lost them."""
+        """Answer the current waiters with ``unknown`` after their deadlines, as the machine may have lost track of them."""
         txns, config = list(self._waiting), self._config
         await asyncio.sleep(config.prepare_timeout_s + config.abort_timeout_s)
         for txn in txns:
@@ -81,8 +81,8 @@ class WaitingClients:
                 answer.set_result(outcome)
 
     def _with_base(self, submitted: TxnId, outcome: Outcome) -> Outcome:
-        """Add the last try's ID and base, from which any node can determine the outcome (``settling.py``). A request is never
-        proposed after an ``unknown``, so one that was never proposed is in no change, and any base shows that."""
+        """Add the last try's ID and base, from which any node can determine the outcome (``settling.py``). No request is
+        proposed after an ``unknown`` outcome. If it was never proposed, no change contains it, and any base proves that."""
         if (last_try := self._transactions.last_try(submitted)) is None:
             return outcome
         (txn, version), applied = last_try, self._applier.register

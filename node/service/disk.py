@@ -5,7 +5,7 @@ failed   A write or fsync of the journal, or an fsync of a file that it names, r
          restarted and replayed. Until then it refuses promises, votes and writes. A journal that has vanished is not such a
          failure: the node starts over by itself (``membership/membership.py``).
 short    Less than ``free_bytes_min`` is free. The node refuses pushes, and votes no on changes that need space. It still serves
-         reads, and fetches what the others commit as long as that fits. This state ends by itself when there is space.
+         reads, and fetches the other nodes' commits as long as they fit. This state ends by itself when space is freed.
 """
 
 from node.access.records import REGISTER
@@ -48,7 +48,7 @@ class Disk:
         return self.failed or self.short
 
     def refuses(self, repository: RepoId, kind: ChangeKind) -> str:
-        """Return why such a change is refused, or "". A disk that is short of space still takes a label, a deletion (which
+        """Return why such a change is refused, or "". A disk that is short of space still accepts a label, a deletion (which
         frees space), and a change of access rights, since locking a user out must always work."""
         return self.failed or (
             "" if kind in (ChangeKind.DELETE, ChangeKind.LABEL) or repository == REGISTER.key else self.short

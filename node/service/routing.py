@@ -23,13 +23,13 @@ from node.replica.transfer.moves import Transfers
 from node.service.disk import Disk
 
 TRIES = 3
-"""How many voters are offered one request, before and again after the repository is located anew."""
+"""How many voters are tried for one request. The same number is tried again after the repository has been located anew."""
 WATCH_S = 0.25
 FRESH_BEATS = 1.5
 """A peer that has answered within this many heartbeat intervals is assumed to be reachable without a query."""
 
 SIGNATURE_S = 600
-"""How long a signature is valid. It is as tolerant of clocks as an operator's secret."""
+"""How long a signature is valid. It tolerates as much clock skew as an operator's secret does."""
 USED_MAX = 32_768
 _FORM = Form("forwarded", 4)
 
@@ -83,7 +83,7 @@ class NodeRouting:
             del pins[repository]
 
     async def _serves(self, repository: RepoId, read: bool) -> bool:
-        """Whether to serve the request here. Also true if no other node would know better; the handler then refuses it."""
+        """Whether to serve the request here. Also true if forwarding would not help; the handler then refuses the request."""
         request = current()
         forwarded, listing = request is not None and request.via is not None, self._cluster.catalog.get(repository)
         if (
@@ -110,7 +110,7 @@ class NodeRouting:
         return not self._cluster.peers.silent.issuperset(replica.voters.others(self._env.config.me))
 
     async def cut_off(self, repository: RepoId, *, write: bool) -> bool:
-        """Whether too few voters are reachable. Heartbeats take seconds to show a cut, so quiet voters are queried."""
+        """Whether too few voters are reachable. Heartbeats take seconds to reveal a partition, so quiet voters are queried."""
         if not self._cluster.catalog.source.known:
             return True
         try:
@@ -152,9 +152,9 @@ class NodeRouting:
         return self._locator.first(repository, replica.voters.nodes) != self._env.config.me
 
     async def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
-        """Yields the nodes to try, best first: voters, and for a read also read replicas. Taking the next one means that the
-        last one failed. All nodes send a repository's writes to the same voter, to avoid competing claims. Raises
-        ``ReadUnavailable``."""
+        """Yields the nodes to try, best first: the voters, and for a read also the read replicas. Requesting the next node
+        means that the previous one failed. All nodes send a repository's writes to the same voter, to avoid competing claims.
+        Raises ``ReadUnavailable``."""
         locator, tried = self._locator, set[NodeId]()
         for node in () if write else self._nearby_read_replicas(repository)[:TRIES]:
             tried.add(node)
@@ -204,14 +204,14 @@ class NodeRouting:
         return self._cluster.nodes.records[node].url
 
     def sign(self, to: NodeId, content: bytes) -> tuple[str, TxnId]:
-        """A signature that ``to`` accepts once, and the new transaction ID that it names."""
+        """Returns a signature that ``to`` accepts only once, and the new transaction ID that the signature covers."""
         txn = self._env.entropy.txn_id()
         me, cluster = self._env.config.me, self._env.config.cluster
         words = (me, to, txn, sha256(content).hexdigest())
         return _FORM.seal(words, cluster, me, self._now_s + SIGNATURE_S, self._env.signer.sign), txn
 
     def verify(self, signature: str, content: bytes) -> tuple[NodeId, TxnId] | None:
-        """Returns the signer and the transaction ID, or ``None`` if it is forged, expired, used, or meant for another node."""
+        """Returns the signer and the transaction ID, or ``None`` for a forged, expired, reused or misdirected signature."""
         config = self._env.config
         match _FORM.open(signature, config.cluster, self._now_s, self._env.signer.verify):
             case [sender, config.me, txn, digest] if digest == sha256(content).hexdigest() and txn not in self._used:
@@ -226,21 +226,21 @@ class NodeRouting:
 
 @dataclass(slots=True)
 class RoutedRequest:
-    """The routing state of one client request. Within ``with``, it is the ``current`` one."""
+    """The routing state of one client request. Inside its ``with`` block, ``current`` returns it."""
 
     routing: NodeRouting
     via: NodeId | None = None
-    """The node that forwarded it."""
+    """The node that forwarded the request."""
     failure: Exception | None = None
     """Why forwarding failed. The handler is run again and gets this error, which it reports in its own format."""
     repository: RepoId | None = None
-    """The repository for which it was forwarded. The forwarding node chooses between home and an outpost."""
+    """The repository that the request was forwarded for. The forwarding node chooses between the home and an outpost."""
     consistency: str = ""
     """The default consistency of the forwarding node, which is the node that the client chose."""
     outpost: str = ""
-    """The region of the outpost that serves it."""
+    """The region of the outpost that serves the request."""
     pinned: set[tuple[RepoId, bool]] = field(default_factory=set)
-    """The pinned repositories, each with whether it was pinned only for a read."""
+    """The pinned repositories, each with a flag that says whether it was pinned only for a read."""
     ended: bool = False
     """Whether the request is over. Tasks and connections inherit context variables, and may outlive it."""
 
@@ -276,7 +276,7 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
 
 
 def require_first(repository: RepoId) -> None:
-    """Raises ``Elsewhere`` unless this is the first live voter, for work that one does for all. Follows ``require_local``."""
+    """Raises ``Elsewhere`` unless this is the first live voter, for work that only one does. Call ``require_local`` first."""
     request = current()
     if request is not None and request.via is None and request.failure is None and request.routing.defers(repository):
         raise Elsewhere(repository)

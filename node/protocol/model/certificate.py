@@ -1,8 +1,8 @@
 """Statements that nodes sign, and the commit certificate made of them (docs/rules.md, "Signatures").
 
-A certificate is a quorum of yes-change signatures at one ballot plus the ballot owner's ``decision`` on the same tuple. Votes
-alone prove only that those nodes stored the change: an aborted change can have a full set of them. This module builds
-statements and checks certificates; a port signs and verifies (``ports.Signer``).
+A certificate consists of a quorum of yes-change signatures at one ballot, plus the ballot owner's signed ``decision`` on the
+same tuple. Votes alone prove only that those nodes stored the change: even an aborted change can have a full set of votes. This
+module builds statements and checks certificates; ``ports.Signer`` signs and verifies.
 """
 
 from collections.abc import Callable
@@ -26,7 +26,7 @@ class StatementKind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """One signed statement. ``position`` is where the change leads, or the base for "no change"."""
+    """One signed statement. ``position`` is the position after the change, or the base for "no change"."""
 
     kind: StatementKind
     repository: RepoId
@@ -54,7 +54,7 @@ class Statement:
 
 @dataclass(frozen=True, slots=True)
 class SignedVote:
-    """A voter's yes-change signature; the rest of its statement is the certificate's."""
+    """A voter's yes-change signature. The other fields of the signed statement come from the certificate."""
 
     node: NodeId
     incarnation: int

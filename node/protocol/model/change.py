@@ -26,7 +26,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.unset import UNSET, Unset
 
 PACKS_PER_REQUEST_MAX = 2048
-"""The limit is high because a fork names all its packs at once: a subset would lack the objects that it refers to."""
+"""The limit is high because a fork must name all its packs at once: their objects refer to each other."""
 UPDATES_PER_REQUEST_MAX = 25_000
 REQUESTS_PER_CHANGE_MAX = 64
 REPLACED_MAX = 2048
@@ -44,7 +44,7 @@ class ChangeKind(Enum):
     PACK = "pack"
     """Replaces packs with new ones, without moving a ref (K1)."""
     MARK = "mark"
-    """Begins a sweep. Of the packs that are listed now, only reachable objects will be kept (K3)."""
+    """Begins a sweep. From the packs that are listed now, the sweep will keep only the reachable objects (K3)."""
     SWEEP = "sweep"
     """Replaces all marked packs with one that holds the kept objects (K3)."""
     UPLOAD = "upload"
@@ -60,16 +60,16 @@ class ChangeKind(Enum):
 
 
 ADMINISTRATIVE = frozenset({ChangeKind.HANDOVER, ChangeKind.LABEL})
-"""Changes that need level 2. They touch no file, and a deleted repository takes them too."""
+"""Changes that require cluster level 2. They modify no files, and are also allowed on a deleted repository."""
 MAINTENANCE = ADMINISTRATIVE | frozenset({ChangeKind.PACK, ChangeKind.MARK, ChangeKind.SWEEP, ChangeKind.DROP})
-"""Changes that nodes make for themselves. They move no ref."""
+"""Changes that nodes make on their own initiative. They do not move any ref."""
 LFS = frozenset({ChangeKind.UPLOAD, ChangeKind.DROP, ChangeKind.LOCK})
 REPLACING = frozenset({ChangeKind.PACK, ChangeKind.SWEEP})
 
 
 @dataclass(frozen=True, slots=True)
 class RefUpdate:
-    """One ref from ``old`` to ``new``; ``peeled`` is what an annotated tag finally points at, for advertisements."""
+    """Moves one ref from ``old`` to ``new``. ``peeled`` is an annotated tag's final target, which ref advertisements need."""
 
     ref: RefName
     old: Oid
@@ -90,7 +90,7 @@ class RefUpdate:
 
 @dataclass(frozen=True, slots=True)
 class PackRef:
-    """The claim check for one pack and its index: identifies them on whichever node they are downloaded from."""
+    """A reference to one pack and its index (a claim check). It identifies them whichever node they are downloaded from."""
 
     name: str
     """``pack-<sha1>``, as git named it."""
@@ -128,32 +128,32 @@ class Request:
 
     txn: TxnId
     actor: str
-    """The user; ``anonymous`` with open access."""
+    """The user's name, or ``anonymous`` if access is open."""
     node: NodeId
     """The node that received the request."""
     at_ms: int
-    """Time by that node's clock, in milliseconds since 1970. For people; no safety rule uses it."""
+    """The time on that node's clock, in milliseconds since 1970. It is informational: no safety rule uses it."""
     updates: tuple[RefUpdate, ...] = ()
     head: RefName | None = None
-    """The new target of HEAD; ``None`` leaves it unchanged. An update needs no refs to move it."""
+    """The new target of HEAD, or ``None`` to leave it unchanged. A request may move HEAD without updating any ref."""
     packs: tuple[PackRef, ...] = ()
     key: str | None = None
     """The client's ``Idempotency-Key``. It is part of history, so every node can recognise a repeated request."""
     replaces: tuple[str, ...] = ()
     """The names of the packs that a repack or a sweep replaces."""
     marked: int = 0
-    """The value of ``Register.marked`` when its objects were examined (K3)."""
+    """The value of ``Register.marked`` when the request's objects were checked (K3)."""
     keeps_from: int = 0
-    """For a mark, the version from which objects are kept: all that a ref has reached then or later."""
+    """For a mark, the oldest version to preserve. Every object that a ref reached at this version or later is kept."""
     dropped: int = 0
-    """The value of ``Register.dropped`` when its pointers were examined (L5)."""
+    """The value of ``Register.dropped`` when the request's LFS pointers were checked (L5)."""
     lfs: LfsUpdate | None = None
     parent: str = ""
     """The parent repository, set in the changes that create a fork."""
     handover: Handover | Unset = UNSET
     label: Label | Unset = UNSET
     access_version: int | Unset = UNSET
-    """The version of the access records in which ``actor`` names its credential. Set in outpost pushes from level 3 (H6)."""
+    """The version of the access records in which ``actor`` names the credential. Outpost pushes set it from level 3 (H6)."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -202,11 +202,11 @@ class Change(_Remembered):
     kind: ChangeKind
     requests: tuple[Request, ...]
     name: str = ""
-    """``owner/name`` as its creator wrote it; set by a creation only."""
+    """``owner/name`` as the creator spelled it. Only a creation sets it."""
     voters: VoterSet | None = None
-    """The voter set; set by a creation only, kept through deletion and re-creation."""
+    """The voter set. Only a creation sets it, and it survives deletion and re-creation."""
     value: str = ""
-    """``Register.value`` after this change (K6). A coordinator always sets it; a change without one proves no snapshot."""
+    """``Register.value`` after this change (K6). Coordinators always set it. A change without it cannot prove a snapshot."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -269,7 +269,7 @@ class Change(_Remembered):
 
     @property
     def packs(self) -> tuple[PackRef, ...]:
-        """Every pack this change needs, each once, in order."""
+        """The packs that this change needs, in order and without duplicates."""
         try:
             return self._packs
         except AttributeError:

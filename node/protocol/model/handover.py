@@ -13,7 +13,7 @@ from node.protocol.model.quorum import VoterSet
 
 @dataclass(frozen=True, slots=True)
 class Handover:
-    """``old`` decides this change, and ``new`` the following ones."""
+    """The ``old`` voters decide this change, and the ``new`` voters decide all later ones."""
 
     old: VoterSet
     new: VoterSet
@@ -51,15 +51,15 @@ class Readiness:
 
 
 class Abstention(Enum):
-    """Why a replica neither promises, votes, claims nor counts for reads. It still learns history."""
+    """Why a replica does not promise, vote, claim or count toward reads. It still learns history."""
 
     NO_VOTER = "this node is no voter of the repository; a voter can take the write"
     SUPERSEDED = "this node has not caught up with the repository's last handover"
 
 
 def abstention(me: NodeId, voters: VoterSet, departed: int) -> Abstention | None:
-    """Return why this node must abstain, or ``None``. After dropping or losing its record, a node keeps ``departed``, the
-    number of a set in force without it. A new copy passes through earlier sets, whose promises it has forgotten (P7)."""
+    """Return why this node must abstain, or ``None``. ``departed`` is the number of a voter set without this node, saved when
+    it dropped or lost its record. A new copy replays earlier sets, but the node has forgotten its promises to them (P7)."""
     if me not in voters.nodes:
         return Abstention.NO_VOTER
     return Abstention.SUPERSEDED if voters.number < departed else None

@@ -1,7 +1,7 @@
 """Identifiers of the protocol: nodes, registers, changes, ballots, and positions in history.
 
-All are distinct types, never a bare ``str``: ``NewType`` costs nothing at run time and lets mypy refuse an oid where a
-digest is meant. ``names.py`` validates what people type and what arrives from the network.
+Each is a distinct type, never a bare ``str``: ``NewType`` costs nothing at run time, and lets mypy reject an oid where a digest
+is expected. ``names.py`` validates user input and data from the network.
 """
 
 from dataclasses import dataclass
@@ -9,16 +9,16 @@ from hashlib import sha256
 from typing import NewType
 
 NodeId = NewType("NodeId", str)
-"""A configured member of the cluster, for example ``node-1``; bound to one journal and one key."""
+"""A configured member of the cluster, for example ``node-1``. It is bound to one journal and one key."""
 
 RepoId = NewType("RepoId", str)
-"""A repository's permanent ID: its first name in lower case, with a suffix if that was taken."""
+"""A repository's permanent ID: its original name in lower case, plus a suffix if that ID was already in use."""
 
 OwnerId = NewType("OwnerId", str)
 """An account or a group, in lower case: the first half of a ``RepoId``."""
 
 TxnId = NewType("TxnId", str)
-"""One client's request for a change; never reused."""
+"""The ID of one client request for a change. It is never reused."""
 
 Oid = NewType("Oid", str)
 """A Git object name, 40 hexadecimal digits."""
@@ -30,17 +30,17 @@ Digest = NewType("Digest", str)
 """SHA-256, 64 hexadecimal digits."""
 
 ZERO_OID = Oid("0" * 40)
-"""Git's value for "no object": the old value of a ref that is created, and the new value of one that is deleted."""
+"""Git's value for "no object". It is the old value when a ref is created, and the new value when a ref is deleted."""
 
 ROUNDS_PER_SET = 10**12
-"""The rounds of voter set n begin at n times this, so a ballot identifies its set and later sets have higher ballots (P11)."""
+"""Voter set n starts at round ``n * ROUNDS_PER_SET``, so a ballot identifies its set, and later sets have higher ones (P11)."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Ballot:
-    """A Paxos round number. ``(round, node)`` is owned by ``node``; attempt 0 is the claim, 1, 2, … are proposals.
+    """A Paxos round number. ``node`` owns ``(round, node)``. Attempt 0 is the claim, and later attempts are proposals.
 
-    Invariant: one ballot has one value forever; a resend is identical.
+    Invariant: a ballot's value never changes, so a resent message is identical to the original.
     """
 
     round: int
@@ -74,7 +74,7 @@ NO_BALLOT = Ballot(0, NodeId(""), 0)
 class Position:
     """A point in a repository's history: the number of committed changes, and the hash chained over them.
 
-    A base is always such a pair. Two positions with the same version and different digests raise an alarm; neither is newer.
+    A base is always a position. If two have the same version but different digests, neither is newer, and an alarm is raised.
     """
 
     version: int

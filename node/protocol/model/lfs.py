@@ -1,7 +1,7 @@
 """Large files and locks of Git LFS, as parts of a repository's value (L1 to L5).
 
-A *file* is what Git LFS calls an object; its name is the SHA-256 of its bytes. A *pointer* is the small blob that names it in
-git. Like packs, files travel outside the vote.
+A *file* is what Git LFS calls an object; its name is the SHA-256 of its bytes. A *pointer* is the small blob that refers to the
+file in git. Like packs, files are transferred separately from the vote.
 """
 
 import json
@@ -25,7 +25,7 @@ class LargeFile:
     sha256: Digest
     size_bytes: int
     upload: str = ""
-    """The ID of the upload that put the file in the bucket, if it is there. No voter then needs a copy."""
+    """If the file is in the bucket, the ID of the upload that put it there. In that case no voter needs a copy."""
 
     def __post_init__(self) -> None:
         check_digest(self.sha256)

@@ -25,10 +25,10 @@ REFUSED_NAMESPACES = {
     **dict.fromkeys(("pull", "merge-requests", "changes", "for"), "it belongs to another server's code review"),
     **dict.fromkeys(("home", "conflicts"), "it is reserved for gitquorum"),
 }
-"""Maps each refused ``refs/NAME/`` (ignoring case) to the reason. Stored changes are checked too, so it must not grow (U1)."""
+"""Maps each refused ``refs/NAME/`` (ignoring case) to the reason. Never add one, as stored changes are checked too (U1)."""
 
 HIDDEN_PREFIX, CONFLICTS_PREFIX = NODE_PREFIXES = "refs/home/", "refs/conflicts/"
-"""From level 2, nodes write these for outposts (``outpost_refs.py``)."""
+"""From cluster level 2 on, nodes write refs with these prefixes for outposts (``outpost_refs.py``)."""
 
 REF_NAME_LENGTH_MAX = 1024
 _HIDDEN_LENGTH_MAX = REF_NAME_LENGTH_MAX + 16
@@ -38,7 +38,7 @@ RESTORE_KEY_PREFIX = "restore-"
 
 _SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")
-"""An owner cannot begin with a dot: the data directory keeps its own folders beside those of owners."""
+"""An owner's name cannot begin with a dot, because the node keeps its own folders next to the owners' folders."""
 _NODE_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}~?")
 _TXN_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
@@ -67,7 +67,7 @@ class BadIdentifier(NameRefused):
 
 @dataclass(frozen=True, slots=True)
 class RepositoryName:
-    """``owner/name`` as its creator wrote it; ``key`` is the register's id."""
+    """``owner/name`` as the creator spelled it. ``key`` is the register's ID."""
 
     owner: str
     name: str
@@ -111,7 +111,7 @@ def check_owner(text: str) -> OwnerId:
     """Validate the name of an account or a group.
 
     Raises:
-        BadRepositoryName: it cannot be the first half of a register's key.
+        BadRepositoryName: the name is not valid as the first half of a register's key.
     """
     _check_segment("name", text)
     _check_last("name", text)
@@ -236,7 +236,7 @@ def check_node_id(text: str) -> NodeId:
 
 
 def check_token_name(text: str) -> str:
-    """Validate a token name, such as ``laptop`` in ``ada/laptop``. ``laptop~`` is the token that ``laptop`` has replaced."""
+    """Validate a token name, such as ``laptop`` in ``ada/laptop``. After a rotation, the old token is named ``laptop~``."""
     if not _TOKEN_NAME.fullmatch(text):
         raise BadIdentifier("a token's name is 1 to 64 letters, digits, '.', '_' or '-'")
     return text

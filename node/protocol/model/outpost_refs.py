@@ -1,12 +1,12 @@
 """The refs that only nodes write, for outposts. They are refs so that they change atomically with branches, and keep their
 objects through a sweep (K3).
 
-    refs/home/3/heads/main                      at the outpost: the value of refs/heads/main that home last knew
-    refs/home/receipts/1a2b3c4d                 at both ends: what home last took from that outpost
-    refs/conflicts/eu/heads/main/1a2b3c4d5e     at home, and so at every outpost: a value that lost
+    refs/home/3/heads/main                      at the outpost: the last value of refs/heads/main that home knew of
+    refs/home/receipts/1a2b3c4d                 at both ends: what home last accepted from that outpost
+    refs/conflicts/eu/heads/main/1a2b3c4d5e     at home, and so at every outpost: a value that lost a conflict
 
-The number is the depth of the ref. It lets ``a`` and ``a/b`` both have a common value while one replaces the other. Clients
-never see ``refs/home/``.
+The number is the depth of the ref. With it, common values of both ``a`` and ``a/b`` can be stored while one ref replaces the
+other. Clients never see ``refs/home/``.
 """
 
 from bisect import bisect_left
@@ -21,7 +21,7 @@ Policy = Literal["keep-both", "last-writer-wins", "manual"]
 """How a conflict between an outpost and its home is decided."""
 
 RECOVERED_PREFIX = "refs/recovered/"
-"""Clients cannot write conflict refs, so a restore, an import or a mirror push puts its copies of them here."""
+"""Clients cannot write conflict refs, so a restore, an import or a mirror push stores them under this prefix instead."""
 KEPT_PREFIXES = CONFLICTS_PREFIX, RECOVERED_PREFIX
 
 _RECEIPTS = f"{HIDDEN_PREFIX}receipts/"
@@ -42,7 +42,7 @@ def is_receipt(ref: str) -> bool:
 
 
 def subject_of(ref: RefName) -> RefName:
-    """The ref whose common value this is, or else the ref itself."""
+    """If ``ref`` stores another ref's common value, returns that other ref. Otherwise returns ``ref`` itself."""
     return RefName(f"refs/{ref.split('/', 3)[3]}") if ref.startswith(HIDDEN_PREFIX) else ref
 
 
@@ -58,7 +58,7 @@ def conflict_refs(region: str, ref: str, oid: Oid) -> Iterator[RefName]:
 
 
 def conflict_of(name: str) -> tuple[str, RefName | None]:
-    """The region of a conflict ref, and the ref that it is about, if its name tells that."""
+    """Returns the region of a conflict ref, and the ref that was in conflict if the name includes it."""
     region, _, rest = name.removeprefix(CONFLICTS_PREFIX).partition("/")
     ref = rest.rpartition("/")[0]
     return region, None if ref.partition("/")[0] == _UNNAMED else RefName(f"refs/{ref}")
@@ -70,12 +70,12 @@ def recovered_ref(ref: str) -> RefName:
 
 
 def is_kept_ref(ref: str, oid: Oid) -> bool:
-    """Whether this is a conflict ref or a copy of one. Its name ends in its value, unlike a ref that a user has named."""
+    """Whether this is a conflict ref or a copy of one. Unlike a user's ref, it has its object ID at the end of its name."""
     return ref.startswith(KEPT_PREFIXES) and ref.rpartition("/")[2] in (oid[:10], oid)
 
 
 def is_kept(refs: RefTable, region: str, ref: RefName, oid: Oid) -> bool:
-    """Whether this value of a ref has a conflict ref."""
+    """Whether this value of ``ref`` is preserved in a conflict ref."""
     return oid != ZERO_OID and oid_of(refs, conflict_ref(region, ref, oid)) == oid
 
 
@@ -95,5 +95,5 @@ def visible(refs: Iterable[RefName]) -> list[RefName]:
 
 
 def below(names: Sequence[RefName], prefix: str) -> slice:
-    """The part of sorted ``names`` that begins with ``prefix``, which ends in a slash."""
+    """The slice of the sorted ``names`` that begin with ``prefix``. The prefix must end in a slash."""
     return slice(bisect_left(names, prefix), bisect_left(names, prefix[:-1] + "0"))  # "0" follows "/"

@@ -1,7 +1,7 @@
 """How many votes are enough: the voter set, its majority, its blocking set, and the tally of votes against a quorum.
 
-The tally is three-valued: WON as soon as a quorum said yes, LOST as soon as a quorum can no longer be reached, else PENDING.
-Counting ``ceil(N/2) - 1`` peers would be wrong: with 4 or 6 nodes that is not a majority, and two halves could both commit.
+A tally is WON once a quorum has voted yes, LOST once a quorum can no longer be reached, and PENDING until then. Counting
+``ceil(N/2) - 1`` peers would be wrong: with 4 or 6 nodes that is not a majority, and two halves could both commit.
 ``docs/protocol.md`` has the table for N = 1…7, generated from this file.
 """
 
@@ -15,24 +15,24 @@ from node.protocol.unset import Struct
 
 
 class QuorumRefused(ValueError):
-    """A quorum below a majority, or above the number of voters; the message says why."""
+    """The quorum is less than a majority, or more than the number of voters. The message explains which."""
 
 
 class Verdict(Enum):
     """The result of a tally."""
 
     PENDING = "pending"
-    """No quorum of yes votes yet, but it is still possible."""
+    """There is no quorum of yes votes yet, but one is still possible."""
     WON = "won"
-    """A quorum said yes."""
+    """A quorum voted yes."""
     LOST = "lost"
-    """Too many noes (or voters that cannot answer) for a quorum of yes votes."""
+    """So many voters have voted no, or cannot answer, that a quorum of yes votes is impossible."""
 
 
 class VoterSet(Struct, frozen=True, omit_defaults=True):
-    """The voters of one repository, as its creation or last handover names them; down nodes never shrink it.
+    """The voters of one repository, as named by its creation or last handover. A node that is down stays in the set.
 
-    Invariant: sorted, without duplicates, not empty.
+    Invariant: the nodes are sorted and unique, and there is at least one.
     """
 
     nodes: tuple[NodeId, ...]
@@ -54,7 +54,7 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
         return cls(tuple(sorted(set(nodes))))
 
     def successor(self, nodes: Iterable[NodeId], listed: int) -> "VoterSet":
-        """The set that a handover to these nodes names."""
+        """Return the voter set that follows this one after a handover to ``nodes``."""
         return VoterSet(tuple(sorted(set(nodes))), self.number + 1, listed)
 
     def may_follow(self, earlier: "VoterSet") -> bool:
@@ -63,7 +63,7 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
 
     @property
     def first_round(self) -> int:
-        """The round above which all claims for this set lie (P11)."""
+        """All claims for this voter set use a round higher than this one (P11)."""
         return self.number * ROUNDS_PER_SET
 
     def others(self, me: NodeId) -> tuple[NodeId, ...]:
@@ -84,8 +84,8 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
     def quorum(self, rule: str = "majority") -> int:
         """Yes votes that a change needs under ``rule``: ``majority``, ``all`` or a number of voters.
 
-        The setting is validated against all members. A repository may have another number of voters, so a number is kept
-        between their majority and all of them.
+        The setting is validated against the number of members. A repository may have a different number of voters, so a numeric
+        rule is clamped to between a majority of its voters and all of them.
         """
         if rule.isdecimal():
             return min(max(int(rule), self.majority), len(self.nodes))
@@ -116,7 +116,7 @@ def blocking(voters: int) -> int:
 
 
 def quorum(voters: int, rule: str) -> int:
-    """Raises ``QuorumRefused`` if the rule names fewer than a majority or more than all."""
+    """Raises ``QuorumRefused`` if the rule asks for less than a majority, or for more votes than there are voters."""
     least = majority(voters)
     if rule == "majority":
         return least
@@ -141,7 +141,7 @@ def tally(
     no: Collection[NodeId] = (),
     unreachable: Collection[NodeId] = (),
 ) -> Verdict:
-    """Count votes. ``unreachable`` voters that have not voted are not waited for, but never lower ``needed``.
+    """Count votes. The tally does not wait for ``unreachable`` voters, but they never lower ``needed``.
 
     A voter outside the set does not count. A yes counts even if the voter is also in ``no`` or ``unreachable``.
     """

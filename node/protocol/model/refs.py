@@ -1,6 +1,6 @@
-"""A repository's refs, and a draft of them for building or checking a change. Neither reads refs that it does not change.
+"""A repository's refs, and a draft of them for building or checking a change. Both read only the refs that change.
 
-A draft says why an update is not possible (old values, directory/file conflicts), in git's own words.
+A draft reports why an update is impossible (a wrong old value, or a directory/file conflict), in git's own words.
 """
 
 from collections import Counter
@@ -83,17 +83,17 @@ class Draft:
         self._changes[update.ref] = value_of(update)
 
     def refuses_head(self, head: RefName | None) -> str | None:
-        """Return why HEAD cannot point to ``head``, or ``None``. HEAD may name a missing branch only while there are none."""
+        """Return why HEAD cannot point to ``head``, or ``None``. HEAD may name a missing branch only if no branch exists."""
         if head is None or (self._get(head) and head.startswith("refs/heads/")):
             return None
         return f"{head} is not a branch here: push it first"
 
     def point_head(self, head: RefName | None) -> None:
-        """Move HEAD, if the request says so."""
+        """Move HEAD, unless ``head`` is ``None``."""
         self.head = head or self.head
 
     def head_after(self) -> RefName | None:
-        """What HEAD should become if it names no branch while branches exist (a first push of ``master``)."""
+        """Return a new target for HEAD if its branch is missing but others exist, as after a first push of ``master``."""
         if self._get(self.head) or not (self._refs.branches or any(ref.startswith("refs/heads/") for ref in self._changes)):
             return None
         usual = (RefName("refs/heads/main"), RefName("refs/heads/master"))

@@ -1,7 +1,7 @@
 """The register's value (refs, HEAD, packs, large files, locks, "deleted"), and pure functions of it.
 
-``refuses`` says why a change is not possible. ``applied`` is the value after a change. Both depend on the value alone, so all
-voters at one base give the same answer: no voter can refuse a found change for a reason that another does not have.
+``refuses`` returns why a change is impossible, and ``applied`` returns the value after a change. Both depend only on the value,
+so all voters at one base give the same answer. No voter can refuse a found change for a reason that the others do not share.
 """
 
 from collections.abc import Iterable
@@ -49,7 +49,7 @@ class Register:
     head: RefName = DEFAULT_HEAD
     refs: RefTable = field(default_factory=lambda: EMPTY)
     deleted_at_version: int = 0
-    """Version of the last deletion: packs of changes up to it are gone, and not needed."""
+    """The version of the last deletion. The packs of all changes up to that version are gone, and are not needed."""
     packs: Table[str, Listed] = field(default_factory=lambda: NO_PACKS)
     """The packs, by name. They hold every object that is reachable from the refs."""
     marked: int = 0
@@ -85,7 +85,7 @@ class Register:
         return tuple(sorted(name for name, each in self.packs.items() if each.version < self.marked)) if self.marked else ()
 
     def needs(self, since: int) -> Needs:
-        """The packs that came after version ``since``, the oldest first."""
+        """The packs that were added after version ``since``, oldest first."""
         newer = sorted((each for each in self.packs.values() if each.version > since), key=lambda each: each.version)
         return Needs(self.repository, self.position, tuple(each.pack for each in newer))
 
@@ -148,7 +148,7 @@ class Register:
         return replace(self, position=at, files=files, dropped=dropped, locks=locks)
 
     def refuses(self, change: Change) -> str | None:
-        """Why ``change`` cannot follow this value, or ``None``. A voter checks this before its yes (V2)."""
+        """Why ``change`` cannot be applied to this value, or ``None``. A voter checks this before it votes yes (V2)."""
         if change.kind is ChangeKind.CREATE:
             if self.exists:
                 return f"{self.name} exists"

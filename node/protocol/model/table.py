@@ -1,8 +1,8 @@
 """An immutable mapping whose modified copies are cheap, however large it is.
 
-It has two layers: a large dictionary that its copies share, and a small one with the latest changes. It also keeps a sum over
-the hashes of its entries, so that two nodes can compare whole tables at every change (K6). The sum finds damage and bugs. It
-is no defence against a voter that lies.
+It has two layers: a large dictionary that is shared between copies, and a small one with the latest changes. It also keeps a
+sum of the hashes of its entries, so that two nodes can compare whole tables at every change (K6). The sum detects damage and
+bugs, but does not protect against a malicious voter.
 """
 
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
@@ -47,7 +47,7 @@ class Table(Mapping[Key, Value]):
         return twin
 
     def keys_changed_since(self, earlier: Self) -> set[Key]:
-        """Return the keys whose values differ from ``earlier``. This scans all entries only if the layers were merged since."""
+        """Return the keys whose values differ from ``earlier``. This needs a full scan only if the layers have been merged."""
         if self._large is earlier._large:
             ours, theirs = self._small, earlier._small
             keys = {key for key, value in ours.items() if theirs.get(key, self) is not value} | (theirs.keys() - ours.keys())

@@ -1,7 +1,7 @@
-"""Linearizable reads (R5): which version this node must have applied before it serves a read, by a majority's answers.
+"""Linearizable reads (R5): computes from a majority's answers which version this node must apply before it serves a read.
 
-The question is sent after the read's request arrived and is never shared with a later request. No node may infer a decision
-from votes or equal accepted records (C4): the read waits for a change that may be decided, or has it settled.
+The query is sent after the read request arrived, and is never shared with a later request. No node may infer a decision from
+votes or from equal accepted records (C4). If a change may have been decided, the read waits until it is committed or settled.
 """
 
 from collections.abc import Collection, Mapping
@@ -15,15 +15,15 @@ from node.protocol.recovery.incarnations import Incarnations, older
 
 @dataclass(frozen=True, slots=True)
 class Barrier:
-    """Serve the read once version ``applied`` is applied. ``doubtful``: that version may not be committed. After the prepare
-    deadline it must be settled (C3), and may turn out not to exist."""
+    """The read may be served once version ``applied`` is applied. If ``doubtful`` is set, that version might not be committed.
+    It must then be settled after the prepare deadline (C3), and may turn out not to exist."""
 
     applied: int
     doubtful: bool
 
     def holds(self, asked: VoterSet, applied: VoterSet) -> bool:
-        """Whether the read may be served from a value with the voters ``applied``. If the change in doubt was a handover, the
-        new voters may have acknowledged more, so the read must query them (P4)."""
+        """Whether the read may be served from a value whose voter set is ``applied``. If the change in doubt was a handover,
+        the new voters may have acknowledged later changes, so the read must query them (P4)."""
         return not self.doubtful or applied.number == asked.number
 
 
@@ -44,7 +44,7 @@ def fresh(answers: Mapping[NodeId, Status], known: Incarnations) -> dict[NodeId,
 def barrier(answers: Collection[Status]) -> Barrier:
     """``answers`` come from a majority of the voters, including this node unless it is rejoining or set aside."""
     committed = max(answer.committed.version for answer in answers)
-    on_it = (answer for answer in answers if answer.accepted_base.version == committed)  # older ones are settled (P5)
+    on_it = (answer for answer in answers if answer.accepted_base.version == committed)  # older bases are settled (P5)
     top = max(on_it, key=lambda answer: answer.accepted_ballot, default=None)
     if top is not None and top.accepted_change:
         return Barrier(committed + 1, doubtful=True)

@@ -1,7 +1,7 @@
-"""How old a copy may be: the time since a majority last confirmed it (B1 to B5).
+"""Bounds the age of a copy, which is the time since a majority last confirmed it (B1 to B5).
 
-No clock is trusted alone. The age is right as long as one of the two has kept running: a suspended virtual machine may stop the
-first, and a time server may step the second.
+Two clocks are used, and the age is correct as long as either one keeps running. Suspending a virtual machine may stop the boot
+clock, and a time server may step the wall clock.
 """
 
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 
 class Instant(NamedTuple):
-    """One moment by two clocks, in seconds."""
+    """One moment in time, as read from two clocks, in seconds."""
 
     boot_s: float
     """The time since the machine started, including the time that it was suspended."""

@@ -1,1 +1,1 @@
-"""How a node catches up, rejoins after a lost disk, and tells its cluster from another."""
+"""How a node catches up, rejoins after losing its disk, and distinguishes its own cluster from others."""

@@ -1,8 +1,8 @@
 """Catch-up (R2): which changes in a peer's history can be trusted, and which of their objects are needed.
 
-Objects come first, and the digest chain and the certificates are verified before a change is trusted. Only a higher committed
-version is ever taken: "different" is not "newer". ``promised`` and ``accepted`` never change, see ``acceptor.CommitOp``.
-A node that is far behind takes a snapshot (``snapshot.py``), and learns the history before it later, backwards.
+Objects are fetched first. The digest chain and the certificates are verified before a change is trusted. Only a higher
+committed version is ever adopted, never merely a different one. ``promised`` and ``accepted`` never change (see
+``acceptor.CommitOp``). A node that is far behind fetches a snapshot (``snapshot.py``), and backfills the history later.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -17,7 +17,7 @@ from node.protocol.model.register import Register
 
 
 class HistoryRefused(Exception):
-    """A peer's history does not continue this node's, or proves nothing. ``divergent`` means an alarm."""
+    """A peer's history does not continue this node's history, or cannot be verified. ``divergent`` calls for an alarm."""
 
     def __init__(self, reason: str, *, divergent: bool = False) -> None:
         super().__init__(reason)
@@ -39,9 +39,9 @@ def steps(
     flaw: Callable[[Change, Certificate], str | None],
     known_committed: Collection[Position] = (),
 ) -> list[Step]:
-    """The proven prefix of ``page``. The chain proves every change up to a certified one, or up to a position that a verified
-    claim, prepare, vote or status named as committed (``known_committed``). Without these positions, some changes could never
-    be learned: those that one voter knows only by inference (V2), because the certificate was lost with the coordinator.
+    """Return the proven prefix of ``page``. The chain proves all changes up to a certified one, or up to a position that a
+    verified claim, prepare, vote or status reported as committed (``known_committed``). These positions are needed if the
+    certificate was lost with the coordinator, and a voter knows of the commit only by inference (V2).
 
     Raises:
         HistoryRefused: if the chain does not start at ``here``, or a certificate is flawed.

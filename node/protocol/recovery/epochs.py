@@ -1,13 +1,13 @@
 """Journal epochs, which detect lost writes, and a journal's membership state: new, member or rejoining (R4).
 
 A ``JournalEpoch`` describes a journal's progress, so that a peer can compare it with what it has seen before. A journal cannot
-detect by itself that its disk was lost, restored from an old copy or cloned. With every ping, nodes therefore exchange their
-own epochs and those that they have seen of each other. ``behind`` compares them.
+detect by itself that its disk was lost, restored from an old copy or cloned. With every ping, two nodes therefore exchange
+their own epochs, and the newest epoch that each has seen from the other. ``behind`` compares them.
 
 A new journal does not count until its cluster is founded (``founding.py``). If the cluster was founded without this journal,
-the node has lost an earlier one, and rejoins (``rejoin.py``).
+the node must have lost an earlier journal, so it rejoins (``rejoin.py``).
 
-A rolled-back disk is detected only if a reachable node remembers a newer epoch of it.
+A rolled-back disk is detected only if a reachable node remembers a newer epoch from that disk.
 """
 
 from collections.abc import Iterable, Mapping
@@ -57,7 +57,7 @@ class JournalEpoch:
         return ""
 
     def lacks(self, earlier: "JournalEpoch") -> bool:
-        """Whether this start found less in the journal than an earlier start had reported: the disk was rolled back."""
+        """Whether this start found fewer writes in the journal than an earlier start reported, which proves a rollback."""
         same = (earlier.incarnation, earlier.journal) == (self.incarnation, self.journal)
         return same and earlier.boot < self.boot and earlier.writes > self.writes_at_boot
 
@@ -95,7 +95,7 @@ def merge_epochs(known: JournalEpoch | None, heard: JournalEpoch) -> tuple[bool,
 
 
 def together(*epochs: JournalEpoch) -> JournalEpoch:
-    """Merge the epochs that several nodes have seen of one node. Merging goes oldest first, so no contradiction is missed.
+    """Merge the epochs that several nodes have seen from one node. They are merged oldest first, so no contradiction is missed.
 
     Two processes with the same start count are also a contradiction, because no node can tell which one is later.
     """
@@ -111,7 +111,7 @@ def _both(known: JournalEpoch, heard: JournalEpoch) -> JournalEpoch:
 
 
 def outdated(answered: Mapping[NodeId, JournalEpoch], seen: Iterable[tuple[NodeId, JournalEpoch]]) -> frozenset[NodeId]:
-    """Return the nodes whose answers came from an older epoch than other nodes have ``seen`` of them."""
+    """Return the nodes that answered from an epoch older than one that other nodes have already ``seen``."""
     known = {node: [epoch] for node, epoch in answered.items()}
     for node, epoch in seen:
         if node in known:
@@ -136,7 +136,7 @@ class MemberRecord:
 
     state: MemberState
     founders: tuple[str, ...] = ()
-    """The journals that identify its cluster (``founding.py``). The list only grows."""
+    """The journals that identify this journal's cluster (``founding.py``). The list only grows."""
     reason: str = ""
     """Why the node is rejoining."""
     since_ms: int = 0

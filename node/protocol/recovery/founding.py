@@ -19,7 +19,7 @@ Founders = tuple[str, ...]
 
 EMPTIED = "its data directory is empty, but it was a member of cluster"
 RESET = "it was reset, or no longer knows which cluster it belongs to"
-"""The reasons for which a node with a new journal rejoins rather than founds (I3)."""
+"""The reasons why a node with a new journal rejoins instead of founding a cluster (I3)."""
 
 
 def foreign(own: Founders, other: Founders) -> bool:
@@ -62,7 +62,7 @@ class Lost:
 
 @dataclass(frozen=True, slots=True)
 class Undecided:
-    """Other members must answer first."""
+    """More members must answer before the node can decide."""
 
     waits_for: tuple[NodeId, ...]
 
@@ -72,8 +72,8 @@ def founding(
 ) -> Found | Lost | Undecided:
     """Decides whether a new ``journal`` founds a cluster (I2).
 
-    ``own`` identifies the cluster that the journal knows of, if any. ``heard`` has the journals and records of the members that
-    have answered. While ``own`` is empty, the caller must query them all again, and get the same verdict.
+    ``own`` identifies the cluster that the journal knows of, if any. ``heard`` contains the journals and records of the members
+    that have answered. If ``own`` is empty, the caller must confirm the verdict by querying all members a second time.
     """
     members = {
         node: record

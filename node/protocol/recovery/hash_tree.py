@@ -7,8 +7,8 @@ order of updates does not matter. Two trees are compared from the root down, onl
 their roots. Finding one difference takes at most five requests, and so does finding many, since all differing subtrees of a
 level are requested together.
 
-The tree finds where nodes *differ*, never which one is right: only a higher committed version is newer. XOR detects accidents
-only: like the whole protocol, it does not protect from a voter that lies.
+The tree shows where nodes *differ*, never which one is right: only a higher committed version is newer. XOR detects only
+accidental differences. Like the rest of the protocol, it does not protect against a malicious voter.
 
 Reference: Merkle trees for anti-entropy in Dynamo (DeCandia et al., SOSP 2007, 4.7).
 """
@@ -41,7 +41,7 @@ class Leaf:
 
 @dataclass(frozen=True, slots=True)
 class Subtree:
-    """The content below ``prefix``: the leaves of a small subtree or a bucket, or else its 16 children's hashes in order."""
+    """The content below ``prefix``. Small subtrees and buckets list their leaves; others list 16 child hashes in order."""
 
     prefix: str
     leaves: tuple[Leaf, ...] = ()
@@ -50,7 +50,7 @@ class Subtree:
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """A repository on which two trees differ; ``None`` if a tree does not have it."""
+    """A repository on which two trees differ. A position is ``None`` if that tree lacks the repository."""
 
     repository: RepoId
     mine: Position | None
@@ -80,8 +80,6 @@ class Cells(Protocol):
 
 
 class MemoryCells:
-    """Implements ``Cells`` with dictionaries."""
-
     def __init__(self) -> None:
         self._sums: dict[str, Sum] = {}
         self._buckets: dict[str, dict[RepoId, Position]] = {}

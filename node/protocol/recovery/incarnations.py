@@ -1,14 +1,14 @@
-"""The newest known incarnation of each node, and which answers come from an older one (R4).
+"""Tracks the newest known incarnation of each node, and finds answers that come from an older incarnation (R4).
 
-A node that rejoins after losing its journal takes a new incarnation. A majority stores it before the node answers anything.
-Every promise, vote and read answer has its sender's incarnation, and its envelope has the table of incarnations that the sender
-knows. **An answer counts only while neither this node nor the sender of any other answer in the same count knows a newer
-incarnation of its sender.**
-Otherwise a vote from before the loss could be counted after the same node, with an empty journal, told a majority that it has
-no such vote (crash-consistent quorums: Michael et al., "Recovering Shared Objects Without Stable Storage", DISC 2017).
+A node that rejoins after losing its journal takes a new incarnation, which a majority stores before the node answers anything.
+Every promise, vote and read answer carries its sender's incarnation, and its envelope carries the sender's table of
+incarnations. **An answer does not count if this node, or the sender of any other answer in the same tally, knows a newer
+incarnation of its sender.** Otherwise a vote from before the loss could be counted after the same node, with an empty journal,
+had told a majority that it never cast that vote (crash-consistent quorums: Michael et al., "Recovering Shared Objects Without
+Stable Storage", DISC 2017).
 
-A table stays true forever: a stored incarnation was granted to one process only. So any tables can be merged, and counting by
-the merged table leaves out the same answers or more, never fewer.
+A table never becomes wrong, because a stored incarnation was granted to only one process. Any tables can therefore be merged,
+and the merged table excludes at least the answers that each original table excludes.
 """
 
 from collections.abc import Iterable
@@ -33,10 +33,9 @@ def merged(*tables: Incarnations) -> Incarnations:
 
 
 def newest(table: Incarnations, node: NodeId) -> int:
-    """Return the newest incarnation of ``node`` according to ``table``."""
     return dict(table).get(node, FIRST)
 
 
 def older(answered: Iterable[tuple[NodeId, int]], table: Incarnations) -> frozenset[NodeId]:
-    """Nodes that answered in an older incarnation than ``table`` has."""
+    """Return the nodes that answered in an older incarnation than the one in ``table``."""
     return frozenset(node for node, incarnation in answered if incarnation < newest(table, node))

@@ -1,4 +1,4 @@
-"""How a node that lost its journal, or may have, becomes a member again (R4). ``rejoin_states.py`` has the transition table.
+"""How a node whose journal was or may have been lost becomes a member again (R4). ``rejoin_states.py`` has the transitions.
 
 The rejoin mark is durable before this machine is created. While the mark exists, the node answers nothing for any repository:
 it has no ``Voter`` and no ``Coordinator``. The machine therefore recovers at least all of the node's promises and votes.
@@ -20,9 +20,9 @@ The contract with its host (``node/membership/rejoin.py``, or a simulated node):
 After a crash at any point, the mark still exists, and the host creates a new machine with the durable ``tried``. A wiped disk
 loses even that number, but the members remember it.
 
-Only members that stored this attempt's incarnation *before* they answered are asked for records. Their answers count only while
-none of them knows a newer incarnation of another (``incarnations.py``), or has seen a newer epoch of it (``epochs.py``). In
-the latter case that member's disk was rolled back, and it does not know that yet.
+A member is asked for records only if it stored this attempt's incarnation *before* it answered. Its answer does not count if
+another of these members knows a newer incarnation of it (``incarnations.py``), or has seen a newer epoch of it (``epochs.py``).
+A newer epoch means that the member's disk was rolled back, and that the member has not noticed yet.
 """
 
 from collections.abc import Iterable, Mapping
@@ -39,7 +39,7 @@ from node.protocol.recovery.incarnations import FIRST, Incarnations, merged, old
 from node.protocol.recovery.rejoin_states import TRANSITIONS, RejoinStep, RejoinTrigger
 
 ANSWER_S = 3.0
-"""How long one step of an attempt waits for the members after the last new answer."""
+"""How long one step of an attempt waits for further answers after the latest one."""
 RESEND_S = 0.5
 PAUSE_S = 0.2
 PAUSE_S_MAX = 5.0
@@ -53,7 +53,7 @@ TRIES_MAX = 8
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """The mark is durable."""
+    """Starts the machine, once the rejoin mark is durable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,14 +106,14 @@ class Restore:
     committed: Position
     """The highest committed position."""
     holders: tuple[NodeId, ...]
-    """Nodes at that committed position, then those with that accepted record, then the others."""
+    """The nodes at that committed position come first, then the nodes with that accepted record, then all others."""
 
 
 @dataclass(frozen=True, slots=True)
 class Clear:
     incarnation: int
     incarnations: Incarnations
-    """The other nodes' incarnations, as the sources know them. They include those that this node granted before its loss."""
+    """The other nodes' incarnations, as known to the sources, including any that this node granted before its data loss."""
     by_repository: bool = False
     """If set, nothing is restored yet, and the host must first fence each listed repository (``rejoin_repository.py``)."""
 
@@ -135,8 +135,8 @@ class Rejoin:
         spread: float = 0.0,
         sources: frozenset[NodeId] | None = None,
     ) -> None:
-        """``incarnation`` is the journal's current one, and ``tried`` the highest it ever requested. If ``sources`` is set,
-        an operator has decided that these members, however few, have all the data that is left (``--accept-loss``)."""
+        """``incarnation`` is the journal's current incarnation, and ``tried`` the highest it ever requested. If ``sources`` is
+        set, an operator has decided that these members, however few, have all the remaining data (``--accept-loss``)."""
         self.me = me
         self.step = RejoinStep.WAITING
         self.incarnation = 0
@@ -148,9 +148,9 @@ class Rejoin:
         self._sources = sources
         self._epoch = ""
         self._wanted: frozenset[NodeId] = frozenset()
-        """Voters without which some repository has no majority: the next attempt waits for them."""
+        """The voters that some repository needs for a majority. The next attempt waits for them."""
         self._answered: set[NodeId] = set()
-        """Members that have answered (ASKING) or stored the incarnation (ENROLLING). Later, only the latter count."""
+        """The members that have answered (ASKING) or stored the incarnation (ENROLLING). Later steps use the second group."""
         self._pages: dict[NodeId, AcceptorPage] = {}
         self._held: dict[NodeId, dict[RepoId, HeldRecord]] = {}
         self._cursor: dict[NodeId, str] = {}
@@ -235,11 +235,11 @@ class Rejoin:
             self._answered.add(sender)
             self._go_on(now)
         elif self.step is RejoinStep.ENROLLING and message.newest > self.incarnation:
-            # Another process of this node enrolled it, or an earlier attempt did before the disk was wiped.
+            # That incarnation was enrolled by another process of this node, or by an attempt before the disk was wiped.
             self._again(f"{sender} knows incarnation {message.newest} already", now)
 
     def _enough(self) -> bool:
-        """Whether a majority of the members has answered, not counting this node. With chosen sources, all others must."""
+        """Whether a majority of the members has answered, excluding this node. With ``sources``, all others must answer."""
         if self._sources is not None:
             return self._answered >= set(self._others)
         return len(self._answered) >= self._members.majority and self._answered >= self._wanted
@@ -335,7 +335,7 @@ class Rejoin:
         return combined(repository, held)
 
     def _uncovered(self, restores: Iterable[Restore]) -> frozenset[NodeId]:
-        """Return the voters that are not among the sources, for each repository in which the sources are not a majority."""
+        """For each repository whose sources are not a majority, return the voters that are not among the sources."""
         if self._sources is not None:
             return frozenset()
         sources = set(self._held)
@@ -438,7 +438,7 @@ def combined(repository: RepoId, held: Mapping[NodeId, HeldRecord]) -> Restore:
         default=None,
     )
     promised = max((record.promised for record in held.values()), default=NO_BALLOT)
-    # Only a created register names its voters. For others, each node reports the members that it knows.
+    # A register names its voters only once it is created. Before that, each node reports the members that it knows.
     voters = max(giving.values(), key=lambda record: record.committed.version).voters
     first = [node for node, record in giving.items() if record.committed == committed]
     second = [node for node, record in held.items() if record.accepted == accepted]

@@ -1,8 +1,8 @@
 """Decides when a node that has lost its journal knows enough about one repository to answer for it again (P14).
 
-The sources are a majority of the voters in force, not counting this node. Each has stored the new incarnation before it
-answered, and has its own record intact (P6). Like a read (P4), the node waits while a handover is in doubt. Every later set is
-therefore decided after the loss, so one restore covers them all.
+The sources are a majority of the current voters, not counting this node. Each source stored the new incarnation before it
+answered, and its own record is intact (P6). Like a read (P4), the node waits while a handover is in doubt. Every later voter
+set is therefore decided after the loss, so a single restore is enough.
 """
 
 from collections.abc import Mapping
@@ -59,14 +59,14 @@ def _missing(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage])
 
 
 def _overtaken(found: Restore) -> bool:
-    """Whether a source knows of a later set (P11) or version, without having its history."""
+    """Whether a source knows of a later voter set (P11) or version, but lacks the history that leads to it."""
     later_version = found.accepted is not None and found.accepted.base.version > found.committed.version
     return later_version or found.promised.set_number > found.voters.number
 
 
 def _taken_over(voters: VoterSet, sources: set[NodeId], held: Mapping[NodeId, HeldRecord]) -> bool:
-    """Whether a majority of these voters has the handover that names them (P8). A replica that is set aside counts, because
-    it may stay set aside, and waiting would not help it."""
+    """Whether a majority of these voters has committed the handover that names them (P8). A replica that is set aside counts
+    too, because it may stay set aside, so waiting for it would not help."""
     having = sum(held[node].voters.number >= voters.number for node in sources if node in held)
     return not voters.number or having >= voters.majority
 

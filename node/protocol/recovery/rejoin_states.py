@@ -15,7 +15,7 @@ class RejoinStep(Enum):
     ASKING = "asking"
     """Asking the others which incarnation of this node they know. A majority must answer, not counting this node (R4.1)."""
     KEEPING = "keeping"
-    """Writing the new incarnation number, so that no later attempt asks for it again."""
+    """Writing the new incarnation number, so that no later attempt requests the same number."""
     ENROLLING = "enrolling"
     """Waiting for a majority to store the new incarnation (R4.1)."""
     LISTING = "listing"

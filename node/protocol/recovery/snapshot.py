@@ -27,7 +27,7 @@ FAR = 256
 REFS_PER_CHANGE = 50
 """Fetching one change costs about as much as copying this many refs."""
 PACKS_MAX = 2048
-"""With more packs than this, history is preferred: it delivers them page by page, while a snapshot must hold them all."""
+"""Above this number of packs, history is preferred, because it delivers them page by page and a snapshot needs all at once."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ class Snapshot:
 
 
 def is_shorter(register: Register, since: int) -> bool:
-    """Whether a snapshot of ``register`` is less work than its history after version ``since``."""
+    """Whether fetching a snapshot of ``register`` is less work than fetching its history after version ``since``."""
     behind = register.position.version - since
     return behind > FAR + _entries(register) // REFS_PER_CHANGE and len(register.packs) <= PACKS_MAX
 

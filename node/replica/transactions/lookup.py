@@ -1,7 +1,7 @@
-"""Finds what this node or any live peer knows of a transaction (``GET /transactions/{id}``, ``tx show``).
+"""Looks up a transaction on this node and on all live peers (``GET /transactions/{id}``, ``tx show``).
 
-Every node has the committed transactions in its history; the node that received the request remembers the others. A transaction
-that this node does not know is unknown, never "aborted" (C6).
+Committed transactions are in every node's history. Other transactions are recorded by the node that received the request. A
+transaction that this node has no record of is reported as unknown, never as "aborted" (C6).
 """
 
 import asyncio
@@ -28,7 +28,7 @@ _FORGOTTEN: Mapping[str, Any] = {
     "outcome": OutcomeKind.UNKNOWN,
     "reason": "its node stopped before it was decided; if it reached a voter it will be settled, otherwise it was never sent",
 }
-"""Overrides for a transaction that was undecided when this node stopped. Another voter may have it, so it is unknown (C6)."""
+"""Overrides for a transaction that was undecided when this node stopped. It is unknown, as another voter may have it (C6)."""
 
 
 async def _any(record: TransactionRecord) -> bool:
@@ -49,10 +49,10 @@ class Records:
         return msgspec.json.encode(record).decode() if record else ""
 
     async def find(self, txn: TxnId, shown: Shown = _any) -> TransactionRecord | None:
-        """Return the most complete record, preferring a certain outcome. The best is that of the node that received the
-        request, with all votes and phases; otherwise the record comes from history.
+        """Return the most complete record, preferring one with a final outcome. The node that received the request has the best
+        record, with all votes and phases. If that record is unavailable, one is built from history.
 
-        A record that ``shown`` hides must take the same steps as a missing one, so ``shown`` must not query other nodes."""
+        Looking up a hidden record must take the same steps as looking up a missing one, so ``shown`` must not query peers."""
         own = await self._own(txn)
         if own is not None and own.phases_ms and certain(own) and await shown(own):
             return own
@@ -63,7 +63,7 @@ class Records:
             return None
         if own is None or certain(own) or not certain(best):
             return best
-        # This node has a record without an outcome, so complete it with the peer's.
+        # This node's record has no outcome, so complete it from the peer's record.
         best = replace(best, phases_ms=best.phases_ms or own.phases_ms, votes=best.votes or own.votes)
         if self._trace.running(first_try(txn)) is None:
             with suppress(StorageError):
@@ -74,7 +74,7 @@ class Records:
         """Whether the transaction came after the deletion at version ``deleted_at``, or is that deletion."""
         if not deleted_at:
             return True
-        if record.position is None:  # it changed nothing, and its refs may be an earlier repository's
+        if record.position is None:  # it changed nothing, and its refs may belong to an earlier repository
             (deletion,) = await self._journal.history(record.repository, deleted_at - 1, 1)
             return record.submitted_at_ms > deletion.committed_at_ms
         return record.position.version >= deleted_at

@@ -1,7 +1,7 @@
 """Records this node's client transactions: outcome, votes, and how long each phase took.
 
-A record is in memory while its transaction runs, and in the journal afterwards. History has every committed transaction on
-every node. These records have the others too, but only on the node that received the request.
+A record is in memory while its transaction runs, and in the journal afterwards. Every node's history contains all committed
+transactions. These records also cover the uncommitted ones, but exist only on the node that received the request.
 """
 
 from collections import deque
@@ -24,7 +24,7 @@ from node.replica.transactions.times import BallotTimes, Stopwatch, with_times
 
 RUNNING_MAX = 100_000
 BALLOTS_MAX = 1024
-"""The number of this node's most recent ballots whose votes are timed."""
+"""Votes are timed for this many of the node's most recent ballots."""
 ANSWERED_MAX = 200
 
 _MAINTENANCE = frozenset(kind.value for kind in MAINTENANCE)
@@ -39,7 +39,7 @@ class _Running:
     times: BallotTimes | None = None
     """The times of the last ballot that included the transaction."""
     last_try: tuple[TxnId, int] | None = None
-    """The transaction's ID in that ballot, and the version of its base."""
+    """The transaction's ID in that ballot, and the ballot's base version."""
     delegated: bool = False
 
 
@@ -54,7 +54,7 @@ class Transactions:
         self.recent_commits: deque[tuple[TxnId, int, Mapping[str, float]]] = deque(maxlen=ANSWERED_MAX)
         """The ID, submission time and phase durations of the latest committed transactions, for the status page."""
         self.refused: deque[tuple[TxnId, RepoId]] = deque(maxlen=ANSWERED_MAX)
-        """The latest transactions with any other outcome."""
+        """The latest transactions that were not committed."""
         self._report = report
         self._journal = journal
         self._clock = clock
@@ -75,14 +75,14 @@ class Transactions:
     # ------------------------------------------------------------ while it runs, in this order
 
     def begin(self, repository: RepoId, kind: ChangeKind, request: Request, watch: Stopwatch | None = None) -> None:
-        """Start recording a client's request that is about to be submitted. ``watch`` has its phases so far."""
+        """Start recording a client's request that is about to be submitted. ``watch`` has timed its phases so far."""
         record = _record(repository, kind, request)
         self._journal.keep_transaction(record)
         if len(self._running) < RUNNING_MAX:
             self._running[request.txn] = _Running(record, watch or Stopwatch("queue", self._clock.now()))
 
     def delegated(self, txn: TxnId) -> None:
-        """Record that a voter takes over the transaction, and will count it in its own metrics (P15)."""
+        """Record that a voter is taking over the transaction. That voter will count it in its own metrics (P15)."""
         if (running := self._running.get(txn)) is not None:
             running.delegated, running.times = True, None
 
@@ -106,8 +106,8 @@ class Transactions:
             times.accepted(op.ballot.node, disk_s, self._clock.now())
 
     def on_reply(self, peer: NodeId, reply: Vote | Refused) -> VoterReport | None:
-        """Record a reply to a prepare, even after the decision or the end of its transactions. Return the peer's report, or
-        ``None`` for a repeated reply or a reply to a claim or an abort."""
+        """Record a reply to a prepare, even if the change is already decided or its transactions have ended. Return the peer's
+        report, or ``None`` for a duplicate reply and for a reply to a claim or an abort."""
         times = self._ballots.get((reply.repository, reply.ballot.round, reply.ballot.attempt))
         if times is None or (report := times.record_reply(peer, reply, self._clock.now())) is None:
             return None
@@ -129,8 +129,8 @@ class Transactions:
                     running.watch.enter("answer", self._clock.now())
 
     def last_try(self, submitted: TxnId) -> tuple[TxnId, int | None] | None:
-        """Return the ID and base version of the last proposal; earlier tries are certainly aborted (C6). The version is
-        ``None`` if it was never proposed. Return ``None`` if the transaction is not running, or is delegated."""
+        """Return the ID and base version of the last proposal; earlier tries are definitely aborted (C6). The version is
+        ``None`` if the request was never proposed. Return ``None`` if the transaction is not running, or is delegated."""
         running = self._running.get(submitted)
         return (running.last_try or (submitted, None)) if running and not running.delegated else None
 
@@ -159,7 +159,7 @@ class Transactions:
     # ------------------------------------------------------------ afterwards
 
     async def end_again(self, submitted: TxnId, outcome: Outcome) -> None:
-        """Record the settled outcome of a transaction whose client got ``unknown``."""
+        """Record the settled outcome of a transaction whose client was told that the outcome was ``unknown``."""
         if (record := await self._journal.transaction(submitted)) is not None:
             self._end(record, record.phases_ms, {v.node: v for v in record.votes if v.after_ms is not None}, outcome)
 
@@ -191,8 +191,8 @@ class Transactions:
     async def settle(self, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None = None) -> None:
         """Record the outcome of transactions whose clients no longer wait, from history or from a settled doubt.
 
-        A certain abort is also recorded for transactions of other nodes: it is in no history, and the node that received the
-        request may be gone, or may never learn of it.
+        A definite abort is also recorded for other nodes' transactions, because history does not contain it, and the node that
+        received the request may be gone or may never learn of the abort.
         """
         for request in change.requests:
             submitted = first_try(request.txn)
@@ -213,7 +213,7 @@ class Transactions:
                 self._keep(replace(told, txn=submitted, retry_of=None, reason=reason))
 
     def _keep(self, record: TransactionRecord) -> None:
-        """Store a record, on a best-effort basis: it is only informational, and the client has its outcome regardless."""
+        """Store a record on a best-effort basis. It is only informational, and the client gets its outcome regardless."""
         try:
             self._journal.keep_transaction(record)
         except StorageError as error:
@@ -237,7 +237,6 @@ class Transactions:
 
 
 def certain(record: TransactionRecord) -> bool:
-    """Whether its outcome is final."""
     return record.outcome not in (None, OutcomeKind.UNKNOWN)
 
 

@@ -39,7 +39,7 @@ class Report:
         self.votes: Counter[tuple[str, str]] = Counter()
         self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         self.joins = self.sweeps = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0
-        """Totals since startup. All but ``packs_deleted`` count the changes that this node has applied, from any node."""
+        """Totals since startup. Except for ``packs_deleted``, they count all changes applied here, whichever node made them."""
         self.history_bytes_saved = 0
         self._packing: list[str] = []
         self._debug = debug
@@ -68,7 +68,7 @@ class Report:
 
     @contextmanager
     def packing(self, repository: str, *, sweeps: bool) -> Iterator[None]:
-        """Record, within the context, that this node is building or checking a replacement pack."""
+        """Record that this node is building or checking a replacement pack, for the duration of the context."""
         self._packing.append(work := f"{repository} is being swept" if sweeps else f"packs of {repository} are being repacked")
         try:
             yield

@@ -1,12 +1,12 @@
 """Determines a transaction's outcome from its base alone, on any node and without any record of it (C6).
 
-A client that got ``unknown`` has the ID of the last try, and the base on which that try was proposed. The request is never
-retried, so the change after that base either contains the ID (committed) or does not (aborted).
+A client whose outcome was ``unknown`` has the ID of the last try, and the base on which that try was proposed. The request is
+never retried, so the change after that base either contains the ID (committed) or does not (aborted).
 
-If the base is still the last version, history proves nothing yet: the change may survive on one voter (C3). This node then has
-its coordinator propose "no change" on that base. That leaves the version unchanged, so an earlier one proves nothing: the
-transaction may have been proposed after it. Only one that this node proposed after the query arrived counts. A majority had
-already promised the transaction's round by then, so a blocking set can accept that proposal only at a higher ballot.
+If the base is still the last version, history proves nothing yet, because the change may survive on one voter (C3). This node's
+coordinator then proposes "no change" on that base. This leaves the version unchanged, so an earlier "no change" proves nothing:
+the transaction may have been proposed after it. Only a "no change" that this node proposed after the query arrived counts. By
+then a majority had promised the transaction's round, so a blocking set can accept the "no change" only at a higher ballot.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ PAUSE_S = 0.1
 
 @dataclass(frozen=True, slots=True)
 class Fate:
-    """An outcome and the evidence for it, or for ``unknown``, why it cannot be determined."""
+    """An outcome and the evidence for it. If the outcome is ``unknown``, the text explains why it cannot be determined."""
 
     kind: OutcomeKind
     reason: str
@@ -54,7 +54,7 @@ class Settling:
         """Determine the outcome of ``txn`` within ``read_timeout_s``. Without ``may_settle``, nothing is proposed.
 
         Raises:
-            VersionNotReached: a majority does not know that base, so no node can have reported it.
+            VersionNotReached: a majority does not know this base, so no node can have reported it to a client.
         """
         replica.readers += 1
         try:
@@ -105,7 +105,7 @@ class Settling:
 
     async def _from_history(self, replica: ReplicaHost, txn: TxnId, base: int) -> Fate:
         entries = await self._journal.history(replica.repository, base, 1)
-        refuse_if_set_aside(replica)  # its history may be what is wrong
+        refuse_if_set_aside(replica)  # its history may be damaged
         if not entries or entries[0].change.base.version != base:
             raise ReadUnavailable(f"its journal does not have version {base + 1} yet")
         change = entries[0].change

@@ -18,7 +18,7 @@ _WORDS = {VoteKind.YES: "yes", VoteKind.NO: "refused"}
 
 
 class Stopwatch:
-    """Times the phases of one request. The request is always in exactly one phase, so they add up to its total time."""
+    """Times the phases of one request. The request is always in exactly one phase, so the phases add up to its total time."""
 
     __slots__ = ("phase", "phases_ms", "since")
 
@@ -41,12 +41,12 @@ class BallotTimes:
     watches: list[Stopwatch]
     """The stopwatches of the change's requests."""
     asked_at: float
-    """When this node began to accept the change; once it has, when the prepare was first sent to the peers."""
+    """When the prepare was first sent to the peers. Until then, it is the time when this node began to accept the change."""
     open: bool = True
-    """Whether votes still count: the change is neither decided nor given up."""
+    """Whether votes still count, because the change has been neither decided nor abandoned."""
     heard: dict[NodeId, VoterReport] = field(default_factory=dict)
     incomplete: list[TransactionRecord] = field(default_factory=list)
-    """Records that ended as committed while a live voter had not answered. Its vote is added when it comes."""
+    """The records that ended as committed before a live voter had answered. Its vote is added when it arrives."""
 
     def accepted(self, me: NodeId, disk_s: float, now: float) -> None:
         """Record that this node has written the change, and is about to send it."""
@@ -55,7 +55,7 @@ class BallotTimes:
         self.asked_at = now
 
     def record_reply(self, peer: NodeId, reply: Vote | Refused, now: float) -> VoterReport | None:
-        """Record and return a peer's report. Return ``None`` for a repeated reply, which a resent prepare causes."""
+        """Record and return a peer's report. Return ``None`` for a duplicate reply, which happens when a prepare is resent."""
         if peer in self.heard:
             return None
         after_ms = round((now - self.asked_at) * 1000, 3)

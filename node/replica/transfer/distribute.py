@@ -1,7 +1,7 @@
 """Copies large packs to a quorum before their change exists, so that a slow transfer delays only its own push (O3).
 
-The peers download from this node, so this node sees the progress of every transfer. A transfer that progresses never times out.
-The check of a replacement pack (K2) shows no progress, so a peer that answers heartbeats gets much longer for it.
+The peers download from this node, so this node sees the progress of every transfer. A transfer never times out while it makes
+progress. Checking a replacement pack (K2) shows no progress, so a peer that answers heartbeats gets extra time for the check.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from node.replica.parts import ClusterView, Environment
 TRANSFER_TIMEOUT_S = 3600.0
 STRAGGLERS_S = 0.25
 CHECKED_BYTES_PER_S = 25e6
-"""How fast a peer with a slow disk checks and syncs a pack after its last byte. The stall time allows for that."""
+"""How fast a peer with a slow disk checks and syncs a pack after downloading it. The stall timeout allows for this work."""
 REPACK_S, REPACK_BYTES_PER_S = 300.0, 1e5
 """The extra time for checking a replacement pack (K2). That git process gets only spare CPU time, and a timeout would waste
 all its work."""
@@ -42,7 +42,7 @@ class Distributor:
         self._transfers: dict[tuple[NodeId, str], set[_Transfer]] = {}
 
     def moved(self, peer: NodeId, sha256: str) -> bool:
-        """Record progress in sending this pack to ``peer``. Return whether any push, possibly several, is waiting for it."""
+        """Record progress in sending this pack to ``peer``. Return whether at least one push is waiting for the transfer."""
         transfers = self._transfers.get((peer, sha256), ())
         for transfer in transfers:
             transfer.moved_at = self._clock.now()

@@ -1,6 +1,6 @@
 """This node's copies of large files: it copies uploads as they arrive, fetches missing files, and serves its own (L1).
 
-A copy counts once it is complete, verified and durable. ``maintenance/repair/lfs_reconciler.py`` decides which copies to keep.
+A copy counts only once it is complete, verified and durable. ``maintenance/repair/lfs_reconciler.py`` decides which to keep.
 """
 
 import asyncio
@@ -22,13 +22,13 @@ from node.protocol.model.lfs import LargeFile
 from node.replica.transfer.moves import Transfers
 
 VOTE_S = 0.5
-"""How long a vote waits for a file. A voter that lacks one votes no, and is asked again if the change needs it (C3)."""
+"""How long a vote waits for a file. A voter that still lacks it votes no, and is asked again if its vote is needed (C3)."""
 STAGED_S = 600.0
-"""How long a file that was copied during its upload is kept while waiting for its change."""
+"""How long a file that was copied during its upload is kept, waiting for the change that lists it."""
 FETCHES_MAX = 16
 WANTED_MAX = 50_000
 WRITE_BYTES, WRITE_S = 1024**2, 0.5
-"""Received bytes are written once this many have accumulated, or after this long."""
+"""Received bytes are written once ``WRITE_BYTES`` have accumulated, or after ``WRITE_S`` seconds."""
 
 log = structlog.get_logger()
 
@@ -42,7 +42,7 @@ class FileCopies:
         self.lost: set[LargeFile] = set()
         """The wanted files that no node supplied at the last attempt."""
         self.came, self.activity = asyncio.Event(), asyncio.Event()
-        """Wake the reconciler: ``came`` when a file is wanted or has arrived, ``activity`` when any file may have changed."""
+        """Both wake the reconciler: ``came`` if a file is wanted or has arrived, ``activity`` if any file may have changed."""
         self._config = config
         self._peers = peers
         self._store = store
@@ -50,7 +50,7 @@ class FileCopies:
         self._fetches: dict[LargeFile, asyncio.Task[str]] = {}
         self._following: dict[str, asyncio.Task[str]] = {}
         self._keeping: dict[str, asyncio.Task[None]] = {}
-        """This and ``_following`` are keyed by upload ID."""
+        """This dictionary and ``_following`` are keyed by upload ID."""
         self._tasks = Tasks()
 
     async def close(self) -> None:
@@ -82,7 +82,7 @@ class FileCopies:
             self.came.set()
 
     async def for_vote(self, change: Change, holders: tuple[NodeId, ...] = ()) -> str:
-        """Return "" if the change's files are durable here (L1), or else an error and fetch them. Raises ``StorageError``."""
+        """Return "" if the files are durable here (L1). Otherwise fetch them and return an error. Raises ``StorageError``."""
         if lacking := await self._store.lacking(change.files, durably=True):
             self._rely_on_uploads(change)
             coming = [
@@ -109,7 +109,7 @@ class FileCopies:
                 self._share(file, task)
 
     def want(self, files: Collection[LargeFile]) -> int:
-        """Queue files for fetching, and return how many did not fit. The reconciler finds those later."""
+        """Queue files for fetching, and return how many did not fit in the queue. The reconciler finds those later."""
         new = [file for file in files if file not in self.wanted]
         room = max(0, WANTED_MAX - len(self.wanted))
         self.wanted |= dict.fromkeys(new[:room])
@@ -120,7 +120,7 @@ class FileCopies:
     # ------------------------------------------------------------ fetching
 
     async def fetch(self, file: LargeFile, first: tuple[NodeId, ...] = ()) -> str:
-        """Fetch a file from ``first``, or else any peer. Return "" or an error message. Concurrent callers share one fetch."""
+        """Fetch a file from any peer, preferring ``first``. Return "" or an error. Concurrent callers share one fetch."""
         return await asyncio.shield(self._fetch(file, first))
 
     def _fetch(self, file: LargeFile, first: tuple[NodeId, ...]) -> asyncio.Task[str]:
@@ -166,7 +166,7 @@ class FileCopies:
         return sorted(self._peers.others - self._peers.silent)
 
     async def _download(self, arriving: IncomingFile, holder: NodeId, question: DownloadFile) -> None:
-        """Download from one holder. An upload stalls whenever its client does, so heartbeats decide if its node is down."""
+        """Download from one holder. An upload stalls when its client does, so only heartbeats show if the holder is down."""
         stall_s = self._config.stage_stall_timeout_s
         stall_s += self._config.body_timeout_s + stall_s if question.upload else 0
         pieces = self._peers.download(holder, question, stall_s=stall_s)
@@ -194,7 +194,7 @@ class FileCopies:
     # ------------------------------------------------------------ serving
 
     async def own(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None] | None:
-        """The bytes of this node's copy, or ``None``. The iterator raises ``NodeError``."""
+        """Stream this node's copy of the file, or return ``None`` if there is none. The iterator raises ``NodeError``."""
         return None if await self._store.lacking([file]) else self._watched(file, offset)
 
     async def _watched(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
@@ -208,7 +208,7 @@ class FileCopies:
             raise
 
     async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-        """Stream a file to a client, from this node's copy or else from a peer's. Raises ``NodeError``."""
+        """Stream a file to a client, from this node's copy if possible and otherwise from a peer. Raises ``NodeError``."""
         if (own := await self.own(file, offset)) is not None:
             try:
                 async with aclosing(own):

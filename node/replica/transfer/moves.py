@@ -33,7 +33,7 @@ class Transfers:
     def __init__(self, bytes_per_s: float, clock: Clock, transactions: Transactions) -> None:
         self.incoming: dict[RepoId, Incoming] = {}
         self.needed_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
-        """When a copy last took part in a handover. It is not deleted right after that."""
+        """When each copy last took part in a handover. A copy is not deleted right after a handover."""
         self.unfilled = BoundedDict[RepoId, None](REMEMBERED_MAX)
         """Repositories whose skipped history no node supplied at the last attempt."""
         self.progress = Progress()

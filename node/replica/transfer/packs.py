@@ -1,4 +1,4 @@
-"""One repository's packs on this node: finds those that it has, and downloads the others (O1).
+"""Finds one repository's packs on this node, and downloads the missing ones (O1).
 
 Small packs come with messages or are in the journal. Large ones are downloaded from any node that has them, and verified by
 checksum. A failed transfer resumes from another node.
@@ -32,12 +32,12 @@ class Packs:
         repository: RepoId,
         voters: Callable[[], Iterable[NodeId]] | None = None,
     ) -> None:
-        """``voters`` are asked for packs that no named holder has. By default all nodes are."""
+        """``voters`` are asked for any pack that none of the named holders has. By default, all nodes are asked."""
         self._voters = voters or (lambda: cluster.nodes.others)
         self._config, self._storage, self._cluster, self._transfers = config, storage, cluster, transfers
         self._repository = repository
         self._swept = 0
-        """The last mark after which the folder was seen without marked packs."""
+        """The latest mark whose marked packs are known to be gone from the folder."""
 
     async def is_swept(self, on_disk: Register, committed: Callable[[], Register]) -> bool:
         """Whether a git process started now would see no object that a sweep removes (K3). Raises ``StorageError``."""
@@ -95,7 +95,7 @@ class Packs:
         return f"{missing[0].name} was staged and is gone" if missing else ""
 
     def _parent(self, change: Change | Needs) -> str:
-        """The repository whose packs a fork may share. A snapshot does not name it, but the list does."""
+        """The repository whose packs a fork may share. For a snapshot, it is looked up in the list of repositories."""
         if isinstance(change, Change):
             return change.requests[0].parent
         family = self._cluster.catalog.placement_id(self._repository)
@@ -105,8 +105,8 @@ class Packs:
         """Verify the packs in ``inline`` that ``changes`` name, and hold them in memory until the journal has them.
 
         Raises:
-            PackRefused: one of them does not match its change.
-            Busy: there is no room for them; they can be downloaded instead.
+            PackRefused: a pack does not match its change.
+            Busy: there is no room for the packs; they can be downloaded instead.
         """
         along = {pack.sha256: pack for pack in inline}
         named = {pack.sha256: pack for change in changes for pack in change.packs if pack.sha256 in along}
@@ -121,7 +121,7 @@ class Packs:
         return packs
 
     async def _download(self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...], source: RepoId) -> None:
-        """Raises ``PackUnavailable``, and ``PackRefused`` or ``StorageError`` if a pack is wrong or cannot be stored."""
+        """Raises ``PackUnavailable``, ``PackRefused`` if a pack is invalid, or ``StorageError`` if it cannot be stored."""
         others = [node for node in holders if node in self._cluster.peers.others]
         for pack in packs:
             await self._download_one(pack, others, source)

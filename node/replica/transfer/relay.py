@@ -1,7 +1,7 @@
 """Relays an upload to a quorum as it arrives, before its change exists (L2).
 
-The peers download from this node, so this node sees the progress of each. The client is slowed to their pace throughout, and so
-never waits long at the end.
+The peers download from this node, so this node sees each peer's progress. The client is slowed to the peers' pace throughout
+the upload, so it never has to wait long at the end.
 """
 
 import asyncio
@@ -74,7 +74,7 @@ class Relays:
         """Returns when the file is durable here and on enough peers.
 
         Raises:
-            NoQuorum, FileRefused, StorageError. An exception of ``pieces`` is passed on.
+            NoQuorum, FileRefused, StorageError. Exceptions from ``pieces`` propagate.
         """
         asking = Tasks()
         if obstacle := self.obstacle(register):
@@ -136,7 +136,7 @@ class Relays:
         relay.move()
 
     async def serve(self, peer: NodeId, question: DownloadFile) -> AsyncGenerator[bytes, None] | None:
-        """Stream an upload to a peer as it arrives, or else this node's copy. Return ``None`` if there is neither."""
+        """Stream an upload to a peer as it arrives. Without an upload, stream this node's copy, or return ``None``."""
         relay = self._relays.get(question.upload)
         if relay is None or relay.file != question.file:
             return await self._files.own(question.file, question.offset)

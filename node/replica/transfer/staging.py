@@ -30,7 +30,7 @@ class Staging:
         self._staging: dict[Digest, asyncio.Lock] = {}
 
     def stage(self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]) -> ObjectsStaged | None:
-        """Returns the result if it is known at once. Otherwise ``feed`` gets it later."""
+        """Returns the result if it is known immediately. Otherwise the result is passed to ``feed`` later."""
         try:
             if packs and self._store.at_hand(change, packs) is not None:
                 return ObjectsStaged(change.position.digest)
@@ -50,4 +50,4 @@ class Staging:
             problem = str(error) or type(error).__name__
         finally:
             self._staging.pop(digest, None)
-            self._feed(ObjectsStaged(digest, problem))  # in any case: the machine waits for this event
+            self._feed(ObjectsStaged(digest, problem))  # always sent, because the machine waits for this event

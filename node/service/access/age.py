@@ -1,7 +1,7 @@
 """How old this node's copy of the access rights is, and whether it may still be used to authorize requests.
 
-A region that must work while it is cut off has a long ``access_max_age_s``. Machines sleep and restart within that time, so a
-long age is measured by two clocks (B2), and is stored on disk.
+A region that must keep working while it is cut off needs a long ``access_max_age_s``. Machines may sleep or restart within that
+time, so a long age is measured with two clocks (B2), and is stored on disk.
 """
 
 from node.config import LONG_ACCESS_AGE_S
@@ -43,8 +43,8 @@ class AccessAge:
         return await self._file.load() if self._file and self._confirmation.asked_at is None else None
 
     def resume(self, stamp: Stamp) -> None:
-        """Resume from a stamp whose version this node has. Only wall clocks survive a restart, so the peers' clocks are
-        consulted too, and a stamp from the future counts as too old."""
+        """Resume from a stamp whose version this node has. Only wall-clock time survives a restart, so the peers' clocks are
+        consulted too, and a stamp from the future is treated as expired."""
         clock = self._clock
         now, median_s = clock.instant(), self._peers.heartbeats.wall_ms() / 1000
         if self._confirmation.asked_at is None and stamp.wall_s <= now.wall_s:

@@ -2,12 +2,12 @@
 
 A decision needs no other node, except in two cases:
 
-- The records are valid for ``access_max_age_s`` from the start of the last majority read. So a node that is cut off, frozen
-  or set back stops serving after that time.
-- Before a client with a credential is refused, a majority is queried: the right may just have been granted. That query
-  begins after the request arrived. All waiters share it. At most ten are sent per second, plus one for each change.
+- The records are valid for ``access_max_age_s`` from the start of the last majority read. A node that is cut off, frozen or
+  rolled back therefore stops serving after that time.
+- Before a client with a credential is refused, a majority is queried, since the right may just have been granted. The query
+  starts after the request arrived, and all waiters share it. At most ten queries are sent per second, plus one per change.
 
-If the query fails, the node answers "unknown". It never refuses then, because git forgets a password that was refused.
+If the query fails, the node answers "unknown" instead of refusing the client, because git forgets a password that was refused.
 """
 
 import asyncio
@@ -49,8 +49,8 @@ QUERY_TIMEOUT_S = 1.0
 PAUSE_S = 0.1
 """The minimum interval between two queries."""
 FOLLOW_SHARE = 0.4
-"""A majority is asked again after this share of ``access_max_age_s``: this node may have missed a change. If that fails, there
-is time for more tries."""
+"""A majority is queried again after this fraction of ``access_max_age_s``, in case this node has missed a change. If the query
+fails, there is still time to retry."""
 
 NOW_S = 0.05
 
@@ -79,7 +79,7 @@ class Access:
     ) -> None:
         self.snapshot = Snapshot()
         self.stored = self.snapshot
-        """Like ``snapshot``, but includes the rights that an open cluster ignores, since they move with a repository's name."""
+        """Like ``snapshot``, but includes the rights that an open cluster ignores, because a rename must still move them."""
         self.refs = EMPTY
         """The tags of these records."""
         self.changed = asyncio.Event()
@@ -112,8 +112,8 @@ class Access:
     # ------------------------------------------------------------ decisions
 
     async def credential(self, secret: str, *, tickets: bool = False) -> Credential:
-        """Returns the credential for a client's secret: a token, an operator's secret, a company login, or nothing. Only Git
-        LFS accepts ``tickets``."""
+        """Returns the credential for a client's secret, which may be a token, an operator's secret, a company login, or empty.
+        Only Git LFS accepts ``tickets``."""
         if not secret:
             return Credential()
         if tickets and secret.startswith(lfs_tickets.PREFIX):
@@ -133,7 +133,7 @@ class Access:
         return lfs_tickets.issue(credential, repository, right, config.cluster, config.me, now_s, self._env.signer.sign)
 
     def signing_in(self, secret: str) -> Credential:
-        """Returns the credential for what the sign-in form received: a token, or the secret of ``gitquorum open``."""
+        """Returns the credential for the secret entered in the sign-in form: a token, or the secret from ``gitquorum open``."""
         if not secret.startswith(operators.PREFIX):
             return Credential.of(secret)
         cluster, verify = self._env.config.cluster, self._env.signer.verify
@@ -145,7 +145,7 @@ class Access:
         return sessions.begin(credential, config.cluster, config.me, self._wall_ms // 1000, self._env.signer.sign)
 
     def session(self, cookie: str) -> Credential:
-        """Returns a cookie's credential, which is anonymous if it is forged or expired. Only the web UI accepts cookies."""
+        """Returns a cookie's credential. A forged or expired cookie is anonymous. Only the web UI accepts cookies."""
         if not cookie:
             return Credential()
         return sessions.credential(cookie, self._env.config.cluster, self._wall_ms // 1000, self._env.signer.verify)
@@ -154,8 +154,8 @@ class Access:
         """Resolves a client's name to the repository's current name, with its id as ``key``. Every entry point calls this
         first, because the services treat any other name as an id. It refuses nothing; pass the result to ``require``.
 
-        A current name rarely needs a query, because the label guards it (N5). Any other name may just have been taken. Only a
-        caller who may read there triggers the query, so its delay reveals nothing.
+        A current name rarely needs a majority query, because the label guards it (N5). Any other name may just have been taken.
+        Only a caller with read access to that name triggers the query, so the delay reveals nothing.
         """
         catalog = self._catalog
         if not catalog.loaded:
@@ -167,7 +167,7 @@ class Access:
             return name
         allowed = (await self.decide(by, Right.FETCH, catalog.lists.id_of(name.key))).answer is Ruling.ALLOWED
         if allowed and (holder := catalog.lists.holder(name.key)) and self._may_be_recovered(holder):
-            await self._refresh_briefly()  # a recovery writes no label; if this fails, local reads go on with the old id
+            await self._refresh_briefly()  # a recovery writes no label; on failure, local reads keep using the old id
         confirmed = not allowed or catalog.lists.holder(name.key) or await self._refresh_briefly()
         found = catalog.lists.resolve(name)
         return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
@@ -187,7 +187,7 @@ class Access:
         return lost(newest) and not lost(self.voters or self._catalog.founders)
 
     def nearest(self, name: RepositoryName) -> RepositoryName:
-        """The outpost that serves this node's clients in place of a resolved name now, or else that name."""
+        """Returns the outpost that currently serves this repository to this node's clients. Without one, returns ``name``."""
         if not (isinstance(name, Resolved) and name.has_outposts):
             return name
         listing, request = self._catalog.get(name.key), current()
@@ -232,7 +232,7 @@ class Access:
 
     @property
     def known(self) -> bool:
-        """Whether the records are new enough to decide by."""
+        """Whether the records are recent enough to base decisions on."""
         return self.open or self._age.acceptable
 
     @property
@@ -243,7 +243,7 @@ class Access:
 
     @property
     def age_s(self) -> float:
-        """The time since a majority confirmed the records; since the start, if none has."""
+        """The time since a majority confirmed the records, or the time since startup if they were never confirmed."""
         return self._env.clock.now() - (self._started_at if isinf(self._age.confirmed_at) else self._age.confirmed_at)
 
     @property
@@ -263,14 +263,14 @@ class Access:
 
     @property
     def _wall_ms(self) -> int:
-        """The time by all members' clocks. One wrong clock must not cause a refusal, since git then forgets the password."""
+        """The median of the members' clocks. One wrong clock must not cause a refusal, since git then forgets the password."""
         return self._cluster.peers.heartbeats.wall_ms()
 
     # ------------------------------------------------------------ the records
 
     @property
     def _version(self) -> int:
-        """The version of the records. Rejoining may replace a divergent history, so versions from before it do not count."""
+        """The version of the records. A rejoin may replace a divergent history, so versions from before it do not count."""
         incarnation, version = self._loaded
         return version if incarnation == self._storage.journal.identity.incarnation else 0
 
@@ -304,11 +304,11 @@ class Access:
                     self._age.resume(stamp)
 
     async def try_refresh(self) -> bool:
-        """Brings the records up to date as of this call, from a majority and with a short timeout. Returns whether it did."""
+        """Refreshes the records from a majority, as of this call and with a short timeout. Returns whether it succeeded."""
         return self.open or await self._refresh_briefly()
 
     async def refresh(self) -> None:
-        """Like ``try_refresh``, but also in an open cluster, and with the timeout of any read. Raises ``ReadUnavailable``."""
+        """Like ``try_refresh``, but also runs in an open cluster, with the normal read timeout. Raises ``ReadUnavailable``."""
         if not await self._shared_query():
             raise ReadUnavailable(self._failure)
 
@@ -388,7 +388,7 @@ class Access:
             self._catalog.advance(self.stored.lists, version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])
 
     async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
-        """Builds the next snapshot. An unreadable right is denied; a list with a gap could reuse a name, so it raises."""
+        """Builds the next snapshot. An unreadable right is denied. An unreadable list entry raises, to prevent name reuse."""
         if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
             self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
             raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")

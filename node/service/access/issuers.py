@@ -1,7 +1,7 @@
 """Loads the keys of the issuers of company logins and CI jobs, and verifies logins with them (``access/logins.py``).
 
-The node contacts only the URLs in ``node.toml``, and those that such an issuer names for its keys. Without the keys, it reports
-that it cannot verify the login instead of refusing it, because git forgets a login that was refused.
+The node contacts only the issuer URLs in ``node.toml``, and the key URLs that those issuers publish. If it lacks the keys, it
+reports that it cannot verify the login instead of refusing it, because git forgets a login that was refused.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ _T = TypeVar("_T")
 
 
 class KeysUnknown(Exception):
-    """There may be a key that this node does not have."""
+    """The issuer may have a key that this node has not been able to fetch."""
 
 
 class _BadAnswer(Exception):

@@ -47,9 +47,9 @@ from node.service.write.writes import Writes
 TRIES = 20
 """Edits on one node are serialized, so only an edit on another node can cause a retry."""
 WAITING_MAX = 16
-"""How many of one client's edits may wait on this node. An edit that locks the client out must queue behind them."""
+"""How many edits one client may have queued on this node. An edit that locks the client out has to wait behind them."""
 FORGET_S = 2.0
-"""How long the answer to a deletion waits for the removal of the repository's record."""
+"""How long the reply to a deletion waits for the repository's access record to be removed."""
 
 Patch = Mapping[str, object]
 Needed = Mapping[Name, Right]
@@ -63,20 +63,20 @@ class TokenRequest:
     """A request for a new token."""
 
     holder: str
-    """An account, or a repository."""
+    """The account or repository that the token belongs to."""
     name: str
     may: Literal["read", "write", "all"] | None
-    """The scope. ``None`` means that of the token that ``rotate`` replaces, or else write."""
+    """The scope. If ``None``, a rotated token keeps its scope, and a new token gets ``write``."""
     days: int | None
     """The lifetime in days, or ``None`` if the token does not expire."""
     rotate: bool
-    """Whether to replace the token of that name, which then works for another day."""
+    """Whether to replace the existing token of this name. The old token keeps working for another day."""
     minutes: int | None = None
     """The lifetime in minutes, which overrides ``days``."""
     refs: tuple[str, ...] | None = None
-    """The only refs that it may write. ``None``: those of the token that ``rotate`` replaces, else any."""
+    """The only refs that the token may write. If ``None``, a rotated token keeps its refs, and a new token is unrestricted."""
     default_lifetime: bool = False
-    """The client did not choose ``days``. That must not prolong a token with a lifetime in minutes."""
+    """Whether ``days`` is only the default. The default must not extend a token whose lifetime was given in minutes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +144,7 @@ class AccessEdits:
         return await self.change(by, needed, wished)
 
     async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
-        """Raises as ``edit``, and ``TokenExists``."""
+        """Raises the same errors as ``edit``, and also ``TokenExists``."""
         secret, holder = new_secret(secrets.token_bytes(RANDOM_BYTES)), check_name(await self.present_name(by, wish.holder))
         made: list[Token] = []
 
@@ -154,7 +154,7 @@ class AccessEdits:
             if old is not None and not wish.rotate and not old.ended(now):
                 raise TokenExists(f"{holder} has a token {wish.name} already: choose another name, or replace that one")
             made[:] = [_new_token(wish, secret, old if wish.rotate else None, who, now)]
-            # With one token for each job, expired ones would soon fill the record.
+            # If each CI job gets its own token, expired tokens would soon fill the record.
             expired = {name: None for name, token in tokens.items() if token.expires_at and token.ended(now)}
             new = added(wish.name, made[0], None if wish.name in expired else old, now)
             return edited(access, {holder: {"tokens": expired | new}})
@@ -166,7 +166,7 @@ class AccessEdits:
     async def create(
         self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, parent: str = ""
     ) -> Outcome:
-        """Create a repository, before the lists are enabled. It inherits nothing from an earlier one of the same name."""
+        """Create a repository while the lists are not enabled. It inherits nothing from an earlier one of the same name."""
         await self._access.require(by, Right.ADMIN, name.owner_id)
         create = partial(self._writes.create, name, by=by, head=head, key=key, parent=parent)
         if self._access.open:
@@ -178,7 +178,7 @@ class AccessEdits:
         return await create(after=await self._forget(by, name))
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
-        """Delete a repository, before the lists are enabled, then its tokens and grants. ``create`` removes any that remain."""
+        """Delete a repository, then its tokens and grants, while the lists are not enabled. ``create`` removes leftovers."""
         outcome = await self._writes.delete(name, by=by, key=key)
         if outcome.kind is OutcomeKind.COMMITTED and not self._access.open:
             try:
@@ -225,8 +225,8 @@ class AccessEdits:
     # ------------------------------------------------------------ writing
 
     async def change(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
-        """Authorize and write an edit. Edits of one record are serialized, and only authorized clients may queue, a few edits
-        each, so a client cannot keep a record busy to avoid being locked out."""
+        """Authorize and write an edit. Edits of one record are serialized. Only authorized clients may queue edits, and only a
+        few each, so that a client cannot avoid being locked out by keeping a record busy."""
         client = ""
         for name, right in sorted(needed.items()):
             client = client_of((await self._access.require(by, right, self._target(name))).name)

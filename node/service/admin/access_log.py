@@ -14,7 +14,7 @@ from node.replica.registry import Registry
 from node.service.read.reads import ReadConsistency, Reads
 
 UPDATES_PER_PAGE = 100
-"""A page ends with the change that reaches this many updates. Each update reads two records of up to 48 KiB."""
+"""A page ends with the change that brings its total to this many updates. Each update reads two records of up to 48 KiB."""
 INLINE_BYTES_MAX = 256 * 1024
 """A page with more bytes of records than this is decoded in a thread."""
 
@@ -25,7 +25,7 @@ class AccessLogPage:
 
     changes: Sequence[RecordChange]
     next: int | None
-    """``since`` of the next page; ``None``: this is the last one."""
+    """The ``since`` value for the next page, or ``None`` if this is the last page."""
 
 
 class AccessLogReader:
@@ -35,7 +35,7 @@ class AccessLogReader:
         self._reads = reads
 
     async def page(self, since: int, limit: int, consistency: ReadConsistency, at_least: int = 0) -> AccessLogPage:
-        """Returns the changes by ``AccessEdits`` after version ``since`` of their register, from at most
+        """Returns the changes that ``AccessEdits`` made after version ``since`` of the access register, covering at most
         ``limit`` versions. Nothing is filtered: the caller decides who may see what.
 
         Raises:

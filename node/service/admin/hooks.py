@@ -22,7 +22,7 @@ from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits
 
 TESTS_MAX = 8
-"""The most concurrent hook tests on a node. Each creator may run only one."""
+"""The maximum number of concurrent hook tests on a node. Each hook creator may run only one at a time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,7 @@ class HookService:
 
         def wished(access: Snapshot, who: Who) -> Changed:
             maker = OPERATOR if who.holder == CLUSTER else who.holder
-            now_ms = min(self._clock.wall_ms(), self._cluster.peers.heartbeats.wall_ms())  # ours may be ahead
+            now_ms = min(self._clock.wall_ms(), self._cluster.peers.heartbeats.wall_ms())  # the local clock may be ahead
             made[:] = [new_hook(access, record, url, repos, maker, now_ms, format_)]
             if obstacle := self._sender.delivery.obstacle(made[0]):
                 raise RecordRefused(f"{obstacle}: ask an operator to list it in node.toml on every node")
@@ -78,7 +78,7 @@ class HookService:
 
     async def states(self, by: Credential) -> Sequence[HookState]:
         """Returns the states of the caller's own hooks, or of all hooks for a cluster admin."""
-        await self._access.try_refresh()  # without a majority, what this node knows is still of use
+        await self._access.try_refresh()  # without a majority, this node's own records are still useful
         who = await self._access.require(by, Right.ADMIN, SELF)
         placed = self._cluster.catalog.enabled and self._access.snapshot.hooks
         return self.states_of(who, await self._sender.exchange.waiting() if placed else ())

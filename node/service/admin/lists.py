@@ -2,10 +2,10 @@
 
 Enabling has no coordinator, so a crash only delays it:
 
-1. Any node writes the record ``ENABLED``. A member that has read it begins no creation without an entry.
+1. Any node writes the record ``ENABLED``. Once a member has read it, the member creates no repository without a list entry.
 2. Each member waits for its earlier creations and deletions, and records that it is ``ready``.
-3. When all are ready, each lists the rows of its journal and records that it is ``done``. Any earlier, it could mistake a
-   creation that is still in progress for an absent repository.
+3. When all are ready, each member lists the rows of its journal and records that it is ``done``. If it did so earlier, it could
+   mistake a creation that is still in progress for an absent repository.
 4. When all are done, any of them writes ``COMPLETE``.
 """
 
@@ -43,9 +43,9 @@ from node.service.write.writes import Admit, Writes, always
 LEVEL = 2
 TRIES = 20
 PAGE = 1000
-"""Journal rows that are listed in one write."""
+"""How many journal rows are added to the list in one write."""
 ENABLE_S = 20.0
-"""How long a client waits for the lists. Enabling continues without it."""
+"""How long a client waits for the lists. Enabling continues after the client has stopped waiting."""
 POLL_S, RETRY_S = 0.05, 0.5
 
 log = structlog.get_logger()
@@ -74,7 +74,7 @@ class ListWriter:
         pushes: Pushes,
     ) -> None:
         self._unlisted = 0
-        """Creations and deletions under way that began before this node read ``ENABLED``."""
+        """The number of creations and deletions in progress that began before this node read ``ENABLED``."""
         self._env, self._storage, self._cluster = env, storage, cluster
         self._catalog = cluster.catalog
         self._access = access
@@ -132,7 +132,7 @@ class ListWriter:
         raise Busy("other requests keep changing the same records; try again")
 
     async def update(self, actor: str, edit: Edit) -> None:
-        """Writes the cluster records that ``edit`` returns, and starts again if one of them has changed since ``edit`` saw it.
+        """Writes the cluster records that ``edit`` returns, and retries if any of them has changed since ``edit`` read it.
         Raises ``NodeError`` if the write has failed, or its outcome is unknown."""
         await self.change(actor, lambda access: {cluster_tag(key): blob for key, blob in edit(access.lists).items()})
 
@@ -157,7 +157,7 @@ class ListWriter:
 
     @contextmanager
     def unlisted(self) -> Iterator[None]:
-        """Count a creation or deletion without a list entry as in progress, within the context."""
+        """Count a creation or deletion without a list entry as in progress, for the duration of the context."""
         self._unlisted += 1
         try:
             yield
@@ -165,11 +165,11 @@ class ListWriter:
             self._unlisted -= 1
 
     async def adopt(self, repository: RepoId) -> None:
-        """Lists a repository ahead of its turn, if it exists."""
+        """Adds a repository to the list right away, if it exists."""
         try:
             if name := await self._name_of(repository):
                 await self._add({repository: Listing(self._catalog.founders.nodes, name)})
-        except ReadUnavailable:  # voters that know the complete list do not answer for an id that it lacks
+        except ReadUnavailable:  # once the list is complete, voters do not answer for an id that is not in it
             await self._catalog.refresh()
             if not self._catalog.complete:
                 raise
@@ -203,7 +203,7 @@ class ListWriter:
         await self.update(actor, begin)
 
     async def run(self) -> None:
-        """Takes this member through the steps, and returns when the lists are complete."""
+        """Performs this member's steps in enabling the lists, and returns when they are complete."""
         told = ""
         while not self._catalog.complete:
             self._changed.clear()

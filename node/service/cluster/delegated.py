@@ -1,4 +1,4 @@
-"""Coordinates the requests that nodes without a vote pass to this one (``replica/delegation.py``)."""
+"""Coordinates the requests that non-voting nodes pass to this node (``replica/delegation.py``)."""
 
 import asyncio
 
@@ -17,7 +17,7 @@ from node.service.disk import Disk
 
 REMEMBERED_MAX = 1024
 REMEMBERED_S = 2 * STAGE_S
-"""How long an answer is kept for a repeated message. A sender repeats one only right after a broken connection."""
+"""How long an answer is kept in case the message is repeated. A sender repeats it only right after a connection breaks."""
 
 
 class DelegatedWrites:
@@ -42,7 +42,7 @@ class DelegatedWrites:
 
     async def _coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
         request = message.request
-        known = await self._storage.journal.transaction(request.txn)  # it is written no later than the request's acceptance
+        known = await self._storage.journal.transaction(request.txn)  # the record is written no later than the acceptance
         if known is not None and known.outcome is not OutcomeKind.ABORTED:
             reason = "the voter has already received this request; look up the transaction for its outcome"
             return Delegated(Outcome(OutcomeKind.UNKNOWN, request.txn, reason=reason))

@@ -41,7 +41,7 @@ Probe = Callable[[NodeId, NodeRecord], Awaitable[Pong]]
 
 @dataclass(frozen=True, slots=True)
 class NodeReport:
-    """One member. What only the node itself knows is ``None`` if it is unreachable."""
+    """The state of one member. If the member is unreachable, the fields that only it can supply are ``None``."""
 
     node: NodeId
     record: NodeRecord
@@ -92,8 +92,8 @@ class PlacementUpdate:
 
 
 class NodeService:
-    """Backs ``gitquorum node``. Changes are safe to repeat. They raise ``NodeChangeRefused`` or ``RecordRefused`` if nothing
-    was changed, and ``NodeError`` if ``gitquorum/access`` cannot be read or written. ``actor`` is recorded in its history."""
+    """Implements ``gitquorum node``. Changes are idempotent, and record ``actor`` in history. They raise ``NodeChangeRefused``
+    or ``RecordRefused`` if nothing was changed, and ``NodeError`` if ``gitquorum/access`` cannot be read or written."""
 
     def __init__(
         self,
@@ -165,7 +165,7 @@ class NodeService:
         edits.check_known(self._nodes.current, region, "; to create a new one, add --new-region")
 
     async def add(self, actor: str, node: NodeId, record: NodeRecord) -> None:
-        """Lists a running node as joining. It becomes active by itself."""
+        """Adds a running node to the list as joining. The node becomes active by itself."""
         await self._begin()
         record = self._checked(node, record)
         edit = partial(edits.add, node=node, record=record)
@@ -226,7 +226,7 @@ class NodeService:
         try:
             return await self._probe(node, record)
         except TransportError as error:
-            if "wrong version" in str(error):  # how every release refuses an envelope that it cannot read
+            if "wrong version" in str(error):  # every release uses these words for an envelope that it cannot read
                 raise NodeChangeRefused(f"{node} runs a version that is too old: upgrade it") from error
             raise NodeChangeRefused(
                 f"{node} must run at {record.url} with its key, and have {self._config.me} in its members: {error}"
@@ -304,7 +304,7 @@ class NodeService:
         await self._change(actor, edit)
 
     async def _check_empty(self, node: NodeId) -> None:
-        """A node that is up must have deleted its copies (P8, P13), and no repository may name it as a voter."""
+        """Checks that no repository names the node as a voter, and that it has deleted its copies if it is up (P8, P13)."""
         advice = "follow the moves with: gitquorum node list --watch, and if they stop, run: gitquorum doctor"
         if (pong := (await self._keeper.survey()).get(node)) is not None and pong.progress and pong.progress.copies:
             raise NodeChangeRefused(f"{node} still stores repositories ({pong.progress.copies:,}); {advice}")

@@ -1,7 +1,7 @@
 """The data for the cluster's overview page, from this node alone. Each view reads the journal; the caller checks rights.
 
-The push path only notes ids and times on the node that took a push (``replica/transactions/recorder.py``). A voter does
-nothing.
+The push path only records ids and times, on the node that received the push (``replica/transactions/recorder.py``). Voters do
+no extra work.
 """
 
 from collections import deque
@@ -27,7 +27,7 @@ from node.replica.transactions.lookup import Records
 from node.service.disk import Disk
 
 CHANGES_MAX = 1000
-"""How many recent changes are searched for those that a viewer may read."""
+"""How many recent changes are searched to find the ones that a viewer may read."""
 KEPT_MAX = 200
 """How many changes are cached for the next viewer."""
 MINUTE_MS = 60_000
@@ -52,14 +52,14 @@ class Push:
     outcome: OutcomeKind = OutcomeKind.COMMITTED
     version: int | None = None
     updates: tuple[RefUpdate, ...] = ()
-    """The first few of ``update_count``."""
+    """The first few ref updates. ``update_count`` is the total."""
     update_count: int = 0
     head: RefName | None = None
     reason: str = ""
     took_ms: float | None = None
     """The duration, which only the node that received the request knows."""
     label: str = ""
-    """What a label records, in words."""
+    """For a label, a description of what it records."""
 
     @classmethod
     def of(cls, name: str, change: Change, request: Request, updates_max: int = UPDATES_KEPT) -> "Push":
@@ -91,7 +91,7 @@ class Activity:
 
 
 class NodeOverview:
-    """Provides one node's overview. Heartbeats fill ``free_bytes``."""
+    """Provides one node's overview. ``free_bytes`` is updated from heartbeats."""
 
     def __init__(
         self,
@@ -124,7 +124,7 @@ class NodeOverview:
         return {**self.free_bytes, self._env.config.me: self._disk.free_bytes}
 
     def alarms(self) -> Sequence[tuple[str, str]]:
-        """Returns (the repository's name in messages, reason) for each alarm, newest first."""
+        """Returns the repository's display name and the reason for each alarm, newest first."""
         lists = self._cluster.catalog.lists
         return [(reference_in(lists, repository), reason) for repository, reason in self._activity.alarms.newest_first()]
 
@@ -134,14 +134,14 @@ class NodeOverview:
         return None if sizes is None else sizes.largest
 
     def pause_s(self) -> int:
-        """Returns the refresh interval. Each viewer refreshes once per interval, so recent requests give their number."""
+        """Returns the refresh interval. Each viewer refreshes once per interval, so recent requests show how many there are."""
         self._refreshes.append(now := self._env.clock.now())
         viewers = sum(now - at < self._pause_s for at in self._refreshes)
         self._pause_s = max(PAUSE_S_MIN, -(-viewers // REFRESHES_PER_S))
         return self._pause_s
 
     async def flaw(self, entry: HistoryEntry) -> str | None:
-        """Why its certificate does not prove it, or ``None`` if it does."""
+        """Returns why the entry's certificate is not valid proof, or ``None`` if it is valid."""
         change, certificate = entry.change, entry.certificate
         if certificate is None:
             return "this node has no signatures for it, because it learned of it from a later change"
@@ -165,13 +165,13 @@ class NodeOverview:
         return None
 
     async def activity(self, shown: Callable[[RepoId], bool], count: int, *, earlier: bool) -> Activity:
-        """Returns at most ``count`` of the latest changes and of this node's refusals. ``earlier`` is as in
+        """Returns at most ``count`` entries from the latest changes and the pushes that this node refused. ``earlier`` is as in
         ``Inspector.history``. Raises ``NodeError``."""
         self._registry.check()
         changes = await self._journal.recent(CHANGES_MAX)
         listed = cache(lambda repository: repository != REGISTER.key and shown(repository))
         pushes = await self._committed([each for each in changes if listed(each.repository)], count, earlier)
-        names = {each.repository: each.name for each in changes}  # a record has the name in lower case
+        names = {each.repository: each.name for each in changes}  # a transaction record has only the lower-case name
         pushes += (
             replace(each, name=names.get(each.repository, each.name)) for each in await self._refused(listed, count, earlier)
         )

@@ -1,4 +1,4 @@
-"""Answers a peer that is behind with this node's status, summaries, and pages of history (R2) or of a snapshot (K9)."""
+"""Serves status, summaries, and pages of history (R2) or of a snapshot (K9) to a peer that is behind."""
 
 from collections.abc import Iterable
 from contextlib import suppress
@@ -80,7 +80,7 @@ class PeerHistory:
             return HistoryPage(repository, (), ORIGIN, 0)
         far = question.to_catch_up and is_shorter(register, question.since) and await self._has_proof(register)
         entries: tuple[HistoryEntry, ...] = ()
-        with suppress(HistorySkipped):  # the peer takes a snapshot, or asks another node
+        with suppress(HistorySkipped):  # the peer will fetch a snapshot, or ask another node
             entries = await self._storage.journal.history(repository, question.since, 1 if far else question.limit)
         needed = (entry.change for entry in entries if entry.change.position.version > register.deleted_at_version)
         wanted = [pack for change in needed for pack in change.packs] if question.with_packs and not far else []
@@ -133,7 +133,7 @@ class PeerHistory:
 
 
 def _are_gone(register: Register, wanted: Iterable[PackRef], along: Iterable[InlinePack]) -> bool:
-    """Whether wanted small packs were replaced and deleted. The peer needs a snapshot, or would ask every node in vain (K9)."""
+    """Whether wanted small packs were replaced and deleted. If so, no node can supply them, and a snapshot is needed (K9)."""
     here = {pack.sha256 for pack in along}
     replaced = (pack for pack in wanted if pack.name not in register.packs and size_of(pack) <= INLINE_PACK_BYTES_MAX)
     return len(register.packs) <= PACKS_MAX and any(pack.sha256 not in here for pack in replaced)

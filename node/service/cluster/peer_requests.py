@@ -72,7 +72,7 @@ from node.service.lfs import in_bucket
 from node.service.read.directory import Directory
 
 CHANGES_MAX, CHANGES_WAIT_S = 64, 0.05
-"""Limits on the summaries in a heartbeat reply, which a slow disk must not delay. The peer requests the rest."""
+"""Limits on the summaries in a heartbeat reply, so that a slow disk cannot delay it. The peer requests the rest separately."""
 
 log = structlog.get_logger()
 
@@ -150,7 +150,7 @@ class PeerService:
             self._pass_on(replica, sender, number, message)
 
     def _pass_on(self, replica: ReplicaHost, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """Pass a request to its replica. Only a creation's commit starts a read replica; later copies are subject to limits."""
+        """Pass a request to its replica. Only a creation's commit starts a read replica here, as later copying is throttled."""
         if not (type(message) is Commit and message.position.version > 1 and self._read_replicas.defers(replica)):
             replica.request(sender, number, message, self._obstacle(message))
 
@@ -160,7 +160,7 @@ class PeerService:
             replica.reply(sender, message)
 
     def _obstacle(self, message: TransportRequest) -> str:
-        """Return why the disk cannot take this request, or "". The text is brief, as all the coordinator's clients see it."""
+        """Return why the disk refuses this request, or "". The text is brief, because all the coordinator's clients see it."""
         refuses = isinstance(message, Prepare) and self._disk.refuses(message.repository, message.change.kind)
         return self._disk.failed or ("disk full" if refuses else "")
 
@@ -258,7 +258,7 @@ class PeerService:
         )
 
     def _pong_to_stranger(self, sender: NodeId) -> Pong:
-        """Build a reply for a node of another cluster. It identifies this cluster, and has nothing else to act on (I1)."""
+        """Build a reply for a node of another cluster. It identifies this cluster, and contains nothing else to act on (I1)."""
         mine, identity = self._peers.heartbeats.ping(sender), self._journal.identity
         return Pong(identity.journal, identity.incarnation, 0, False, mine.life, member_record=mine.member_record)
 
@@ -266,7 +266,7 @@ class PeerService:
         return await self._membership.vouchers.check(voucher)
 
     async def _with_changes(self, pong: Pong, sender: NodeId, since: int | Unset) -> Pong:
-        """Add summaries to a heartbeat reply, unless it has a node list: together they may be too large for one message."""
+        """Add summaries to a heartbeat reply, unless it carries a node list: both together may not fit in one message."""
         if since is UNSET or since >= pong.sequence or pong.nodes or sender in self._reading:
             return pong
 
@@ -298,7 +298,7 @@ class PeerService:
     async def _watched(
         self, stream: AsyncIterator[bytes], sender: NodeId, message: Download, register: Register
     ) -> AsyncIterator[bytes]:
-        """Stream a pack, and report progress to any push that is waiting for it (O3). Other packs are old and may be corrupt.
+        """Stream a pack, and report progress to any push that is waiting for it (O3). Any other pack is old and may be corrupt.
         The peer would detect that and try another node. This node hashes what it sends, so it detects the damage too."""
         pack, sent, old = message.pack, sha256(), message.offset == 0
         try:

@@ -30,7 +30,7 @@ class SharedKeyService:
 
     async def exchange(self, request: KeyRequest) -> bytes:
         """Returns a sealed ``KeyAnswer``. Raises ``KeyRefused``, and ``NodeError`` without a majority."""
-        self._check(request)  # a stranger's request ends here, without a message to any peer
+        self._check(request)  # refuse a non-member here, before any peer is contacted
         await self._keeper.refresh()
         self._check(request)  # this node may have missed the sender's removal
         members = {str(node): Address(url, self._nodes.records[node].public_keys) for node, url in self._nodes.urls.items()}

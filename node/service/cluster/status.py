@@ -49,39 +49,39 @@ class NodeState:
     """The node's membership state (R4)."""
     standing_reason: str = ""
     standing_since_ms: int = 0
-    """When the standing began, by this node's clock, or 0 if unknown."""
+    """When the node entered this membership state, by its own clock, or 0 if unknown."""
     waits_for: str = ""
     """What the node waits for, if it is not a member."""
     last_repair: str = ""
-    """The latest damage that was repaired, and when, in one line."""
+    """A one-line description of the latest repair, and when it happened."""
     maintenance: str = ""
-    """What repacking has done and saved since the start, in one line."""
+    """A one-line summary of the repacks since startup, and the space that they saved."""
     hook_key: str = ""
-    """The fingerprint of the webhook key, or empty without ``hook_targets``."""
+    """The fingerprint of the webhook key. It is empty if ``hook_targets`` is not set."""
     hook_targets: tuple[str, ...] = ()
     open_to_network: bool = False
     ssh: Literal["off", "open", "closed"] = "off"
     host_keys: tuple[str, ...] = ()
-    """SSH's public keys, as ``known_hosts`` has them."""
+    """The public SSH host keys, in the format of ``known_hosts``."""
     clock_skew_s: float = 0.0
     history_whole: bool = True
-    """``False`` until the history that snapshots have skipped is on this node's disk (K10)."""
+    """Whether all history that snapshots have skipped is now on this node's disk (K10)."""
     repositories: int | None = None
     """The number of repositories that this node votes on, or ``None`` if they are not counted."""
     without_quorum: int = 0
     unrestored: int = 0
-    """Repositories that it has yet to restore after rejoining."""
+    """The number of repositories that this node must still restore after rejoining."""
     lfs_missing: int | None = 0
     """The number of large files that are not on this node's disk yet, or ``None`` until it has counted them (L6)."""
     lfs_store: str = ""
-    """The bucket; empty without one."""
+    """The bucket for large files. It is empty if none is configured."""
     lfs_store_problem: str = ""
     """Why the bucket does not work, as of its last check."""
     on_fallback: tuple[NodeId, ...] = ()
-    """Peers that get messages over HTTP, because they or this node have lost the broker."""
+    """The peers that are reached over HTTP, because they or this node have lost the connection to the broker."""
     levels: Levels = FINAL
     region: str = ""
-    """The node's region, or empty if the cluster has only one."""
+    """The node's region. It is empty if the cluster has only one region."""
     read_replicas: int = 0
     behind_s: float = 0.0
     cluster_id: str = ""
@@ -98,7 +98,7 @@ class SshState:
 
     word: Literal["off", "open", "closed"] = "off"
     problem: str = ""
-    """What an operator has to repair."""
+    """A problem that an operator has to fix."""
 
 
 class NodeStatus:
@@ -142,7 +142,7 @@ class NodeStatus:
         self._certificate = certificate
 
     def ready(self, role: str) -> bool:
-        """Whether this node serves (``read``), or has a reachable quorum as well (``write``)."""
+        """For role ``read``, whether this node is serving. For role ``write``, a quorum must also be reachable."""
         serves = self.started and not self._storage.fence.refusal and not self._disk.failed
         return serves and (role == "read" or (self._in_reach >= self._quorum and not self._disk.short))
 
@@ -174,8 +174,8 @@ class NodeStatus:
 
     @property
     def _voters(self) -> VoterSet:
-        """The voters that determine readiness. With more nodes than copies, no quorum covers all repositories, so it uses the
-        voters of the access records, which every request needs."""
+        """The voters that determine readiness. With more nodes than copies, no single quorum covers all repositories. Readiness
+        therefore uses the voters of the access records, which every request needs."""
         nodes = self._cluster.nodes
         return (self._access.voters or VoterSet.of(nodes.place(REGISTER.key))) if self._partial else VoterSet.of(nodes.members)
 
@@ -238,7 +238,7 @@ class NodeStatus:
         return f"two clusters were founded: this node belongs to {identity.id}, but {others}" if others else identity.problem
 
     def _problem(self, write_ready: bool) -> str:
-        """Returns the worst problem. The others follow from it, or can wait."""
+        """Returns the most serious problem. Any others are caused by it, or are less urgent."""
         refusal = self._storage.fence.refusal
         transport = self._cluster.peers.transport
         if self._storage.journal.gone:

@@ -29,7 +29,7 @@ UPLOADS_MAX, UPLOADS_EACH_MAX, UPLOADS_WAITING_MAX = 32, 16, 128
 UPLOAD_WAIT_S = 20.0
 """How long an upload waits for its turn. git-lfs gives up after 30 s of silence."""
 CHECK_S, RECHECK_S = 30.0, 5.0
-"""Intervals between checks of the bucket: while it works, and while it does not."""
+"""The intervals between checks of the bucket: ``CHECK_S`` while it works, and ``RECHECK_S`` while it is failing."""
 FILES_MAX = 500_000
 """The maximum number of large files in one repository. Their list is held in memory while the repository is in use."""
 
@@ -67,7 +67,7 @@ class LargeFileService:
         )
 
     async def offer(self, register: Register, files: Collection[LargeFile]) -> Mapping[LargeFile, NodeError | None]:
-        """Map each file to upload, including lost ones, to its refusal or ``None``. Other repositories have no effect (L3)."""
+        """Map each new or lost file to the error that refuses its upload, or ``None``. Other repositories are ignored (L3)."""
         refusals: dict[LargeFile, NodeError | None] = {}
         lost = await self._lost({register.files[file.sha256].file for file in files if file.sha256 in register.files})
         coming = 0
@@ -78,7 +78,7 @@ class LargeFileService:
         new = [file for file, refusal in refusals.items() if refusal is None and file.sha256 not in register.files]
         try:
             await self._quotas.check(register.repository, sum(file.size_bytes for file in new))
-        except QuotaExceeded as error:  # the push needs all of them
+        except QuotaExceeded as error:  # refuse them all, because the push needs every one
             refusals |= dict.fromkeys(new, error)
         return refusals
 
@@ -108,13 +108,13 @@ class LargeFileService:
         """Stores a large file. If the outcome is committed, a quorum has the file on disk, or the bucket has it. The client's
         write access is checked again after the last byte has arrived.
 
-        Raises, and then the repository does not have it:
-            FileRefused, DiskRefused, BucketFailed, Busy, ReadUnavailable. An exception of ``pieces`` is passed on.
+        Raises (the file is then not added to the repository):
+            FileRefused, DiskRefused, BucketFailed, Busy, ReadUnavailable. Exceptions from ``pieces`` propagate.
         """
         name = RepositoryName.parse(register.name)
         admit = partial(self._access.require, by, Right.WRITE, name.key)
         who, txn = await admit(), self._env.entropy.txn_id()
-        # Limit uploads by account: a client can hold a turn indefinitely, and can create any number of repositories and tokens.
+        # Limit uploads per account: a client can hold a slot indefinitely, and can create any number of repositories or tokens.
         account = RepoId(name.key if self._access.open else who.holder.partition("/")[0])
         if refusal := self._refusal(register, file):
             raise refusal
@@ -134,7 +134,7 @@ class LargeFileService:
             return await self._writes.submit(ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version)
 
     def download(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-        """Streams a file that the caller found in a register that its client may read (L3). Reading it raises ``NodeError``."""
+        """Streams a file, which must come from a register that the client may read (L3). The iterator raises ``NodeError``."""
         return in_bucket.read(self._bucket, file, offset) if file.upload else self._files.read(file, offset)
 
     async def unneeded(self, prefix: str, *, delete: bool) -> Sequence[LargeFile]:
@@ -151,7 +151,7 @@ class LargeFileService:
         return found
 
     async def check_bucket(self) -> None:
-        """Runs until cancelled, so that /health also reports keys that are revoked later."""
+        """Checks the bucket periodically until cancelled, so that /health also reports keys that are revoked after startup."""
         while self._bucket is not None:
             with suppress(BucketFailed):
                 await self._bucket.check()

@@ -19,11 +19,11 @@ from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.transfer.file_copies import gathered
 
 UNNAMED_MS = 86_400_000
-"""The minimum age for pruning. A younger file may belong to an upload whose change is still to come."""
+"""The minimum age for pruning. A newer file may belong to an upload whose change has not been committed yet."""
 QUERY_TIMEOUT_S = 10.0
 ROUNDS_MAX = 5
 LOOKUPS_MAX = 16
-"""Concurrent requests to the bucket for one batch."""
+"""The maximum number of concurrent requests to the bucket for one batch."""
 LOOKUP_S = 20.0
 """The timeout for a whole batch of lookups. git-lfs gives up after 30 s."""
 
@@ -50,7 +50,7 @@ async def put(bucket: Bucket, file: LargeFile, pieces: AsyncIterator[bytes], con
 
 
 async def _read_back(bucket: Bucket, file: LargeFile) -> None:
-    """Verify a stored file, as some stores (SeaweedFS) ignore checksums. No change lists a bad copy, so pruning removes it."""
+    """Verify a stored file, as some stores (SeaweedFS) ignore checksums. A bad copy is never listed, so pruning removes it."""
     try:
         async with aclosing(bucket.read(file, 0)) as pieces:
             async for _ in _checked(file, pieces):
@@ -60,7 +60,7 @@ async def _read_back(bucket: Bucket, file: LargeFile) -> None:
 
 
 async def missing(bucket: Bucket, files: Collection[LargeFile]) -> set[LargeFile]:
-    """Those of ``files`` that the bucket does not have. The first failure ends all lookups."""
+    """Return the ``files`` that are not in the bucket. The first failure cancels all lookups."""
     waiting, absent = iter(files), set()
 
     async def check_next() -> None:
@@ -107,7 +107,7 @@ async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterat
 
 
 async def named(config: Config, storage: Storage, nodes: Nodes, prefix: str) -> UploadPage:
-    """The uploads whose files this node's journal names. Raises ``NodeError``."""
+    """Return the uploads whose files are listed in this node's journal. Raises ``NodeError``."""
     journal, before = storage.journal, _generation(config, storage, prefix)
     found = await journal.integrity.named_files(prefix)
     uploads = tuple({file.upload for file in (*found.listed, *found.accepted) if file.upload})
@@ -124,10 +124,10 @@ def _generation(config: Config, storage: Storage, prefix: str) -> str:
 
 
 async def unneeded(env: Environment, storage: Storage, cluster: ClusterView, bucket: Bucket, prefix: str) -> list[LargeFile]:
-    """Return the old bucket files that no node lists. All nodes are queried twice, because a fork or a move can take a file to
-    a node that has already answered.
+    """Return the old bucket files that no node lists. All nodes are queried twice, because a fork or a move can carry a file's
+    entry to a node that has already answered.
 
-    Between the two rounds, some node lists each needed file. It still does in the second round, or its generation has changed.
+    Between the rounds, some node lists each needed file. In round two, it either still lists the file or has a new generation.
     """
     now_ms = await ClockQuorum(cluster.peers, env.clock).now_ms()
     old = [file async for file in bucket.older(prefix, now_ms - UNNAMED_MS)]

@@ -26,7 +26,7 @@ from node.replica.registry import Registry
 from node.service.read.contents import RepositoryContents
 
 DEMAND_S = 3600.0
-"""The second clone within this time starts a bundle, and a bundle that no clone has asked for in this time is dropped."""
+"""A second clone within this time triggers a bundle. A bundle that no clone has requested for this long is dropped."""
 WAIT_S = 20.0
 """How long a clone waits for a bundle that is being built."""
 GROWTH = 1.05
@@ -34,11 +34,11 @@ GROWTH = 1.05
 AGE_S = 86_400.0
 """A bundle whose refs have moved is also replaced at this age."""
 AGAIN_S = 600.0
-"""The pause before rebuilding after a failure or a withdrawal, since a tag may move with every build."""
+"""The pause before rebuilding after a failure or a withdrawal. A tag may move with every CI build."""
 CHECK_S = 60.0
 """How soon a withdrawn bundle is removed from the disk if no client asks for it."""
 TAGS_MAX = 1000
-"""The maximum number of tags in a bundle. A client writes a file for each of its refs."""
+"""The maximum number of tags in a bundle. The client writes one file for each ref in the bundle."""
 BUNDLES_MAX, REMEMBERED_MAX = 64, 4096
 WRITE_BYTES, READ_BYTES = 1024**2, 256 * 1024
 
@@ -76,7 +76,7 @@ class SpooledBundle:
         self.size_bytes += len(content)
 
     async def read(self, first: int, end: int) -> AsyncGenerator[bytes | Stored, None]:
-        """Streams a range of bytes. Raises ``StorageError``, including as soon as the bundle has been dropped."""
+        """Streams a range of bytes. Raises ``StorageError``, also if the bundle is dropped while it is being read."""
         self._readers += 1
         try:
             for at in range(first, end, READ_BYTES):
@@ -115,7 +115,7 @@ class BundleCache:
         self._read_repair = read_repair
         self._tasks = Tasks()
         self._bundles: list[SpooledBundle] = []
-        """All bundles, oldest first. A replaced one stays until it expires, for clients and caches that have its URL."""
+        """All bundles, oldest first. A replaced bundle stays until it expires, for clients and caches that have its URL."""
         self._building: tuple[RepoId, asyncio.Task[None]] | None = None
         self._expiring: asyncio.Task[None] | None = None
         self._cloned_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
@@ -126,11 +126,11 @@ class BundleCache:
         return _tag(repository, self._config.me)
 
     def keeper(self, repository: RepoId, tag: str) -> NodeId | None:
-        """The other node with this tag."""
+        """Returns the other node that has this tag, if any."""
         return next((node for node in self._nodes.others if _tag(repository, node) == tag), None)
 
     async def for_clone(self, repository: RepoId) -> SpooledBundle | None:
-        """Counts a clone. That may start a new bundle, for which it waits a limited time."""
+        """Counts a clone, which may trigger a new bundle. Waits a limited time for a bundle that is being built."""
         now = self._clock.now()
         often = now - self._cloned_at.get(repository, now - DEMAND_S) < DEMAND_S
         self._cloned_at[repository] = now

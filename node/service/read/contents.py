@@ -1,4 +1,4 @@
-"""Folders for the processes that render pages, and files and archives for downloads. The caller checks rights."""
+"""Provides repository folders to the page renderers, and files and archives for downloads. The caller checks rights."""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -23,7 +23,7 @@ class Folder:
 
     path: Path
     copy: tuple[int, ...]
-    """Changes when the repository is deleted, repaired or swept, because earlier reads may then be wrong or gone."""
+    """This value changes when the repository is deleted, repaired or swept, because earlier reads may then be invalid."""
 
 
 class RepositoryContents:
@@ -50,7 +50,7 @@ class RepositoryContents:
         return self._peers.without_home_s
 
     async def folder(self, register: Register) -> Folder:
-        """Returns the folder once git can read this value, or a later one, in it. Raises ``ReadRefused``."""
+        """Returns the folder once it contains this version or a later one for git to read. Raises ``ReadRefused``."""
         replica = await self._registry.get(register.repository)
         if not await replica.write_out(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
@@ -64,7 +64,7 @@ class RepositoryContents:
         return register.deleted_at_version, repairs, register.marked, int(await replica.is_swept())
 
     async def check(self, register: Register) -> None:
-        """Raises ``RepositoryAbsent`` if the repository has since been deleted: git may have read another one's data."""
+        """Raises ``RepositoryAbsent`` if the repository was deleted meanwhile, since git may have read its successor's data."""
         if (await self._registry.get(register.repository)).register.deleted_at_version != register.deleted_at_version:
             raise RepositoryAbsent(f"repository {register.name} was deleted meanwhile")
 
@@ -75,7 +75,7 @@ class RepositoryContents:
     async def export(
         self, register: Register, export: Export | RemoteArchive, *, client: str = ""
     ) -> AsyncGenerator[bytes | Stored, None]:
-        """Streams an export with back-pressure, queued like a fetch. Reading it raises what ``upload_pack`` does."""
+        """Streams an export with back-pressure. It is queued like a fetch, and raises the same errors as ``upload_pack``."""
         key = register.repository, await self._copy(register), export
         async with aclosing(self._fetches.fetch(key, lambda: self._pieces(register, export), client=client)) as answer:
             async for piece in answer:

@@ -44,8 +44,8 @@ class Directory:
         self._reader = Reader(env, cluster)
 
     async def repositories(self, after: str, limit: int, wanted: Callable[[RepoId], bool] = bool) -> Sequence[Register]:
-        """Returns a page of repositories sorted by current name, without refs. Version 0 means that none of its voters answers.
-        Repositories that are not ``wanted`` may be skipped."""
+        """Returns a page of repositories sorted by current name, without refs. A repository has version 0 if none of its voters
+        answers. Repositories that are not ``wanted`` may be skipped."""
         self._registry.check()
         if not self._catalog.complete:
             return await self._storage.journal.repositories(after, limit)
@@ -68,8 +68,8 @@ class Directory:
         return sorted(self._catalog.names(after, limit) + own)[:limit]
 
     async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId], Sequence[NodeId]]:
-        """Returns the voters in force, those that placement wants, and the read replicas. Without a majority it accepts one
-        voter's answer, since operators need it most then. Raises ``ReadRefused``."""
+        """Returns the current voters, the voters that placement wants, and the read replicas. Without a majority it accepts one
+        voter's answer, since that is when operators need it most. Raises ``ReadRefused``."""
         catalog, locator = self._catalog, self._cluster.locator
         await catalog.confirm(name)
         try:

@@ -21,7 +21,7 @@ class ReplicaView:
 
     node: NodeId
     state: str
-    """current, lagging, divergent, in doubt, offline."""
+    """One of: current, lagging, divergent, in doubt, offline."""
     position: Position | None
     applied: int | None = None
 

@@ -30,11 +30,11 @@ class Consistency(Enum):
 
 @dataclass(slots=True)
 class Bounded:
-    """The consistency of one request: it sees every change that was acknowledged ``max_age_s`` before it arrived."""
+    """Bounded staleness for one request: it sees every change acknowledged at least ``max_age_s`` before it arrived."""
 
     max_age_s: float
     age_s: float = 0.0
-    """An upper bound on the age of the answer, which the read sets."""
+    """An upper bound on the age of the answer. The read fills it in."""
 
     @property
     def value(self) -> str:
@@ -65,9 +65,9 @@ class Reads:
     async def read(
         self, name: RepositoryName, consistency: ReadConsistency, at_least: int = 0, *, client: str = ""
     ) -> Register:
-        """The committed value. Its refs may be served at once; its objects are on this disk. ``at_least`` is a version that the
-        reader has already seen: with any consistency, the read waits for it, or is refused. ``client``, here and below, is for
-        fair turns when many wait: ``client_of(who.name)``, or an anonymous client's address.
+        """Returns the committed value. Its refs may be served at once, and its objects are on this disk. ``at_least`` is a
+        version that the reader has already seen. At any consistency, the read waits for that version or is refused. ``client``,
+        here and below, is the key for fair queueing: ``client_of(who.name)``, or an anonymous client's address.
 
         Raises:
             RepositoryAbsent, ReadUnavailable, VersionNotReached, Busy.
@@ -75,8 +75,8 @@ class Reads:
         return await self._confirmed(name, consistency, lambda: self._read(name, consistency, at_least, client), at_least)
 
     async def require_exists(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
-        """Returns what this node has applied, for an answer that shows only that the repository exists. Peers are queried only
-        if it does not exist on this node and ``consistency`` needs certainty.
+        """Returns this node's applied value, for an answer that shows only that the repository exists. Peers are queried only
+        if the repository does not exist on this node and ``consistency`` requires certainty.
 
         Raises:
             RepositoryAbsent, Busy.
@@ -97,7 +97,7 @@ class Reads:
         try:
             register = await self._patiently(name, read)
         except RepositoryAbsent:
-            if consistency is not Consistency.LOCAL:  # a later repository may have its name
+            if consistency is not Consistency.LOCAL:  # a newer repository may have taken the name
                 await self._catalog.refresh()
                 await self._confirm(name)
             raise
@@ -116,7 +116,7 @@ class Reads:
             raise
 
     async def _patiently(self, name: RepositoryName, read: Callable[[], Awaitable[Register]]) -> Register:
-        """Reads again after a repair, if this replica is set aside for one."""
+        """If this replica is set aside for a repair, waits for the repair and reads again."""
         try:
             return await read()
         except ReadUnavailable as error:
@@ -137,7 +137,7 @@ class Reads:
             if isinstance(consistency, Bounded):
                 read, consistency.age_s = self._reader.confirm, 0.0
             async with self.limiter.turn(name.key, client):
-                replica = await self._registry.get(name.key)  # again: it may have been closed meanwhile
+                replica = await self._registry.get(name.key)  # get it again, as it may have been closed meanwhile
                 return _existing(name, await read(replica, at_least))
         except ReadUnavailable as error:
             error.position = replica.applied_register.position
@@ -161,7 +161,7 @@ class Reads:
             register = await self._reader.local(replica)
             if linearizable and not register.exists:
                 async with self.limiter.turn(name.key, client):
-                    replica = await self._registry.get(name.key)  # again: it may have been closed meanwhile
+                    replica = await self._registry.get(name.key)  # get it again, as it may have been closed meanwhile
                     register = await self._reader.linearizable(replica)
         except ReadUnavailable as error:
             error.position = replica.applied_register.position

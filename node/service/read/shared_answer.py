@@ -1,13 +1,13 @@
 """The output of one ``git upload-pack``, shared by identical requests. It is kept from its beginning, so that later readers can
 join. Each reader has its own pace.
 
-The newest part is in memory and the rest in a spool. While the spool has room, git waits for no reader and ends soon. The first
-piece also stays in memory, because the sender may have to inspect how the answer begins. Without room, the answer is closed to
-new readers, data that all readers have is discarded, and git waits for the slowest. A reader that is too slow while others wait
-is dropped: its client's answer breaks off at the next read. The speed required depends on how long the others have waited
-(``shared_fetches.py``).
+The newest part is in memory, and the rest is in a spool. While the spool has room, git never waits for a reader and finishes
+quickly. The first piece also stays in memory, because the sender may have to inspect how the answer begins. Once the spool is
+full, the answer is closed to new readers, data that all readers have received is discarded, and git waits for the slowest
+reader. A reader that is too slow while other fetches wait is dropped, and its client's response is cut off at the next read.
+The required speed depends on how long the other fetches have waited (``shared_fetches.py``).
 
-A reader can be slow only while it holds a piece. The time that git takes to make the next piece does not count.
+Only the time that a reader spends on a piece counts against it, not the time that git takes to produce the next piece.
 """
 
 import asyncio
@@ -30,15 +30,15 @@ LEFT_BYTES = 64 * 1024
 """How much of a finished answer is kept in memory for slow readers."""
 
 READ_BYTES = 256 * 1024
-"""The size of one read from the spool. A reader may take 8 s for it before it is behind ``PACE_BYTES_PER_S``."""
+"""The size of one read from the spool. A reader may take 8 s to consume it before falling behind ``PACE_BYTES_PER_S``."""
 
 GRACE_S = 2.0
 PACE_BYTES_PER_S = 32 * 1024
-"""While others wait, a reader may be this far behind this pace. Earlier speed earns no credit: socket buffers take the first
-piece at once, even if the client does not read."""
+"""While others wait, a reader may fall ``GRACE_S`` behind ``PACE_BYTES_PER_S``. Earlier speed earns no credit, because socket
+buffers absorb the first piece at once, even if the client does not read."""
 
 LATELY_S = 30.0
-"""A reader's speed is a mean over about this time."""
+"""A reader's speed is averaged over roughly this period."""
 QUICK_BYTES_PER_S = 512 * 1024
 """A reader at this speed is never too slow. A new reader counts as quick."""
 
@@ -56,21 +56,21 @@ class Waiting:
     """A progress notice, sent periodically while a fetch is queued."""
 
     before: int
-    """Number of fetches ahead of it."""
+    """The number of fetches ahead of this one in the queue."""
 
 
 class SharedAnswer:
     """The output of one git process. ``make`` produces it once, and any number of ``AnswerReader``s read it."""
 
     def __init__(self, key: Hashable, spool: Spool, clock: Clock, before: Callable[["SharedAnswer"], int | None]) -> None:
-        """``key`` identifies the request. ``before`` returns how many answers are queued ahead, or ``None`` during its turn."""
+        """``key`` identifies the request. ``before`` returns how many answers are queued ahead, or ``None`` if not queued."""
         self.key = key
         self.open = True
         """Whether a new reader can still read the whole answer."""
         self.shared = False
-        """Whether more than one reader asked for it."""
+        """Whether more than one reader has requested this answer."""
         self.clients: set[str] = set()
-        """The clients that asked for it."""
+        """The clients that have requested this answer."""
         self.ended = False
         self.stored = 0
         """How many bytes, from the beginning, are in the spool."""
@@ -98,8 +98,8 @@ class SharedAnswer:
         may_store: Callable[["SharedAnswer", int], bool],
         held_up: Callable[["SharedAnswer"], None],
     ) -> None:
-        """Returns when all of it but the last ``LEFT_BYTES`` is stored or read. ``may_store`` says whether there is room for
-        that many more bytes; ``held_up`` is called repeatedly while git waits for its readers."""
+        """Returns when the whole answer, except for the last ``LEFT_BYTES``, is stored or read. ``may_store`` says whether
+        there is room for that many more bytes. ``held_up`` is called repeatedly while git waits for its readers."""
         async for piece in pieces:
             self._first = self._first or piece
             self._pieces.append((self._end, piece))
@@ -158,7 +158,7 @@ class SharedAnswer:
 
     @property
     def stalled(self) -> bool:
-        """Whether it is stored for readers that are all too slow."""
+        """Whether the answer takes up spool space only for readers that are too slow."""
         return bool(self.stored and self.readers) and all(reader.slow for reader in self.readers)
 
     def drop_slow_readers(self, bytes_per_s: float = 0.0) -> bool:
@@ -229,12 +229,12 @@ class AnswerReader:
         self._under_way = False
         """Whether the reader has received part of the answer, but not all of it."""
         self._behind_s = 0.0
-        """How far it was behind the pace when it asked for the last piece."""
+        """How far the reader was behind the required pace when it requested the last piece."""
         self._piece_bytes = 0
         self._lately_bytes = QUICK_BYTES_PER_S * LATELY_S
-        """The bytes it has read, with older ones weighted less."""
+        """The number of bytes read, with older bytes weighted less."""
         self._held_since: float | None = clock.now()
-        """When it got its current piece; ``None`` while it waits for more."""
+        """When the reader received its current piece, or ``None`` while it waits for the next one."""
         self._gave_way = False
         answer.shared = answer.shared or bool(answer.readers)
         answer.readers.add(self)
@@ -262,7 +262,7 @@ class AnswerReader:
 
     @property
     def behind_s(self) -> float:
-        """How far it is behind the pace; never ahead of it."""
+        """How many seconds the reader is behind the required pace. This is never negative."""
         if self._held_since is None:
             return self._behind_s
         held_s = self._clock.now() - self._held_since
@@ -270,7 +270,7 @@ class AnswerReader:
 
     @property
     def bytes_per_s(self) -> float:
-        """Its recent speed, excluding the time spent waiting for data."""
+        """The reader's recent speed, excluding the time spent waiting for data."""
         held_s = 0.0 if self._held_since is None else self._clock.now() - self._held_since
         return self._lately_bytes / LATELY_S * math.exp(-held_s / LATELY_S)
 

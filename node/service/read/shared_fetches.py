@@ -1,9 +1,9 @@
 """The fetches of one node: identical requests share an answer, and answers queue for a turn.
 
-A bounded number of ``git upload-pack`` processes run at once. The next turn goes to the client that holds the fewest; ties go
-to the longest wait. Waiting clients are told how many fetches are ahead. Forty-eight clones by a CI system cost as much as one:
-identical requests for the same version share a ``SharedAnswer``. An answer that was requested twice is kept for a while; most
-requests are never repeated.
+A limited number of ``git upload-pack`` processes run at once. The next turn goes to the client that holds the fewest turns, and
+ties go to the one that has waited longest. Waiting clients are told how many fetches are ahead. Identical requests for the same
+version share a ``SharedAnswer``, so 48 clones by a CI system cost as much as one. Most requests are never repeated, so an
+answer is cached for a while only if it was requested twice.
 
 This module checks neither read access nor freshness. Both are checked earlier, for each request.
 """
@@ -30,22 +30,22 @@ KEEP_S = 60.0
 """How long an answer that was requested twice is kept, and how long a request is remembered."""
 
 KEPT_MAX = 256
-"""The maximum number of kept answers. Each has its first piece and its last part in memory."""
+"""The maximum number of cached answers. Each keeps its first piece and its last part in memory."""
 
 STORED_BYTES_MAX = 1024**3
 """The limit for all answers in the spool together."""
 ALONE_BYTES_MAX = 64 * 1024**2
-"""The limit for an answer with a single reader. Beyond it, the beginning is dropped and the reader sets the pace."""
+"""The spool limit for an answer with a single reader. Beyond it, the beginning is discarded and git waits for the reader."""
 
 STRICTER_S = 30.0
-"""A git process keeps its turn while it waits for its reader. The speed required of readers rises by ``PACE_BYTES_PER_S`` for
-each such interval that another fetch has waited. The slowest reader is dropped first, and then the interval restarts."""
+"""A git process keeps its turn while it waits for its reader. Each time another fetch has waited this long, the speed required
+of readers rises by ``PACE_BYTES_PER_S``. The slowest reader is dropped first, and then the interval restarts."""
 
 POSITIONS_S = 1.0
 """How long queue positions are cached. Hundreds of readers ask for theirs every few seconds."""
 
 REMEMBERED_MAX = 1024
-"""How many requests have their time remembered."""
+"""The maximum number of entries in the table of request times."""
 
 
 @dataclass(slots=True, eq=False)
@@ -57,7 +57,7 @@ class _WaitingAnswer:
 
 
 class Turns:
-    """Limits how many answers are made at once. A shared answer's turn is charged to its client that holds the fewest."""
+    """Limits how many answers are produced at once. A shared answer's turn is charged to the client with the fewest turns."""
 
     def __init__(self, at_once: int, clock: Clock) -> None:
         self._at_once = self._free = at_once
@@ -85,8 +85,8 @@ class Turns:
         return self._positions.get(answer)
 
     def held_up(self, answer: SharedAnswer) -> None:
-        """The answer's git process keeps its turn while it waits for readers. If other answers wait, slow readers are
-        dropped."""
+        """Called while the answer's git process keeps its turn but waits for readers. If other answers are waiting, slow
+        readers are dropped."""
         if not self._waiting:
             return
         now = self._clock.now()
@@ -139,7 +139,7 @@ class Turns:
     def _release(self, client: str) -> None:
         """Passes the turn to the next waiter. A waiter that was just cancelled removes itself."""
         order = self._order()
-        self._held -= Counter([client])  # after the ranking, as in ``concurrency_limiter.py``
+        self._held -= Counter([client])  # only after computing the order, as in ``concurrency_limiter.py``
         for following, waiter in order:
             if not waiter.turn.done():
                 self._waiting.remove(waiter)
@@ -150,7 +150,7 @@ class Turns:
 
 
 def _lightest(answer: SharedAnswer, held: Counter[str]) -> str:
-    """The answer's client that holds the fewest turns."""
+    """Among the answer's clients, returns the one that holds the fewest turns."""
     return min(answer.clients, key=held.__getitem__, default="")
 
 
@@ -165,7 +165,7 @@ class Fetches:
         self._answers: dict[Hashable, SharedAnswer] = {}
         """The latest answer to each request. Readers may join it while it is open."""
         self._alive: dict[SharedAnswer, asyncio.Task[None] | None] = {}
-        """Every answer that is being made, read or kept, with the task that makes it."""
+        """Every answer that is being produced, read or cached, with the task that produces it."""
         self._kept: OrderedDict[SharedAnswer, asyncio.TimerHandle] = OrderedDict()
         """Complete answers without readers, in order of expiry."""
         self._requested_at = BoundedDict[Hashable, float](REMEMBERED_MAX)
@@ -187,7 +187,7 @@ class Fetches:
         ready: Callable[[], Awaitable[None]] | None = None,
     ) -> AnswerReader:
         """Returns a reader of the answer that ``make`` produces, or has produced for the same ``key``. ``doubt`` receives signs
-        that an answer may be broken although git reported no error: git copies data that it does not need to parse. ``client``
+        that an answer may be corrupt although git reported no error, since git copies some data without parsing it. ``client``
         is as in ``concurrency_limiter.py``. ``ready`` is awaited before the answer queues for a turn."""
         answer = self._answers.get(key)
         lately = self._clock.now() - self._requested_at.get(key, -KEEP_S) < KEEP_S
@@ -272,5 +272,5 @@ class Fetches:
 
     @property
     def _stored(self) -> int:
-        """Excludes answers that are being ended: their space is about to be freed."""
+        """The bytes in the spool, excluding answers that are being ended, whose space is about to be freed."""
         return sum(each.stored for each in self._alive if each.open or each.readers)

@@ -13,7 +13,7 @@ from node.service.read.shared_answer import Waiting
 from node.service.read.shared_fetches import Fetches
 
 RUNS_MAX = 8
-"""The most git runs for one fetch. Damage can recur: an ``rm -r`` may still be running when the first repair ends."""
+"""How many times git may run for one fetch. Damage can recur: an ``rm -r`` may still be running when the first repair ends."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,10 +44,10 @@ class FetchService:
     def upload_pack(
         self, register: Register, wanted: UploadPackRequest, *, client: str = ""
     ) -> AsyncIterator[bytes | Stored | Waiting]:
-        """git's answer, as fast as it is read; closing the iterator ends it. The first piece is ``bytes``. At most
-        ``Config.fetches_max`` run at once; a fetch that waits for its turn gets a ``Waiting`` every few seconds.
+        """Streams git's answer as fast as it is read; closing the iterator ends it. The first piece is ``bytes``. At most
+        ``Config.fetches_max`` fetches run at once. While a fetch is queued, it yields a ``Waiting`` every few seconds.
 
-        Raises, while it is read:
+        Raises, during iteration:
             FetchFailed: git failed half-way.
             RepositoryAbsent, Busy, StorageError: before the first byte.
         """
@@ -82,7 +82,7 @@ class FetchService:
                             yield piece
                             piece = await anext(pieces, b"")
                         return
-            except RepositoryAbsent as absent:  # its folder was removed a moment ago; or it was deleted
+            except RepositoryAbsent as absent:  # the folder has just vanished, or the repository was deleted
                 if run == RUNS_MAX or not await self._read_repair.failed(register, f"not a git repository: {absent}", repairs):
                     raise
             except FetchFailed as broke:

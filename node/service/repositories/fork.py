@@ -2,10 +2,10 @@
 
     create   the first change names the parent, so that a retry recognizes the fork as its own
     files    large files are added by name only
-    packs    each node links them. They all come with the first refs, because their objects refer to each other
+    packs    each node links them. All packs are added with the first refs, because their objects refer to each other
     refs     the default branch comes last; until then, the fork is unfinished
 
-Forking requires ``WRITE`` on the parent, because packs also hold unreachable commits, which the fork's owner could then name.
+Forking requires ``WRITE`` on the parent, because packs also hold unreachable commits, which the fork's owner could then access.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -38,7 +38,7 @@ from node.service.write.quotas import QuotaService, stored_bytes
 from node.service.write.writes import Writes
 
 TRIES = 3
-"""A fork is retried because the parent may replace a pack meanwhile (K4)."""
+"""How many times a fork is tried. The parent may replace a pack during a try (K4)."""
 REFS_AT_ONCE = 20_000
 FORKS_MAX, FORKS_WAITING_MAX, FORK_WAIT_S = 4, 64, 30.0
 
@@ -48,7 +48,7 @@ _ALONE = INLINE_TOTAL_BYTES_MAX + 1
 
 @dataclass(frozen=True, slots=True)
 class Forked:
-    """The result of a fork. The figures are valid only if ``outcome``, that of its last change, is committed."""
+    """The result of a fork. ``outcome`` belongs to its last change, and the figures are valid only if that was committed."""
 
     outcome: Outcome
     parent: Register
@@ -87,8 +87,8 @@ class Forks:
         )
 
     async def fork(self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None) -> Forked:
-        """Forks ``source`` as ``name``, or resumes an unfinished fork. REJECTED if another repository has that name. Also
-        raises ``ReadRefused``."""
+        """Forks ``source`` as ``name``, or resumes an unfinished fork. The outcome is REJECTED if another repository has that
+        name. Also raises ``ReadRefused``."""
 
         async def admit() -> Who:
             archived = self._access.snapshot.repository(source.key).archived  # if so, no client has WRITE
@@ -105,7 +105,7 @@ class Forks:
                 raise ReadUnavailable(f"{source} has too many packs for a fork; try again after the next repack")
             if await self._storage.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
                 raise ReadUnavailable(f"this node lacks large files of {source}; ask another node, or see: gitquorum doctor")
-            if self._quotas.limits(name.owner_id):  # an earlier try may have stored a part
+            if self._quotas.limits(name.owner_id):  # an earlier try may have stored part of the fork
                 lacking_bytes = max(0, stored_bytes(parent) - await self._quotas.count(name.key))
                 stack.enter_context(await self._quotas.reserve(name.owner_id, lacking_bytes))
             created = await self._names.create(name, by=by, head=parent.head, key=key, parent=parent)
@@ -116,7 +116,7 @@ class Forks:
                 return Forked(created, parent)  # a fork of this parent would be stored here
             for _ in range(TRIES):
                 fork, finished = await self._unfinished(name, parent)
-                if finished:  # a repeated Idempotency-Key gets its first answer; other requests learn that it exists
+                if finished:  # a repeated Idempotency-Key gets its original answer; other requests learn that the fork exists
                     return Forked(created, parent)
                 if fork is None:
                     reason = "it exists, and was changed by others before the fork was complete"
@@ -135,7 +135,7 @@ class Forks:
         return Forked(replace(failed, kind=kind, reason=reason), parent)
 
     async def _unfinished(self, name: RepositoryName, parent: Register) -> tuple[Register | None, bool]:
-        """Return the fork (``None`` if anything but forking has changed it), and whether it has its default branch yet."""
+        """Return the fork, and whether it has its default branch yet. The fork is ``None`` if another writer has changed it."""
         try:
             fork = await self.reads.read(name, Consistency.LINEARIZABLE)
         except RepositoryAbsent:  # it was deleted meanwhile
@@ -187,7 +187,7 @@ class _Filling:
         return last
 
     async def _check_bucket(self) -> None:
-        """Check that the parent still lists its files. No vote protects a file in the bucket, so only that proves it exists."""
+        """Check that the parent still lists its files. No vote protects a bucket file, so only this check proves it exists."""
         now = await self._forks.reads.read(RepositoryName.parse(self._parent.name), Consistency.LINEARIZABLE)
         if any(name not in now.files or now.files[name].file != each.file for name, each in self._parent.files.items()):
             self._fail(f"large files were removed from {self._parent.name} meanwhile")

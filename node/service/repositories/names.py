@@ -1,7 +1,7 @@
 """Creates, renames, deletes and undeletes repositories through the list.
 
-A creation writes its entry, then the repository (N1, N2). Everything else writes a transition to the list, which decides it,
-and answers once ``transitions.py`` has finished it (N5).
+A creation writes its list entry, then the repository (N1, N2). Every other operation is decided by writing a transition to the
+list, and is answered once ``transitions.py`` has finished that transition (N5).
 """
 
 import asyncio
@@ -34,7 +34,7 @@ from node.service.write.quotas import QuotaService
 from node.service.write.writes import Writes
 
 NAMESAKES_MAX = 8
-"""How many earlier repositories of a name are searched for an ``Idempotency-Key``."""
+"""How many earlier repositories with the same name are searched for an ``Idempotency-Key``."""
 TRASH_DAYS_MAX = 3650
 
 
@@ -89,7 +89,7 @@ class NameService:
             await self.transitions.change(actor, await self._reservation(name, parent, home), admit)
         except (Busy, AccessRefused):
             raise
-        except NodeError as error:  # an entry alone is no repository
+        except NodeError as error:  # a list entry alone does not make a repository
             return self._failed(OutcomeKind.ABORTED, error)
         found = self._catalog.lists.resolve(name)
         if parent is None:
@@ -98,7 +98,8 @@ class NameService:
         return replace(outcome, reason=f"{found} exists") if outcome.reason.endswith(" exists") else outcome
 
     async def _reservation(self, name: RepositoryName, parent: Register | None, home: str) -> Callable[[Snapshot], Tags]:
-        """Returns the reserving edit. A fork uses its parent's nodes; a reused name its predecessor's, for earlier keys."""
+        """Returns the edit that reserves the name. A fork uses its parent's nodes. A reused name uses its predecessor's nodes,
+        so that earlier idempotency keys can be found."""
         catalog = self._catalog
         if not catalog.complete and catalog.get(name.key) is None:
             await self._writer.adopt(name.key)
@@ -213,7 +214,7 @@ class NameService:
         return await self._decided(repository, actor, edit, admit)
 
     async def set_trash_days(self, days: int, *, by: Credential) -> None:
-        """Sets how long later deletions stay in the trash. Raises ``ReadUnavailable`` if the write fails."""
+        """Sets how long repositories deleted from now on stay in the trash. Raises ``ReadUnavailable`` if the write fails."""
         actor = (await self._access.require(by, Right.ADMIN)).name
         await self._writer.enable(actor)
         await self._writer.update(actor, lambda lists: {} if lists.trash_days == days else {TRASH_DAYS: b"%d" % days})
@@ -221,7 +222,7 @@ class NameService:
     # ------------------------------------------------------------ shared steps
 
     async def admit_name(self, by: Credential, name: RepositoryName) -> Who:
-        """Requires the right to take this name or give it up. Rights on a repository that had it before do not count."""
+        """Requires the right to take or release this name. Rights on an earlier repository of this name do not count."""
         return await self._access.require(by, Right.ADMIN, name.key if name.key == REGISTER.key else name.owner_id)
 
     async def _admit_trash(self, by: Credential, repository: RepoId) -> Who:
@@ -229,7 +230,7 @@ class NameService:
         return await self._access.require(by, Right.ADMIN, RepositoryName.parse(repository))
 
     async def _check_exists(self, name: RepositoryName) -> None:
-        """Checks that it exists and that its voters can commit a label, without which the change would stay unfinished."""
+        """Checks that the repository exists and that its voters can commit a label, which is needed to finish the change."""
         await self._reads.require_exists(name, Consistency.LINEARIZABLE)
         if not (found := await self._cluster.locator.find(name.key, fresh=True)).exists:
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
@@ -248,7 +249,7 @@ class NameService:
     async def _transition(
         self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Tags], admit: Callable[[], Awaitable[Who]]
     ) -> Outcome | None:
-        """Returns the outcome of the repository's own change, or of the list's if another node has finished the transition."""
+        """Returns the outcome of the repository's own change. If another node finished it, returns that of the list write."""
         try:
             written = await self.transitions.change(actor, edit, admit)
         except NotWritten as error:
@@ -262,7 +263,7 @@ class NameService:
             return replace(written, kind=OutcomeKind.UNKNOWN, reason=reason)
 
     async def _done_before(self, kind: ChangeKind, name: RepositoryName, key: str | None) -> Outcome | None:
-        """Returns the outcome of an earlier request with this key. A retry must not affect the name's next holder."""
+        """Returns the outcome of an earlier request with this key. A retry must not affect a newer repository of this name."""
         repository = self._catalog.id_of(name.key)
         for _ in range(NAMESAKES_MAX):
             if key is None or (listing := self._catalog.get(repository)) is None:
@@ -272,7 +273,7 @@ class NameService:
                     await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)
             if done := await self._writes.done_before(kind, RepositoryName.parse(repository), key):
                 return done
-            if listing.last and listing.last.key == key:  # this node has no copy of its history
+            if listing.last and listing.last.key == key:  # this node has no copy of the repository's history
                 raise RepositoryAbsent(f"{name} was deleted with this idempotency key")
             repository = RepoId(listing.follows)
         return None
@@ -284,7 +285,7 @@ class NameService:
 
 
 def _listing(lists: Lists, name: RepositoryName, state: State) -> Listing:
-    """Raises ``RepositoryAbsent`` unless the client's name still leads to this repository, and it is in that state."""
+    """Raises ``RepositoryAbsent`` unless the client's name still refers to this repository, and it is in this ``state``."""
     listing, asked = lists.get(name.key), requested_name(name)
     if listing is None or listing.state != state or (asked is not name and lists.id_of(asked.key) != name.key):
         raise RepositoryAbsent(f"{asked} is not in the trash" if state == "trash" else f"repository {asked} does not exist")

@@ -1,4 +1,4 @@
-"""What a node reports to a backup. Commands import these types without the service."""
+"""What a node reports to a backup. Commands can import these types without importing the service."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -8,7 +8,7 @@ from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
 
 LISTED = "list"
-"""The ``SummaryPage.journal`` of a page that comes from the list of repositories, and so needs no other member's page."""
+"""The ``SummaryPage.journal`` of a page taken from the list of repositories. Other members need not be asked for theirs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,13 +28,13 @@ class Copy:
     name: str
     state: State
     position: Position
-    """Its position, which is version 0 if this node has no copy."""
+    """The position of this node's copy, or version 0 if it has no copy."""
     voters: VoterSet
     """The newest voter set that this node knows."""
     unrestored: bool
     """Whether this node may have forgotten what it stored (P6)."""
     history_missing: bool = False
-    """Whether this node has skipped a part of the history, and its last attempt to download that has failed (K10)."""
+    """Whether this node has skipped part of the history, and its last attempt to download that part has failed (K10)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,7 +51,7 @@ class NodeSnapshots:
         )
 
     async def copies(self, after: str, *, name: str = "", fresh: bool = False) -> CopyPage | None:
-        """Returns a page by id, or only the copy of ``name``; ``None`` if there is no list. Only ``fresh`` needs a majority."""
+        """Returns a page by id, or just the copy of ``name``. Without a list, returns ``None``. ``fresh`` needs a majority."""
         catalog = self._cluster.catalog
         self._registry.check()
         await (self._refresh() if fresh else catalog.source.load())
@@ -77,21 +77,21 @@ class NodeSnapshots:
         return rows
 
     async def _refresh(self) -> None:
-        """Refreshes the lists, because this node may have missed a new repository, or that the lists were enabled."""
+        """Refreshes the lists, because this node may have missed a new repository or the enabling of the lists."""
         if self._storage.journal.levels.current.sending > LOWEST:
             await self._cluster.catalog.refresh()
 
     async def stored(self, repository: RepoId) -> Register:
-        """This node's own copy, whether or not it votes."""
+        """Returns this node's own copy, whether or not the node is a voter."""
         return (await self._registry.get(repository)).register
 
     async def known(self, node: NodeId, since: int) -> SummaryPage:
-        """The ids in the list of repositories, without positions; if there is no list, those in one member's journal. Deleted
-        ones are included. Raises ``ReadUnavailable``."""
+        """Returns the ids in the list of repositories, without positions. If there is no list, returns the ids in one member's
+        journal. Deleted repositories are included. Raises ``ReadUnavailable``."""
         journal, catalog = self._storage.journal, self._cluster.catalog
         self._registry.check()
         await self._refresh()
-        if catalog.complete:  # ids never leave the list (N1), so paging by offset may repeat one, and skips none
+        if catalog.complete:  # ids never leave the list (N1), so paging by offset may repeat an id, but never skips one
             ids, reached = catalog.ids_at(since, SUMMARY_PAGE - (not since))
             listed = tuple(Summary(each, ORIGIN) for each in (ids if since else (REGISTER.key, *ids)))
             return SummaryPage(LISTED, reached, listed)
@@ -104,13 +104,13 @@ class NodeSnapshots:
             raise ReadUnavailable(f"{node} does not list its repositories: {error}") from error
 
     async def present(self, repository: RepoId, *, local: bool = False) -> Register:
-        """A linearizable read, or with ``local`` this node's copy. Raises ``ReadRefused``."""
+        """Performs a linearizable read, or returns this node's copy if ``local`` is set. Raises ``ReadRefused``."""
         return await self._reads.read(
             RepositoryName.parse(repository), Consistency.LOCAL if local else Consistency.LINEARIZABLE
         )
 
     async def proof(self, register: Register) -> Snapshot:
-        """Returns a certified snapshot. If this node lacks the certificate (V2), the node that decided the change has it."""
+        """Returns a certified snapshot. A missing certificate (V2) is fetched from the node that decided the change."""
         register = await self._with_value(register)
         repository, version = register.repository, register.position.version
         for node in (self._env.config.me, *register.voters.others(self._env.config.me)):

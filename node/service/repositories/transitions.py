@@ -30,7 +30,7 @@ from node.service.write.writes import Admit, Writes, always
 ROUND_S = 5.0
 """Interval between checks. A transition that is pending in two consecutive rounds counts as abandoned."""
 EXPIRY_ROUNDS = 12
-"""The trash is checked once in this many rounds."""
+"""The trash is checked once every this many rounds."""
 
 log = structlog.get_logger()
 
@@ -70,14 +70,14 @@ class Transitions:
             outcome = await self._erase(repository, listing, step)
         try:
             await self._writer.change(step.by, lambda access: naming.finished(access.lists, repository, step))
-        except NodeError as error:  # the label is what the client waits for
+        except NodeError as error:  # the client waits only for the label
             if outcome is None:
                 raise ReadUnavailable(str(error)) from error
         return outcome
 
     async def _erase(self, repository: RepoId, listing: Listing, step: Transition) -> Outcome | None:
-        """Deletes the repository. Its ID may be reused afterwards, so the deletion names the previous deletion, which is read
-        while the list still says ``erasing``. A delayed duplicate is then rejected (N6)."""
+        """Deletes the repository. Its ID may be reused afterwards, so the request names the previous deletion, which is read
+        while the list entry is still in state ``erasing``. A delayed duplicate of the request is then rejected (N6)."""
         found = await self._cluster.locator.find(repository, fresh=True)
         await self._catalog.refresh()
         if not found.exists or self._catalog.get(repository) != listing:

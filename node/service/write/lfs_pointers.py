@@ -1,4 +1,4 @@
-"""Refuses a push whose pointers name missing files, once the repository has had a large file (L4)."""
+"""Refuses a push with LFS pointers to missing files, if the repository has ever had a large file (L4)."""
 
 from node.ports.objects import Quarantine
 from node.protocol.model.names import RepositoryName

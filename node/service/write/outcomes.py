@@ -1,10 +1,10 @@
-"""Transaction lookups for clients: a transaction's record, or its outcome at the URL that comes with an ``unknown``.
+"""Transaction lookups for clients: a transaction's record, or its outcome at the URL returned with an ``unknown`` outcome.
 
 Looking up a hidden transaction must take the same steps as looking up a missing one, so rights are checked within the lookup.
 
-The answer at such a URL has only the outcome and the version. It may therefore be given even if the record is hidden, as for a
-change of access rights or a repository that was deleted since. It is never stored, because it is only as reliable as the base
-that the client names. ``replica/transactions/settling.py`` determines it.
+The answer at that URL contains only the outcome and the version. It may therefore be given even if the record is hidden, as it
+is for a change of access rights or for a repository that has since been deleted. The answer is never stored, because it is only
+as reliable as the base that the client supplies. ``replica/transactions/settling.py`` determines the outcome.
 """
 
 from functools import partial
@@ -46,17 +46,17 @@ class Outcomes:
         self._settling = Settling(env, journal, cluster)
 
     async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
-        """Returns a record from this node or any peer; a settled one wins over an unknown one. Only its sender and the
-        repository's readers see it, by this node's current rights. ``earlier`` is as in ``Inspector.history``, but a deletion
-        itself and what was never written are not hidden. Looking up a hidden record takes the same steps as a missing one."""
+        """Returns a record from this node or any peer, preferring a settled one. Only its sender and the repository's readers
+        may see it, by this node's current rights. ``earlier`` is as in ``Inspector.history``, but the deletion itself and
+        unwritten requests stay visible. Looking up a hidden record takes the same steps as looking up a missing one."""
         self._registry.check()
         record = await self._records.find(txn, partial(self._shown, by, earlier=earlier))
-        if record is not None:  # only a voter has the history, and knows if it belongs to a deleted repository of that name
+        if record is not None:  # only a voter has the history, and can tell if the record is from a deleted repository
             await require_local(record.repository)
         return record
 
     async def _shown(self, by: Credential, record: TransactionRecord, *, earlier: bool = False) -> bool:
-        """Whether the client may see the record: as a reader, or as its sender (it may be an access edit). Queries no peer."""
+        """Whether the client may see the record, as a reader or as its sender (as for an access edit). No peer is queried."""
         if not self._access.open:
             decision = self._access.judge(by, Right.READ, record.repository)
             if decision.answer is not Ruling.ALLOWED and decision.who.name != record.actor:
@@ -66,9 +66,9 @@ class Outcomes:
         return await self._records.follows(record, (await self._registry.get(record.repository)).register.deleted_at_version)
 
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
-        """Returns the outcome and position for a client that got ``unknown`` with this base, even if no node has a record.
-        Without a majority it may stay unknown. Returns ``None`` if ``by`` may not read that repository, or the id belongs to
-        another one. An id of another repository that is hidden from ``by`` counts as unused.
+        """Returns the outcome and position for a client whose outcome was ``unknown`` at this base, even if no node has a
+        record. Without a majority, the outcome may stay unknown. Returns ``None`` if ``by`` may not read the repository, or if
+        the id belongs to another repository. If that other repository is hidden from ``by``, the id is treated as unused.
 
         Raises:
             AccessRefused: this node does not know the rights.
@@ -94,7 +94,7 @@ class Outcomes:
         return _bare(txn, base, known.outcome, position=known.position) if known.repository == base.repository else None
 
     async def _may_write(self, by: Credential, on: Name) -> bool:
-        """Whether the client has WRITE or ADMIN. An archived repository takes no pushes, but its admin may delete it."""
+        """Whether the client has WRITE or ADMIN. An archived repository accepts no pushes, but its admin may delete it."""
         rulings = [(await self._access.decide(by, right, on)).answer for right in (Right.WRITE, Right.ADMIN)]
         return Ruling.ALLOWED in rulings
 

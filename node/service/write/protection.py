@@ -25,10 +25,10 @@ REWINDS_MAX = 64
 """The maximum number of refs in one push whose ancestry git checks."""
 
 JUDGED_S = 30.0
-"""How long a push waits for its turn with the program."""
+"""How long a push waits for its turn to run the ``pre_receive`` program."""
 
 Refusals = dict[RefName, str]
-"""Per ref, why it is not written."""
+"""Maps each refused ref to the reason."""
 
 
 class ProtectionVerdict(NamedTuple):
@@ -36,9 +36,9 @@ class ProtectionVerdict(NamedTuple):
 
     refusals: Refusals
     grounds: object
-    """The access records that were used. They must be the same when the push has its turn."""
+    """The access records that were used. They must still be the same when the push reaches the front of the queue."""
     head: RefName | None
-    """The default branch as this node knew it. The node may be behind, so the coordinator compares it."""
+    """The default branch as this node knew it. The node may be behind, so the coordinator checks it again."""
 
 
 class Protector:
@@ -54,7 +54,7 @@ class Protector:
             waiting=config.writes_waiting_max,
             wait_s=JUDGED_S,
         )
-        """This is separate from the limit on packs, because the program may be slow, and access edits are packs too."""
+        """This is separate from the limit on packs, because the program may be slow, and access edits also use packs."""
         self._registry = registry
         self._access = access
 
@@ -74,7 +74,7 @@ class Protector:
         quarantine: Quarantine,
         revalidation: Revalidation,
     ) -> ProtectionVerdict:
-        """Check a push. The rules refuse only on fresh records, as they may just have changed. ``say`` gets program output."""
+        """Check a push. Rules may just have changed, so a refusal needs fresh records. ``say`` gets the program's output."""
         judged = (
             ProtectionVerdict({}, None, None)
             if self._open

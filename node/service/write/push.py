@@ -5,15 +5,15 @@
     examine    each new value exists, and its ref may point at it           ``storage/git/receive/ref_targets.py``
     protect    the repository's rules and the operator's program allow it   ``protection.py``
     reserve    its pack fits into the quotas                                ``quotas.py``
-    complete   during a sweep: it brings all that no ref reaches (K3)       ``storage/git/receive/completion.py``
+    complete   during a sweep, add needed objects that no ref reaches (K3)  ``storage/git/receive/completion.py``
     point      the repository has the large files that it points to (L4)    ``lfs_pointers.py``
     submit     copy large packs to a quorum (O3), let the coordinator decide
 
-A step that refuses a command takes it out, and the others go on; an atomic push ends there. Until ``submit`` nothing is visible
-and nothing is sent, and a client that vanishes leaves nothing behind. From then on the outcome does not depend on the client.
+If a step refuses a command, the other commands continue, unless the push is atomic. Before ``submit``, nothing is visible or
+sent, and a client that disconnects leaves nothing behind. From then on the outcome does not depend on the client.
 
-Who may push is decided three times: before anything is read from the client; after ``receive``, which takes as long as the
-client likes; and when the push has its turn.
+The right to push is checked three times: before anything is read from the client; after ``receive``, which the client can drag
+out; and when the push reaches the front of the queue.
 """
 
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -55,7 +55,7 @@ from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Writes
 
 MARKS_MAX = 3
-"""How often a push is submitted if sweeps keep beginning before its turn."""
+"""How many times a push is submitted if new sweeps keep starting while it is queued."""
 ACCESS_VERSION_LEVEL = 3
 """From this cluster level, a push to an outpost records ``Request.access_version``."""
 
@@ -90,11 +90,11 @@ class _Push:
     refusals: Refusals
     watch: Stopwatch
     forwarded: bool = False
-    """The forwarding node may tell the client ``txn``, so a second submission keeps it."""
+    """Whether the push was forwarded. The forwarding node may report ``txn`` to the client, so a resubmission keeps that ID."""
     head: RefName | None = None
-    """The default branch that protection rules were applied with."""
+    """The default branch at the time when the protection rules were applied."""
     deleted_at_version: int = 0
-    """The repository's last deletion when the pack was checked. Another one removes the objects that the pack links to."""
+    """The repository's last deletion when the pack was checked. A later deletion removes objects that the pack refers to."""
     marked: int = 0
     """The repository's last mark at that time (K3)."""
     dropped: int = 0
@@ -153,26 +153,26 @@ class Pushes:
         stores: Oid | None = None,
         txn: TxnId | None = None,
     ) -> Outcome:
-        """Handles a push, from the first byte of its pack to its outcome. ``pack`` might not be read to its end; a client that
-        sends none has an ``EMPTY_PACK``. ``shallow`` are the commits at which its history is cut. ``options`` are those of
-        ``git push -o``. ``progress`` gets periodic status lines, and ``say`` the output of ``Config.pre_receive``. ``key`` is
-        recorded for ``pushed_with``. A push without commands ``stores`` an object of its pack, which then lasts as if a ref to
-        it had just been deleted (K3). ``txn`` is the ID that a forwarding node chose, so that it can report it if this node
-        stops answering.
+        """Handles a push, from the first byte of its pack to its outcome. ``pack`` might not be read to its end, and is
+        ``EMPTY_PACK`` if the client sends none. ``shallow`` lists the commits at which the client's history is cut off.
+        ``options`` come from ``git push -o``. ``progress`` receives periodic status lines, and ``say`` receives the output of
+        ``Config.pre_receive``. ``key`` is recorded for ``pushed_with``. In a push without commands, ``stores`` names an object
+        of the pack, which is kept as if a ref to it had just been deleted (K3). ``txn`` is an ID chosen by a forwarding node,
+        which reports it to the client if this node stops answering.
 
-        Raises, and then nothing was written:
+        Raises (nothing is written in these cases):
             PackRefused: in git's own words.
             DiskRefused: this node's disk has no room, or has failed.
             AccessRefused: ``by`` may not push here.
             Busy: too many pushes are under way.
-            ReadUnavailable: this node's copy is damaged and cannot be repaired in time, or this node is no member now.
-            An exception of ``pack`` is passed on.
+            ReadUnavailable: this node's copy is damaged and cannot be repaired in time, or this node is not a member now.
+            Exceptions from ``pack`` propagate.
         """
         pusher = ClientPusher(self._access, self.protector, name, by, say)
         await pusher.admit()
         version: int | Unset = UNSET
         if isinstance(name, Resolved) and name.outpost and self._storage.journal.levels.current.active >= ACCESS_VERSION_LEVEL:
-            version = self._catalog.version  # no await lies between the decision and this line
+            version = self._catalog.version  # there must be no await between the decision and this line
         request = PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores, version)
         return await self.run(request, pusher, txn)
 
@@ -202,7 +202,7 @@ class Pushes:
             return await self._decide(push, quarantine)
 
     async def _admit(self, name: RepositoryName) -> ReplicaHost:
-        """Refuses a push that this node cannot take now, before its pack is read."""
+        """Refuses a push that this node cannot accept now, before its pack is read."""
         self._writes.check(name)
         replica = await self._registry.get(name.key)
         if self._disk.failed:
@@ -212,7 +212,7 @@ class Pushes:
         return replica
 
     async def _receive(self, push: _Push) -> Quarantine:
-        """Receives the pack. A small one is kept so that git can recheck it; before a large one, this node catches up."""
+        """Receives the pack. A small pack is kept so that git can recheck it. Before a large pack, this node catches up."""
         pack, clock = push.request.pack, self._env.clock
         start, small = await _beginning(pack)
         push.watch.since = clock.now()
@@ -277,7 +277,7 @@ class Pushes:
             return await self._decide(push, quarantine)
 
     async def _decide(self, push: _Push, quarantine: Quarantine) -> Outcome:
-        """Submits the push, and again if a sweep began while it waited."""
+        """Submits the push, and resubmits it if a sweep began while it was queued."""
         for _ in range(MARKS_MAX):
             if push.unswept:
                 await self._complete(push, quarantine)
@@ -293,7 +293,7 @@ class Pushes:
         return replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections)) if push.refusals else outcome
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
-        """Adds to the push every object that it needs and no ref reaches, because a sweep keeps only reachable ones (K3)."""
+        """Adds the objects that the push needs but no ref reaches, because a sweep keeps only reachable objects (K3)."""
         replica = await self._registry.get(push.request.name.key)
         register = replica.register
         await replica.write_out_objects()

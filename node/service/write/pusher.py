@@ -1,4 +1,4 @@
-"""The author of a push: whether it may write, and which refs are protected from it."""
+"""The sender of a push: whether it may write, and which protection rules apply to it."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -53,7 +53,7 @@ class ClientPusher:
 
 @dataclass(frozen=True, slots=True)
 class InternalPusher:
-    """The node itself, which writes access records on behalf of ``actor``. No ref is protected from it."""
+    """The node itself, which writes access records on behalf of ``actor``. Branch protection does not apply to it."""
 
     actor: str
     admit: Admit

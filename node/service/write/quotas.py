@@ -1,8 +1,8 @@
-"""Quotas: the most bytes that a repository, or all repositories of an owner, may store.
+"""Quotas, which limit the bytes that one repository, or all repositories of one owner, may store.
 
-Usage is the size of one copy of the packs, their indexes and the large files that the journal lists. The node that takes a
-write checks it, and counts its own writes in progress. It sees those of other nodes only after they are committed and it has
-counted again, so writes through several nodes at once can exceed a quota. A refusal always rests on a new count.
+Usage is the size of one copy of the packs, their indexes and the large files that the journal lists. The node that receives a
+write checks the quota, and includes its own writes in progress. It sees other nodes' writes only once they are committed and it
+has recounted, so concurrent writes through several nodes can exceed a quota. A node always recounts before it refuses.
 
 Methods take a repository's ID or an owner's name. Quotas apply to current names, and the trash counts toward its owner's quota.
 """
@@ -27,7 +27,7 @@ from node.service.access.authorizer import Access
 
 COUNT_AGE_S_MAX = 1.0
 REST_TIMES = 10
-"""A slow count is reused for this many times as long as it took."""
+"""The result of a slow count is reused for the count's duration multiplied by this factor."""
 PAGE = 500
 
 
@@ -73,12 +73,12 @@ class QuotaService:
         return {name: limit for name in names if (limit := quota_of(records.get(name))) is not None}
 
     async def reserve(self, repository: str, size_bytes: int) -> AbstractContextManager[None]:
-        """Reserve space for a write. Enter the result at once, and exit it when the write ends. Raises as ``check`` does."""
+        """Reserve space for a write. Enter the result at once, and exit it when the write ends. See ``check`` for errors."""
         await self.check(repository, size_bytes)
         return _reserved([self._tallies[name] for name in self.limits(repository)], size_bytes)
 
     async def check(self, repository: str, size_bytes: int) -> None:
-        """Raises ``QuotaExceeded`` if ``size_bytes`` more do not fit, or another ``NodeError`` if the usage is unknown."""
+        """Raises ``QuotaExceeded`` if ``size_bytes`` would exceed a quota, or another ``NodeError`` if the usage is unknown."""
         if size_bytes and await self._refusal(repository, size_bytes, fresh=False):
             await self._access.try_refresh()  # the quota may just have been raised
             if refusal := await self._refusal(repository, size_bytes, fresh=True):
@@ -91,13 +91,13 @@ class QuotaService:
         return QuotaUsage(await self.count(name, exact=True), quota_of(self._access.snapshot.records.get(name)))
 
     async def reserve_transfer(self, repository: RepoId, owner: str) -> AbstractContextManager[None]:
-        """Like ``reserve``, for a repository that passes to this owner."""
+        """Like ``reserve``, for a repository that is being transferred to this owner."""
         moves = self.limits(owner) and not self._cluster.catalog.name_of(repository).lower().startswith(f"{owner}/")
         return await self.reserve(owner, await self._sum([repository], exact=True) if moves else 0)
 
     async def count(self, name: str, *, exact: bool = False) -> int:
-        """The bytes of an owner, or of the repository that has this name. Unless ``exact``, a repository whose voters are all
-        unreachable counts as empty: it must not block writes to the others."""
+        """Returns the bytes used by the owner or repository with this name. Unless ``exact`` is set, a repository whose voters
+        are all unreachable counts as empty, so that it does not block writes to other repositories."""
         self._storage.fence.check()
         catalog, prefix = self._cluster.catalog, f"{name}/"
         if not catalog.complete:
@@ -112,7 +112,7 @@ class QuotaService:
         return await self._sum(sorted(ids), exact=exact)
 
     async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
-        """Sum the repositories' sizes. Each counts as the largest of its home and its outposts, among those that answer."""
+        """Sum the repositories' sizes. For one with outposts, use the largest size reported by its home or an outpost."""
         catalog = self._cluster.catalog
         outposts = [outpost.id for each in map(catalog.get, ids) if each for outpost in each.outposts]
         found = await self._cluster.locator.find_all([*ids, *outposts], sizes=True)

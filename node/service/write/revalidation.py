@@ -1,8 +1,8 @@
 """Revalidation: a push is not refused for objects that only this node lacks.
 
-A load balancer may show a client the refs of one node and send its push to another that lags, or a file on this node may be
-damaged. git then misses committed objects. The node repairs the damage or catches up, and the push is checked again. A push
-that passes its checks costs no request to a peer.
+A load balancer may show a client the refs of one node and send its push to another node that lags, or a file on this node may
+be damaged. In both cases git cannot find committed objects. The node repairs the damage or catches up, and checks the push
+again. A push that passes its checks the first time causes no request to a peer.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ class Revalidation:
 
     @property
     def lag_note(self) -> str:
-        """A suffix for a refusal that says why this node may lack committed data, or "" if it lacks nothing."""
+        """A suffix for a refusal, explaining why this node may lack committed data. It is empty if the node lacks nothing."""
         if self._uncompared:
             return f" (this node could not check whether it is up to date: {self._uncompared}; try again)"
         return "" if self._on_disk else " (this node has not written the latest pushes to its disk yet; try again)"
@@ -62,7 +62,7 @@ class Revalidation:
     async def moved(self) -> bool:
         """Catch up, and return whether this node has a newer version than at the last call or the start of the push."""
         before, began_at = self._position, asyncio.get_running_loop().time()
-        with suppress(RepositoryAbsent):  # deleted meanwhile: the first refusal stands
+        with suppress(RepositoryAbsent):  # the repository was deleted meanwhile, so the first refusal stands
             await self._catch_up()
         self._left_s -= asyncio.get_running_loop().time() - began_at
         if self._position != before:
@@ -76,5 +76,5 @@ class Revalidation:
             self._uncompared = ""
         except (ReadUnavailable, Busy, TimeoutError) as error:
             self._uncompared = str(error) or f"not within {CATCH_UP_S:g} s"
-            with suppress(ReadUnavailable):  # it may have caught up with some changes before the time was over
+            with suppress(ReadUnavailable):  # this node may have caught up partly before the timeout
                 self._position = (await self._reads.read(self._name, Consistency.LOCAL)).position
