@@ -163,7 +163,7 @@ class RecoveryService:
             way = f"move it to the trash first; see: gitquorum repo trash, and gitquorum repo delete {listing.name}"
             if not self._access.open:
                 way = f"archive it first: gitquorum repo edit {listing.name} --archived"
-            raise RecoveryRefused(f"it has lost history, but still takes pushes, which its copy would miss; {way}")
+            raise RecoveryRefused(f"it has lost history, but still accepts pushes, which the recovery would miss; {way}")
         if accept_loss and not self._survey.successors(stored.id):
             label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)  # webhooks ignore this label
             request = Request(self._env.entropy.txn_id(), actor, self._env.config.me, self._env.clock.wall_ms(), label=label)

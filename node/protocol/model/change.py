@@ -119,7 +119,7 @@ class Label:
 
     def __post_init__(self) -> None:
         if self.version < 1 or len(self.text) > 1024:
-            raise ValueError("a label has a version, and a text of at most 1024 characters")
+            raise ValueError("a label must have a positive version, and a text of at most 1024 characters")
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,11 +165,11 @@ class Request:
         if self.replaces and (self.updates or self.head or not self.packs or len(self.replaces) > REPLACED_MAX):
             raise ValueError(f"a repack must add a pack, replace at most {REPLACED_MAX}, and move no ref")
         if self.lfs and (self.updates or self.head or self.packs):
-            raise ValueError("a request for large files or locks changes neither refs nor packs")
+            raise ValueError("a request for large files or locks must not change refs or packs")
         if self.parent:
             check_repo_id(self.parent)
         if len(self.actor) > 256 or (self.key is not None and len(self.key) > 256):
-            raise ValueError("actor and idempotency key are at most 256 characters long")
+            raise ValueError("the actor and the idempotency key must each be at most 256 characters long")
 
     @property
     def update_count(self) -> int:
@@ -214,7 +214,7 @@ class Change(_Remembered):
             raise ValueError(f"a change must have 1 to {REQUESTS_PER_CHANGE_MAX} requests")
         creates = self.kind is ChangeKind.CREATE
         if creates != (self.voters is not None) or creates != bool(self.name):
-            raise ValueError("a creation must have a name and a voter set, and no other change may")
+            raise ValueError("a creation must have a name and a voter set, and other changes must have neither")
         if creates and RepositoryName.parse(self.name).key != self.repository:
             raise ValueError("the name belongs to another register")
         replacing, marks = self.kind in REPLACING, self.kind is ChangeKind.MARK
@@ -224,16 +224,16 @@ class Change(_Remembered):
                     "a repack or sweep must replace packs, and no other change may; like a mark, it has one request"
                 )
             if marks != (request.keeps_from > 0) or (marks and (request.updates or request.head or request.packs)):
-                raise ValueError("a mark must set keeps_from, and no other change may; a mark changes neither refs nor packs")
+                raise ValueError("only a mark may set keeps_from; a mark must set it, and must not change refs or packs")
             if (request.lfs or self.kind in LFS) and _kind_of(request.lfs) is not self.kind:
                 raise ValueError("the change's kind does not match its update of large files or locks")
             if request.lfs and not request.lfs.adds and len(self.requests) > 1:
-                raise ValueError("a drop or a lock has one request")
+                raise ValueError("a change that drops files or changes a lock must have exactly one request")
             hands_over, labels = request.handover is not UNSET, request.label is not UNSET
             if hands_over != (self.kind is ChangeKind.HANDOVER) or labels != (self.kind is ChangeKind.LABEL):
                 raise ValueError("the change's kind does not match its handover or label")
             if (hands_over or labels) and (len(self.requests) > 1 or request.updates or request.head or request.packs):
-                raise ValueError("a handover or a label has one request, and changes neither refs nor packs")
+                raise ValueError("a handover or a label must have exactly one request, and must not change refs or packs")
 
     @property
     def handover(self) -> Handover | None:

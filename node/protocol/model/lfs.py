@@ -32,7 +32,7 @@ class LargeFile:
         if self.upload:
             check_txn_id(self.upload)
         if not 0 <= self.size_bytes < 2**62:
-            raise BadIdentifier("the size of a file is a number of bytes")
+            raise BadIdentifier("the size of a file must be a valid number of bytes")
 
     def __str__(self) -> str:
         return f"{self.sha256} {self.size_bytes} {self.upload or '-'}"

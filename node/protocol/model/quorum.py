@@ -43,11 +43,11 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
 
     def __post_init__(self) -> None:
         if not self.nodes or list(self.nodes) != sorted(set(self.nodes)):
-            raise ValueError("a voter set is sorted, without duplicates and not empty")
+            raise ValueError("a voter set must be sorted and non-empty, and must have no duplicates")
         for node in self.nodes:
             check_node_id(node)
         if self.number < 0 or self.listed < 0:
-            raise ValueError("a voter set has no negative numbers")
+            raise ValueError("a voter set's number and node list version must not be negative")
 
     @classmethod
     def of(cls, nodes: Iterable[NodeId]) -> "VoterSet":

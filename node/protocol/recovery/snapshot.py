@@ -86,7 +86,7 @@ def proved(
     change, certificate = outline.entry.change, outline.entry.certificate
     position = change.position
     if certificate is None and position not in known_committed:
-        raise HistoryRefused(f"nothing proves version {position.version}")
+        raise HistoryRefused(f"there is no proof that version {position.version} is committed")
     if certificate is not None:
         foreign = (certificate.repository, certificate.position) != (repository, position)
         if reason := "it belongs to another change" if foreign else flaw(change.voters_before(outline.voters), certificate):

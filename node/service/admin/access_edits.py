@@ -130,7 +130,7 @@ class AccessEdits:
                 raise
             except KeyTaken as taken:
                 if cluster_admin:
-                    raise RecordRefused(f"this SSH key belongs to {taken.holder} already, and a key has one holder") from taken
+                    raise RecordRefused(f"this SSH key belongs to {taken.holder} already, and cannot be shared") from taken
                 raise
             if needs_cluster_admin(access, changed):
                 self._judge(by, CLUSTER)
