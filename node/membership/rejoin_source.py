@@ -1,10 +1,12 @@
 """Answers a peer that rejoins: grants its incarnation, and hands out acceptor records (R4, P14)."""
 
+from contextlib import suppress
 from dataclasses import replace
 
 import structlog
 
 from node.peers.fencing import UNRESTORED
+from node.ports.errors import StorageError
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrolment, HeldRecord, Status
 from node.protocol.model.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
 from node.protocol.recovery.incarnations import newest
@@ -51,11 +53,15 @@ class RejoinSource:
         held = tuple(map(self._as_it_answers, page.records))
         return replace(page, records=held, incarnations=epochs.incarnations, life=epochs.epoch)
 
-    def abstain(self, repository: RepoId) -> Status:
+    async def abstain(self, repository: RepoId) -> Status:
         """Answers a query about an unrestored repository (P6). An error or a delay would count against the whole node."""
         self._fence.hasten(repository)
         incarnation = self._epochs.epoch.incarnation
-        return Status(repository, ORIGIN.digest, incarnation, ORIGIN, NO_BALLOT, ORIGIN, False, 0, set_aside=UNRESTORED)
+        status = Status(repository, ORIGIN.digest, incarnation, ORIGIN, NO_BALLOT, ORIGIN, False, 0, set_aside=UNRESTORED)
+        with suppress(StorageError):
+            if old := (await self._epochs.records_of([repository], self._cluster.nodes.founders)).get(repository):
+                return replace(status, old_version=old.committed.version)
+        return status
 
     async def _filled(self, page: AcceptorPage, message: AcceptorRecords) -> AcceptorPage:
         if message.repositories:

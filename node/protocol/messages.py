@@ -515,6 +515,8 @@ class Status:
     """Why this replica neither votes nor serves reads. If set, the reply is for display only, and does not count (R3)."""
     in_force: VoterSet | Unset = UNSET
     """After a handover, the voter set whose digest is ``voters``. It tells a node that is behind which nodes to query (P1)."""
+    old_version: int | Unset = UNSET
+    """The version on the rolled-back disk of a voter that has not restored this repository yet (P6)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -120,6 +120,8 @@ class RecoveryService:
         if stored.has_majority and stored.source is None:
             raise RecoveryRefused("no reachable node has a usable copy of it; try again")
         successor = None if stored.source else await self._survey.best_successor(repository)
+        if stored.source is None and successor is None and (holder := stored.rolled_back):
+            raise RecoveryRefused(f"{holder} still has an old copy; continue from it: {self._survey.rejoin_command(holder)}")
         job = await self._job(actor, accept_loss, stored, listing, successor)
         if successor and successor.has_majority:
             return await self._continue(job, successor.id)

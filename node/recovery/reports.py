@@ -49,6 +49,8 @@ class Stored:
     home_id: RepoId | None = None
     """The ID of the home repository. Like ``region``, it is set only for an outpost."""
     region: str = ""
+    rolled_back: NodeId | None = None
+    """The unrestored voter with the newest old copy, if no usable copy is as new. It should rejoin first."""
     commands: tuple[str, ...] = ()
     """The recovery commands, in order, if there is no majority. They discard any data that only unreachable nodes have."""
 

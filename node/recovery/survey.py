@@ -114,6 +114,7 @@ class Survey:
         answering = tuple(node for node, status in answers.items() if status.committed.version or not status.set_aside)
         copies = _copies(statuses)
         best = next((each for each in copies if not each.set_aside), None)
+        old_version, old_holder = max(((each.old_version or 0, node) for node, each in answers.items()), default=(0, None))
         is_outpost = listing is not None and bool(listing.outpost_of)
         return Stored(
             id=repository,
@@ -129,6 +130,7 @@ class Survey:
             version=best.version if best else 0,
             home_id=lists.home_id(repository) if is_outpost else None,
             region=listing.home if listing and is_outpost else "",
+            rolled_back=old_holder if old_version > (best.version if best else 0) else None,
         )
 
     async def _statuses(self, repository: RepoId, silent_too: bool) -> dict[NodeId, Status]:
@@ -139,7 +141,7 @@ class Survey:
                 if node != self._config.me:
                     statuses[node] = await self._cluster.peers.request(node, Query(repository), timeout_s=ANSWER_S)
                 elif self._storage.fence.unrestored(repository):
-                    statuses[node] = RejoinSource(self._storage, self._cluster, self._registry).abstain(repository)
+                    statuses[node] = await RejoinSource(self._storage, self._cluster, self._registry).abstain(repository)
                 else:
                     statuses[node] = (await self._registry.get(repository)).status()
 
@@ -176,6 +178,11 @@ class Survey:
 
     # ------------------------------------------------------------ advice
 
+    def rejoin_command(self, node: NodeId) -> str:
+        """Returns the command with which a rolled-back voter continues from its old copies."""
+        others = {*self._cluster.nodes.members} - self._cluster.peers.heartbeats.unanswering - {node}
+        return f"gitquorum rejoin --node {node} --from {','.join(sorted(others)) or 'none'} --accept-loss"
+
     async def _advised(self, repository: RepoId) -> Stored:
         return await self._with_commands(await self.examine(repository))
 
@@ -184,6 +191,8 @@ class Survey:
             return stored
         if stored.source is None and (successor := await self.best_successor(stored.id)):
             stored = replace(stored, source=successor.source)
+        if stored.source is None and stored.rolled_back:
+            return replace(stored, commands=(self.rejoin_command(stored.rolled_back),))
         first = await self.prerequisite(stored)
         commands = [*(await self._with_commands(first)).commands] if first else []
         if stored.state in ("live", "trash"):

@@ -45,7 +45,8 @@ def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
         return [Check("recovery", "problem", detail, fix) for detail in (*later, stranded) if detail]
     # Rejoining cannot restore a repository that has no copy left. Step 4 abandons such a repository.
     voters = {name for each in cluster.stranded if each.source and cluster.has_majority for name in each.unrestored}
-    if first := next((name for name in stuck if name in cluster.rejoining or name in voters), None):
+    newest = [each.rolled_back for each in cluster.stranded if each.rolled_back in stuck and cluster.has_majority]
+    if first := next((name for name in (*newest, *stuck) if name in (*newest, *cluster.rejoining, *voters)), None):
         return [_rejoin(cluster, first, stuck[first])]
     if needed := _indispensable(cluster, lost):
         return [_replace(cluster, needed)]

@@ -15,6 +15,7 @@ from node.command.cluster.waiting import DOCTOR, wait_serving
 from node.command.local.home import Home
 from node.command.options import Apply, DefaultCluster
 from node.command.output import CommandError, Exit, Output
+from node.recovery.reports import Stored
 
 
 def rejoin(
@@ -65,10 +66,14 @@ class _NeedsNextStep(Exception):
     """The node has rejoined, but the operator must act again: more nodes must rejoin, or a repository has no copy left."""
 
 
+def _has_no_copy(repository: Stored) -> bool:
+    return repository.source is None and repository.rolled_back is None
+
+
 def _obstacle(home: Home, name: str, chosen: list[str]) -> str:
     """Returns what blocks the rejoin. The node waits for every node in ``chosen``."""
     cluster = Availability.of(home)
-    if name in cluster.working and (not cluster.has_majority or any(each.source is None for each in cluster.stranded)):
+    if name in cluster.working and (not cluster.has_majority or any(map(_has_no_copy, cluster.stranded))):
         raise _NeedsNextStep
     absent = [each for each in chosen if each in (*cluster.silent, *cluster.rejoining) or not cluster.working]
     return f"it waits for {', '.join(absent)}, which must be running and have data" if absent else ""

@@ -170,7 +170,7 @@ class PeerService:
             case Ping():
                 return await self._with_changes(await self._pong(sender, message), sender, message.since)
             case Query(repository) if self._storage.fence.unrestored(repository):
-                return self._rejoins.abstain(repository)
+                return await self._rejoins.abstain(repository)
             case Query():
                 return await self._history.status(sender, message)
             case MakeCopy():

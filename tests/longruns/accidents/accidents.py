@@ -155,8 +155,8 @@ class Accidents:
         late = running if self._rng.random() < 0.5 else self._rng.sample(running, self._rng.randint(1, len(running)))
         self._start_unmounted(late)
         self.push(self._rng.choice(late))
-        self._mount(late)
-        self.data_lost |= len(late) < len(running)  # mounting the volume rolls back a node that has rejoined meanwhile
+        # Mounting the volume rolls back a node that has rejoined meanwhile, which a pause between two mounts allows.
+        self.data_lost |= self._mount(late) or len(late) < len(running)
         return True
 
     def found_second_cluster(self):
@@ -186,13 +186,17 @@ class Accidents:
         time.sleep(2 * NOTICED_S)
 
     def _mount(self, nodes):
-        for node in nodes:
+        """Returns whether it paused while most of the nodes had their volumes, but not all."""
+        paused = False
+        for mounted, node in enumerate(nodes, 1):
             processes.kill(node)
             shutil.rmtree(node.data)
             (node.folder / "volume").rename(node.data)
             self._deployment.record(f"mounted the volume of {node.id}")
             self._start(node)
-            time.sleep(self._rng.choice((0.0, 1.0)))
+            time.sleep(pause_s := self._rng.choice((0.0, 1.0)))
+            paused |= pause_s > 0 and len(nodes) / 2 < mounted < len(nodes)
+        return paused
 
     def fill_disk(self):
         """Simulates a full disk by raising ``free_bytes_min``, so that the disk of the test machine is not filled."""

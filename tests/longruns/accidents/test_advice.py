@@ -136,6 +136,39 @@ def test_an_outpost_with_two_voters_recovers_from_a_lost_disk_without_losing_dat
     operator.assert_healthy()
 
 
+def test_a_repository_whose_voters_were_all_rolled_back_continues_from_the_newest_old_copy(operator):
+    operator.up("--regions", "us:3,eu:2")
+    deployment, nodes = operator.deployment, operator.deployment.nodes[-2:]
+    outpost = deployment.must("repo", "edit", WEB, "--outpost", "eu", "--writes", "always", "--json").json["id"]
+    deployment.must("link", "cut")
+    for node in nodes:
+        assert operator.ledger.push(WEB, node)
+        time.sleep(1)
+        processes.kill(node)
+        shutil.copytree(node.data, node.folder / "old")
+        processes.start(node)
+        time.sleep(5)
+    deployment.must("kill", nodes[0].id)
+    deployment.must("kill", nodes[1].id)
+    deployment.must("link", "restore")
+    for node in nodes:  # each rejoins on an empty disk, which makes its copy an old one
+        shutil.rmtree(node.data)
+        processes.start(node)
+    time.sleep(10)
+    for node in nodes:
+        processes.kill(node)
+        shutil.rmtree(node.data)
+        (node.folder / "old").rename(node.data)
+        processes.start(node)
+    time.sleep(10)
+    refused = deployment.run("repo", "recover", "--id", outpost, "--accept-loss")
+    assert refused.code
+    assert f"rejoin --node {nodes[1].id}" in refused.err
+    for node in reversed(nodes):
+        operator.follow("acme/web (outpost", f"rejoin --node {node.id}")
+    operator.assert_healthy()  # the ledger has accepted no loss
+
+
 def test_doctor_reports_a_removed_node_from_the_cluster_folder_and_from_its_own_machine(operator):
     operator.up("--nodes", 4)
     before = operator.deployment.home.load()

@@ -8,7 +8,7 @@ from tests.longruns.accidents.seed import run
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", [0, 2, 70, 74, 206])
+@pytest.mark.parametrize("seed", [0, 2, 70, 74, 206, 344])
 def test_doctors_advice_repairs_what_operators_have_done(seed):
     report = run(seed)
     assert not report.violation, "\n".join(report.trace)
