@@ -1,7 +1,7 @@
-"""Sends one atomic push that creates many refs.
+"""Sends one atomic push that writes many refs.
 
 ``git push`` would first compare the tags with each other, which takes minutes for 25,000 tags. This module only lists them,
-and sends the pack as it was downloaded.
+and sends a pack that is ready.
 Reference: gitprotocol-pack(5).
 """
 
@@ -28,14 +28,27 @@ MEGABYTE = 1024**2
 PROGRESS_BYTES = 64 * MEGABYTE
 
 
-def push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output: Output) -> None:
+def push(
+    url: str,
+    name: str,
+    refs: Mapping[str, str],
+    pack: Path | None,
+    output: Output,
+    *,
+    old: Mapping[str, str] | None = None,
+    missing_files: bool = False,
+) -> None:
     """Returns once a quorum has stored everything. ``pack`` is ``None`` if the repository already has all objects.
 
+    ``old`` has the present values of the refs that exist. The new value ``ZERO`` deletes a ref. ``missing_files`` acts like
+    ``git push -o missing-files``.
+
     Raises:
-        CommandError: UNKNOWN if the refs may still be created. Any other code means that they certainly will not be.
+        CommandError: UNKNOWN if the refs may still be written. Any other code means that they certainly will not be.
     """
     connection = Connection(url, SILENCE_S)
-    head = _commands(refs) + (b"" if pack else EMPTY_PACK)
+    head = _commands(refs, old or {}, missing_files=missing_files)
+    head += b"" if pack or set(refs.values()) == {ZERO} else EMPTY_PACK
     size = len(head) + (pack.stat().st_size if pack else 0)
     headers = {
         "Content-Type": "application/x-git-receive-pack-request",
@@ -86,10 +99,10 @@ class _Body:
                     self._output.progress(f"sent {self.sent // MEGABYTE} of {total // MEGABYTE} MB")
 
 
-def _commands(refs: Mapping[str, str]) -> bytes:
-    lines = [f"{ZERO} {oid} {ref}".encode() for ref, oid in refs.items()]
-    lines[0] += f"\0{CAPABILITIES}".encode()
-    return b"".join(map(pkt, lines)) + FLUSH_PKT
+def _commands(refs: Mapping[str, str], old: Mapping[str, str], *, missing_files: bool) -> bytes:
+    lines = [f"{old.get(ref, ZERO)} {oid} {ref}".encode() for ref, oid in refs.items()]
+    lines[0] += f"\0{CAPABILITIES}{' push-options' * missing_files}".encode()
+    return b"".join(map(pkt, lines)) + FLUSH_PKT + (pkt(b"missing-files") + FLUSH_PKT) * missing_files
 
 
 def _finish(answer: BaseHTTPResponse, output: Output) -> None:

@@ -2,14 +2,16 @@
 
 import re
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from node.command.client import NodeSilent, get
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.push import push
 from node.protocol.model.change import UPDATES_PER_REQUEST_MAX
+from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 
 COMMANDS_BYTES_MAX = 3 * 1024**2
 """Must be less than ``Config.push_commands_bytes_max``."""
@@ -22,13 +24,17 @@ PAUSE_S = 1.0
 SETTLED_S = 60.0
 """An unknown outcome is settled within this time, unless a majority is unreachable."""
 
+_LACKS_OBJECTS = re.compile("missing necessary objects|did not receive expected object|has now caught up")
+
 
 def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, str]]:
     """Splits refs into batches of one push each. Branches come last, because a clone is empty without them. ``head`` is
-    the first branch, because the node would otherwise make another branch the default."""
+    the first branch, because the node would otherwise make another branch the default. Temporary refs come first."""
     portion: dict[str, str] = {}
     size = 0
-    for ref in sorted(refs, key=lambda ref: (ref.startswith("refs/heads/"), ref != head)):
+    for ref in sorted(
+        refs, key=lambda ref: (not ref.startswith(TEMPORARY_PREFIXES), ref.startswith("refs/heads/"), ref != head)
+    ):
         size += len(ref.encode()) + REF_BYTES
         if len(portion) == UPDATES_PER_REQUEST_MAX or size > COMMANDS_BYTES_MAX:
             yield portion
@@ -38,10 +44,27 @@ def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, st
         yield portion
 
 
-def written(url: str, name: str, refs: dict[str, str], pack: Path | None, output: Output) -> Iterator[None]:
-    """Writes one batch, and yields after each change. If the nodes are too slow for so many refs, the batch is halved."""
+def may_be_split(refs: Mapping[str, str]) -> bool:
+    """Whether writing these refs may take more than one push."""
+    return len(refs) > min(SPLIT_MIN, UPDATES_PER_REQUEST_MAX)
+
+
+def written(
+    url: str,
+    name: str,
+    refs: dict[str, str],
+    pack: Path | None,
+    output: Output,
+    *,
+    old: Mapping[str, str] | None = None,
+    missing_files: bool = False,
+) -> Iterator[None]:
+    """Writes one batch, and yields after each change. If the nodes are too slow for so many refs, the batch is halved.
+
+    ``push`` describes the arguments."""
+    attempt = partial(push, url, name, refs, pack, output, old=old, missing_files=missing_files)
     for tries_left in reversed(range(TRIES)):
-        if _push(url, name, refs, pack, output):
+        if _push(url, attempt, output, builds_on_earlier=pack is None or bool(old)):
             yield
             return
         if len(refs) > SPLIT_MIN:
@@ -52,14 +75,14 @@ def written(url: str, name: str, refs: dict[str, str], pack: Path | None, output
     output.progress(f"no quorum in time for {len(refs)} refs; trying half of them")
     names = list(refs)
     half = len(names) // 2
-    yield from written(url, name, {ref: refs[ref] for ref in names[:half]}, pack, output)
-    yield from written(url, name, {ref: refs[ref] for ref in names[half:]}, None, output)
+    for part, its_pack in ((names[:half], pack), (names[half:], None)):
+        yield from written(url, name, {ref: refs[ref] for ref in part}, its_pack, output, old=old, missing_files=missing_files)
 
 
-def _push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output: Output) -> bool:
+def _push(url: str, attempt: Callable[[], None], output: Output, *, builds_on_earlier: bool) -> bool:
     """Returns true if the push committed, and false if it certainly aborted and wrote nothing."""
     try:
-        _push_patiently(url, name, refs, pack, output)
+        _push_patiently(attempt, output, builds_on_earlier=builds_on_earlier)
     except CommandError as error:
         outcome = _outcome(url, str(error)) if error.code is Exit.UNKNOWN else "aborted"
         if error.code not in (Exit.UNKNOWN, Exit.UNAVAILABLE) or not outcome:
@@ -68,14 +91,14 @@ def _push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, outpu
     return True
 
 
-def _push_patiently(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output: Output) -> None:
-    """Retries a push that has no pack, for as long as a slow node is still writing the objects from an earlier push."""
+def _push_patiently(attempt: Callable[[], None], output: Output, *, builds_on_earlier: bool) -> None:
+    """Retries a push that needs the objects of an earlier push, for as long as a slow node is still writing them."""
     give_up_at = time.monotonic() + SETTLED_S
     while True:
         try:
-            return push(url, name, refs, pack, output)
+            return attempt()
         except CommandError as error:
-            if pack or "missing necessary objects" not in str(error) or time.monotonic() > give_up_at:
+            if not builds_on_earlier or not _LACKS_OBJECTS.search(str(error)) or time.monotonic() > give_up_at:
                 raise
         output.progress("the node is still writing the last push; waiting")
         time.sleep(PAUSE_S)

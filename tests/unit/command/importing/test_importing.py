@@ -85,11 +85,11 @@ def test_a_failure_between_two_changes_leaves_no_repository(node: Server, monkey
     path = source_of(node, "between")
     pushes = []
 
-    def push(*arguments: Any) -> None:
+    def push(*arguments: Any, **options: Any) -> None:
         pushes.append(arguments)
         if len(pushes) == 2:
             raise CommandError("a ref is refused")
-        pushed(*arguments)
+        pushed(*arguments, **options)
 
     pushed = ref_batches.push
     monkeypatch.setattr(ref_batches, "push", push)
@@ -174,11 +174,11 @@ def test_an_unknown_outcome_is_awaited_and_an_aborted_batch_is_retried_in_halves
     txn = latest(node, "team/first")
     pushes = []
 
-    def push(url: str, name: str, refs: dict[str, str], pack: Path | None, output: Any) -> None:
+    def push(url: str, name: str, refs: dict[str, str], pack: Path | None, output: Any, **options: Any) -> None:
         pushes.append((len(refs), pack is not None))
         if len(refs) > 3:
             raise CommandError("quorum not reached (1/3)", Exit.UNAVAILABLE)
-        pushed(url, name, refs, pack, output)
+        pushed(url, name, refs, pack, output, **options)
         raise CommandError(
             f"outcome unknown, transaction {txn}; see {url}/transactions/{txn}?repo=team/first&base=1 (why)", Exit.UNKNOWN
         )
@@ -194,7 +194,7 @@ def test_an_unknown_outcome_is_awaited_and_an_aborted_batch_is_retried_in_halves
 def test_without_a_quorum_an_import_gives_up_and_leaves_no_repository(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "alone")
 
-    def push(*_: Any) -> None:
+    def push(*_: Any, **options: Any) -> None:
         raise CommandError("quorum not reached (1/3)", Exit.UNAVAILABLE)
 
     monkeypatch.setattr(ref_batches, "push", push)

@@ -1,0 +1,116 @@
+"""Sends refs and their history to a repository, in as many pushes as the nodes' limits require. Import and restore use it.
+
+Temporary refs hold the pieces that have arrived (``node/protocol/model/incomplete.py``). They protect the pieces from garbage
+collection, tell a rerun where to continue, and mark the repository as incomplete until ``Sender.finish`` deletes them.
+"""
+
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any, Literal
+from urllib.parse import quote
+
+from node.command.client import get, refuse
+from node.command.output import Output
+from node.command.repo.importing.local import LocalRepository
+from node.command.repo.importing.push import MEGABYTE, ZERO
+from node.command.repo.importing.ref_batches import may_be_split, portions, written
+from node.command.repo.importing.splitter import Splitter
+from node.command.repo.repositories import counted, path_of, repository_name
+from node.protocol.levels import LOWEST
+from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, PIECES_PREFIXES, TEMPORARY_PREFIXES
+
+REFS_PAGE = 1000
+PACK_BYTES_MAX = 2 * 1024**3
+"""The limit to assume for a node of an earlier release, which reports none."""
+
+
+class Sender:
+    """Methods raise ``CommandError`` and ``NodeSilent``."""
+
+    def __init__(
+        self, url: str, name: str, git_dir: Path, output: Output, *, purpose: Literal["import", "restore"], live: bool = False
+    ) -> None:
+        """The repository must exist. ``live`` means that it is complete already, and must not be marked as incomplete."""
+        path = path_of(repository_name(name))
+        if not (found := get(url, path)).ok:
+            raise refuse(found, name)
+        self.limits: Mapping[str, int] = found.body.get("limits", {})
+        self.refs = refs_of(url, name)
+        """The repository's refs, including the changes made here."""
+        self.changes = 0
+        """The number of changes committed here."""
+        self.missing_files = False
+        """Whether the pushes may point to large files that the repository lacks (L4)."""
+        self._url, self._name, self._output = url, name, output
+        self._local = LocalRepository(git_dir)
+        usual, lowest = PIECES_PREFIXES if live else INCOMPLETE_PREFIXES
+        self._prefix = f"{usual if self.limits.get('level', LOWEST) > LOWEST else lowest}{purpose}/"
+        self._own_prefixes = tuple(f"{prefix}{purpose}/" for prefix in TEMPORARY_PREFIXES)
+        self._live = live
+
+    def write(self, refs: Mapping[str, str], head: str | None, *, unfinished: bool = False) -> None:
+        """Creates or moves refs. With ``unfinished``, the repository stays incomplete even if one push suffices."""
+        if not (changed := {ref: oid for ref, oid in refs.items() if self.refs.get(ref) != oid}):
+            return
+        tips, scratch = set(changed.values()), self._local.path / "piece.pack"
+        splitter = Splitter(self._local, self.refs.values(), self.limits.get("pack_bytes_max", PACK_BYTES_MAX), scratch)
+        try:
+            pack = splitter.whole(tips) or self._send_pieces(splitter, tips)
+            # The marker comes first, because even one batch is split if the nodes are slow.
+            marker = self._temporary([min(tips)]) if not self._live and (unfinished or may_be_split(changed)) else {}
+            self._push(marker | changed, pack, head)
+        finally:
+            scratch.unlink(missing_ok=True)
+
+    def delete(self, refs: Iterable[str]) -> None:
+        self._push(dict.fromkeys(refs, ZERO), None)
+
+    def finish(self) -> None:
+        """Deletes the temporary refs, including those of an earlier run. The repository is then complete."""
+        self.delete([ref for ref in self.refs if ref.startswith(self._own_prefixes)])
+
+    def _send_pieces(self, splitter: Splitter, tips: set[str]) -> Path:
+        """Sends all pieces but the last, and returns the last one's pack."""
+        self._output.progress(f"{self._name} is larger than one push may be, so it is sent in pieces")
+        sent_bytes = 0
+        for number, piece in enumerate(splitter.pieces(tips), 1):
+            if piece.tips:
+                self._push(self._temporary(piece.tips), piece.pack)
+                sent_bytes += piece.pack.stat().st_size
+                total = max(splitter.total_bytes, sent_bytes) / MEGABYTE
+                self._output.progress(f"{self._name}: piece {number} stored, {sent_bytes / MEGABYTE:,.1f} of {total:,.1f} MB")
+        return piece.pack
+
+    def _temporary(self, oids: Iterable[str]) -> dict[str, str]:
+        return {self._prefix + oid: oid for oid in oids if self._prefix + oid not in self.refs}
+
+    def _push(self, refs: Mapping[str, str], pack: Path | None, head: str | None = None) -> None:
+        done = 0
+        for portion in portions(refs, head):
+            for _ in written(
+                self._url, self._name, portion, pack, self._output, old=self.refs, missing_files=self.missing_files
+            ):
+                self.changes, pack = self.changes + 1, None
+            for ref, oid in portion.items():
+                if oid == ZERO:
+                    del self.refs[ref]
+                else:
+                    self.refs[ref] = oid
+            if (done := done + len(portion)) < len(refs):
+                self._output.progress(f"{self._name}: {done:,} of {counted(len(refs), 'ref')} written")
+
+
+def refs_of(url: str, name: str) -> dict[str, str]:
+    path = f"{path_of(repository_name(name))}/refs?limit={REFS_PAGE}"
+    return {each["name"]: each["oid"] for each in all_pages(url, path, "refs", "cursor", f"the refs of {name} cannot be read")}
+
+
+def all_pages(url: str, path: str, field: str, parameter: str, failed: str) -> list[dict[str, Any]]:
+    found: list[dict[str, Any]] = []
+    following = ""
+    while (answer := get(url, path + following)).ok:
+        found += answer.body[field]
+        if answer.body["next"] is None:
+            return found
+        following = f"&{parameter}={quote(str(answer.body['next']))}"
+    raise refuse(answer, failed)

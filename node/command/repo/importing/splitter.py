@@ -1,0 +1,178 @@
+"""Splits a history into packs that each fit into one push.
+
+A node accepts a pack only if it has every object that the pack refers to. So the history is cut between commits, oldest first.
+If a single commit or tag is too large, its files go first, in trees that exist only for this purpose. The sizes on disk suggest
+where to cut. They are only estimates, because a delta whose base is in another piece grows, so a piece that turns out too large
+is halved.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+from node.command.output import CommandError
+from node.command.repo.importing.local import LocalRepository
+
+PIECE_BYTES_MAX = 512 * 1024**2
+"""An interruption loses at most one piece, so pieces stay small even if the nodes would accept more."""
+BLOCK_BYTES = 1024**2
+
+Item = TypeVar("Item")
+
+
+@dataclass(frozen=True, slots=True)
+class Piece:
+    pack: Path
+    """The next piece overwrites this file."""
+    tips: set[str]
+    """Refs to these objects keep the whole pack reachable."""
+
+
+@dataclass(slots=True)
+class _Commit:
+    oid: str
+    parents: list[str]
+    size_bytes: int = 0
+    """The size on disk of the commit, and of the trees and files that no earlier commit has."""
+
+
+class _TooLarge(Exception):
+    """Ends ``git pack-objects`` as soon as its output exceeds the limit."""
+
+
+class Splitter:
+    def __init__(self, local: LocalRepository, held: Iterable[str], pack_bytes_max: int, scratch: Path) -> None:
+        """``held`` are the values of the destination's refs. Packs are written to the file ``scratch``."""
+        self.total_bytes = 0
+        """The estimated size of all pieces. It is set before the first piece is yielded."""
+        self._local = local
+        self._offered = set(held)
+        self._held = local.present(self._offered)
+        self._bytes_max = pack_bytes_max
+        self._piece_bytes = min(pack_bytes_max * 3 // 4, PIECE_BYTES_MAX)
+        self._scratch = scratch
+
+    def whole(self, tips: set[str]) -> Path | None:
+        """Returns one pack with all that the destination lacks of ``tips``, or ``None`` if that pack would be too large."""
+        if (
+            not self._held
+            and sum(path.stat().st_size for path in self._local.path.glob("objects/pack/*.pack")) > self._bytes_max
+        ):
+            return None
+        return self._pack(tips)
+
+    def pieces(self, tips: set[str]) -> Iterator[Piece]:
+        """Yields the pieces in order. The caller must store each one before it takes the next.
+
+        The last piece has no tips: it holds the remaining tags, and is sent with the refs themselves.
+        """
+        commits = self._commits(tips)
+        self.total_bytes = sum(commit.size_bytes for commit in commits)
+        for group in self._groups((commit, commit.size_bytes) for commit in commits):
+            yield from self._of_commits(group)
+        if not (rest := self._pack(tips)):
+            yield from self._of_tips(sorted(tips - self._held))
+            rest = self._pack(())
+        assert rest is not None
+        yield Piece(rest, set())
+
+    def _of_commits(self, commits: Sequence[_Commit]) -> Iterator[Piece]:
+        tips = {commit.oid for commit in commits} - {parent for commit in commits for parent in commit.parents}
+        if commits[0].size_bytes <= self._bytes_max and (pack := self._pack(tips)):
+            yield self._piece(pack, tips)
+        elif len(commits) > 1:
+            for half in _halves(commits):
+                yield from self._of_commits(half)
+        else:
+            yield from self._of_large_object(commits[0].oid)
+
+    def _of_tips(self, tips: Sequence[str]) -> Iterator[Piece]:
+        if pack := self._pack(tips):
+            yield self._piece(pack, set(tips))
+        elif len(tips) > 1:
+            for half in _halves(tips):
+                yield from self._of_tips(half)
+        else:
+            yield from self._of_large_object(tips[0])
+
+    def _of_large_object(self, tip: str) -> Iterator[Piece]:
+        """Sends the files of one commit, tag or tree first. A rerun builds the same trees, and skips the stored ones."""
+        objects = self._sizes(
+            self._local.lines("rev-list", "--objects", "--no-object-names", "--stdin", given=self._range([tip]))
+        )
+        for group in self._groups(sorted((oid, size) for oid, kind, size in objects if kind == "blob")):
+            yield from self._of_blobs(group)
+        if not (pack := self._pack([tip])):
+            raise self._refusal(f"object {tip} without its files")
+        yield self._piece(pack, {tip})
+
+    def _of_blobs(self, blobs: Sequence[str]) -> Iterator[Piece]:
+        tree = self._local.run("mktree", given=(f"100644 blob {oid}\t{oid}" for oid in blobs))
+        if tree in self._offered:
+            self._held.add(tree)
+        elif pack := self._pack([tree]):
+            yield self._piece(pack, {tree})
+        elif len(blobs) > 1:
+            for half in _halves(blobs):
+                yield from self._of_blobs(half)
+        else:
+            raise self._refusal(f"the file with the object name {blobs[0]}")
+
+    def _piece(self, pack: Path, tips: set[str]) -> Piece:
+        self._held |= tips
+        return Piece(pack, tips)
+
+    def _refusal(self, what: str) -> CommandError:
+        return CommandError(
+            f"{what} does not fit into one push, and the limit is {self._bytes_max:,} bytes; raise pack_bytes_max on the nodes"
+        )
+
+    def _commits(self, tips: set[str]) -> list[_Commit]:
+        """Returns the commits that the destination lacks, parents first."""
+        order, wanted = ("rev-list", "--topo-order", "--reverse", "--stdin"), self._range(tips)
+        lines = map(str.split, self._local.lines(*order, "--parents", given=wanted))
+        commits = {oid: _Commit(oid, parents) for oid, *parents in lines}
+        objects = self._local.lines(*order, "--objects", "--in-commit-order", "--no-object-names", given=wanted)
+        current = None
+        for oid, kind, size in self._sizes(objects):
+            current = commits.get(oid, current)
+            if current and kind != "tag":
+                current.size_bytes += size
+        return list(commits.values())
+
+    def _sizes(self, oids: Iterable[str]) -> Iterator[tuple[str, str, int]]:
+        fields = "--batch-check=%(objectname) %(objecttype) %(objectsize:disk)"
+        for oid, kind, size in map(str.split, self._local.lines("cat-file", "--buffer", fields, given=oids)):
+            yield oid, kind, int(size)
+
+    def _groups(self, sized: Iterable[tuple[Item, int]]) -> Iterator[list[Item]]:
+        group: list[Item] = []
+        total = 0
+        for item, size in sized:
+            if group and total + size > self._piece_bytes:
+                yield group
+                group, total = [], 0
+            group.append(item)
+            total += size
+        if group:
+            yield group
+
+    def _range(self, tips: Iterable[str]) -> list[str]:
+        return [*sorted(tips), *(f"^{oid}" for oid in sorted(self._held))]
+
+    def _pack(self, tips: Iterable[str]) -> Path | None:
+        arguments = "pack-objects", "--revs", "--stdout", "--delta-base-offset", "--quiet"
+        with suppress(_TooLarge):
+            with self._scratch.open("wb") as file, self._local.reading(*arguments, given=self._range(tips)) as output:
+                while block := output.read(BLOCK_BYTES):
+                    file.write(block)
+                    if file.tell() > self._bytes_max:
+                        raise _TooLarge
+            return self._scratch
+        return None
+
+
+def _halves(items: Sequence[Item]) -> tuple[Sequence[Item], Sequence[Item]]:
+    return items[: len(items) // 2], items[len(items) // 2 :]
