@@ -136,8 +136,8 @@ def test_a_voucher_fences_a_restored_founder_in_spite_of_strict_mutual_tls(tmp_p
         gitquorum("node", "join", invitation, "--folder", str(second))
         machines.folders.append(second)
         machines.start(1)
-        record = DiskFolder.of_key(second / "key.pem")
-        wait(lambda: (found := record.read()[0]) and found.vouchers, 60, "the second node has a voucher")
+        wait(lambda: (nodes := load_nodes(second / "data")) and "node-2" in nodes.having("active"), 60, "node-2 is active")
+        assert DiskFolder.of_key(second / "key.pem").read()[0].vouchers
 
         machines.stop(0)
         shutil.rmtree(founder)

@@ -107,7 +107,7 @@ async def test_repeatedly_requeued_request_is_eventually_dead_lettered(cluster: 
 
 async def test_queue_of_the_wrong_type_is_reported_by_name_and_left_alone(cluster: AmqpCluster) -> None:
     cluster.queue_type = "classic"
-    with pytest.raises(AssertionError, match="not within"):
+    with pytest.raises(TimeoutError):
         await cluster.start(ONE, timeout_s=1.0)
     (one,) = cluster.transports
     await until(lambda: "PRECONDITION_FAILED" in one.detail, PATIENCE_S, 0.02)
