@@ -3,23 +3,25 @@
 Git sends a password only when challenged, and a node without a majority cannot challenge it: the node does not know whether the
 repository is public. So the credential is sent with the first request. It is passed in git's environment, where ``ps`` does
 not show it.
+
+Large files come straight from the node. Neither git-lfs nor a committed ``.lfsconfig`` has a say in it.
 """
 
-import os
-import shutil
-import subprocess
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
 from node.command.client import LOCAL, authorization, get, refuse
-from node.command.local.git_credentials import environment
 from node.command.options import ById, NodeUrl, RepoName
 from node.command.output import CommandError, Output
 from node.command.remote import trust
+from node.command.repo.importing.local import LocalGitFailed, LocalRepository
+from node.command.repo.importing.pointers import pointers_in
+from node.command.repo.importing.source import Remote
+from node.command.repo.mirror_files import download_all, report
 from node.command.repo.repositories import clone_url, path_of, repository_name
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 
 def mirror(
@@ -30,51 +32,65 @@ def mirror(
     *,
     local: Annotated[bool, typer.Option("--local", help="Read from the node without a quorum. The data may be stale.")] = False,
     by_id: ById = False,
+    missing_files: Annotated[
+        bool, typer.Option("--missing-files", help="Succeed even if the cluster lacks large files. They are still listed.")
+    ] = False,
 ) -> None:
-    """Create or update a local bare mirror of a repository.
+    """Create or update a local bare mirror of a repository, with its default branch and large files.
 
     With --id, a cluster admin can also save one that is in the trash, an outpost, or the old copy that a recovery has left.
     """
     if by_id:
         from node.command.repo.mirror_id import mirror_id  # importing it would slow down every other mirror
 
-        mirror_id(url, name, folder, output, local=local)
+        mirror_id(url, name, folder, output, local=local, missing_files=missing_files)
         return
     repository = repository_name(name)
     target = folder or Path(f"{repository.name}.git")
-    source = clone_url(url, str(repository))
-    headers = {**authorization(url), **(LOCAL if local else {})}
+    copy, headers = LocalRepository(target), {**authorization(url), **(LOCAL if local else {})}
     given = [("http.extraHeader", f"{header}: {value}") for header, value in headers.items()] + trust.git_settings(url)
-    if new := not target.exists():
-        _git(given, "clone", "--mirror", source, str(target))
+    source = Remote(clone_url(url, str(repository)), given)
+    if new := not target.exists() or (target.is_dir() and not any(target.iterdir())):
+        source.git("clone", "--mirror", "--", source.url, str(target), options=("-c", "clone.defaultRemoteName=origin"))
     else:
-        if not _is_mirror(target, repository):
+        if not _is_mirror(url, copy, repository, local=local):
             raise CommandError(f"{target} exists and is not a mirror of {repository}: name another folder")
-        _git(given, f"--git-dir={target}", "fetch", "--prune", source, "+refs/*:refs/*")
+        source.fetch(copy.path, ["+refs/*:refs/*"])
     if not (found := get(url, path_of(repository), local=local)).ok:
         raise refuse(found, f"{target} may lack large files")
-    if found.body.get("large_files"):
-        if not shutil.which("git-lfs"):
-            raise CommandError(f"{target} lacks the large files of {name}: install git-lfs, and run this again")
-        _git([*given, ("lfs.url", f"{source}/info/lfs")], f"--git-dir={target}", "lfs", "fetch", "--all", "origin")
+    _follow(copy, url, found.body)
+    storage = copy.path / "lfs"
+    wanted = [each for each in pointers_in(copy, copy.refs().values()) if not each.is_in(storage)]
+    lacking = download_all(url, str(repository), headers, wanted, storage, output)
     result = {"repo_id": str(repository), "folder": str(target), "new": new}
-    output.result(result, f"{'mirrored' if new else 'updated'} {name}: {target}")
+    report(result, f"{'mirrored' if new else 'updated'} {name}: {target}", lacking, output, accepted=missing_files)
 
 
-def _is_mirror(folder: Path, repository: RepositoryName) -> bool:
-    """Whether the folder mirrors this repository, from any node. A fetch into an unrelated repository would prune its refs."""
-    asked = ["git", f"--git-dir={folder}", "config", "remote.origin.url"]
-    said = subprocess.run(asked, capture_output=True, text=True, check=False).stdout.strip()
-    return said.lower().endswith(f"/{repository.key}.git")
+def _follow(copy: LocalRepository, url: str, repository: dict[str, Any]) -> None:
+    """Copies what a fetch leaves as it was: the default branch, the address and the description."""
+    copy.run("symbolic-ref", "HEAD", repository["head"])
+    if not _origin(copy).lower().endswith(f"/{repository['repo_id'].lower()}.git"):
+        copy.run("config", "remote.origin.url", clone_url(url, repository["repo_id"]))
+    # The comparison is with the last run, so a description that was written only in the mirror stays.
+    if (about := repository.get("about", "")) != copy.run("config", "--default=", "gitquorum.about"):
+        (copy.path / "description").write_text(f"{about}\n", encoding="utf-8")
+        copy.run("config", "--", "gitquorum.about", about)
 
 
-def _git(given: list[tuple[str, str]], *arguments: str) -> None:
-    kept = {name: value for name, value in os.environ.items() if name not in ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")}
+def _is_mirror(url: str, copy: LocalRepository, repository: RepositoryName, *, local: bool) -> bool:
+    """Whether the folder mirrors this repository, from any node and under any of its names. A fetch into an unrelated
+    repository, or into the ``.git`` of a working copy, would prune its refs."""
     try:
-        done = subprocess.run(
-            ["git", *arguments], env={**kept, **environment(given, kept)}, stdout=subprocess.DEVNULL, check=False
-        )
-    except FileNotFoundError as error:
-        raise CommandError("git is not installed; run: apt-get install git") from error
-    if done.returncode:
-        raise CommandError("git failed, for the reason above")
+        if copy.run("rev-parse", "--is-bare-repository") != "true":
+            return False
+        earlier = RepositoryName.parse("/".join(_origin(copy).removesuffix(".git").split("/")[-2:]))
+    except (LocalGitFailed, BadRepositoryName):
+        return False
+    if earlier.key == repository.key:
+        return True
+    one, other = (get(url, path_of(each), local=local) for each in (earlier, repository))
+    return one.ok and other.ok and one.body["repo_id"] == other.body["repo_id"]
+
+
+def _origin(copy: LocalRepository) -> str:
+    return copy.run("config", "--default=", "remote.origin.url")

@@ -12,12 +12,15 @@ from node.command.backup.folder import Damaged, Folder, file_of, writing
 from node.command.backup.objects import objects_of
 from node.command.backup.source import Source
 from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import counted, repository_name
+from node.command.repo.importing.local import LocalRepository
+from node.command.repo.importing.pointers import pointers_in
+from node.command.repo.mirror_files import report
+from node.command.repo.repositories import repository_name
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
 
 
-def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *, local: bool) -> None:
+def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *, local: bool, missing_files: bool) -> None:
     """Raises ``CommandError``. If a large file is missing, the result is printed before the error is raised."""
     name = repository_name(repository)
     target = folder or Path(f"{name.name}.git")
@@ -30,10 +33,11 @@ def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *,
         register = found[0]
         output.progress(f"saving version {register.position.version} of {repository}")
         _save_objects(source, register, files, target)
-        lacking = _save_large_files(source, register, files, target)
-    output.result({"id": name.key, "folder": str(target), "new": True}, f"mirrored --id {repository}: {target}")
-    if lacking:
-        raise CommandError(f"{target} lacks {counted(lacking, 'large file')} that no node has sent")
+        _save_large_files(source, register, files, target)
+    copy = LocalRepository(target)
+    lacking = [str(each) for each in pointers_in(copy, copy.refs().values()) if not each.file_in(target / "lfs").exists()]
+    result, summary = {"id": name.key, "folder": str(target), "new": True}, f"mirrored --id {repository}: {target}"
+    report(result, summary, dict.fromkeys(lacking, "no node has sent it"), output, accepted=missing_files)
 
 
 def _save_objects(source: Source, register: Register, files: Folder, target: Path) -> None:
@@ -52,14 +56,11 @@ def _save_objects(source: Source, register: Register, files: Folder, target: Pat
         raise CommandError(f"the download is damaged: {error}") from error
 
 
-def _save_large_files(source: Source, register: Register, files: Folder, target: Path) -> int:
-    """Saves the large files in git-lfs's object directory. Returns how many are missing."""
-    lacking = 0
+def _save_large_files(source: Source, register: Register, files: Folder, target: Path) -> None:
+    """Saves the large files that the nodes send in git-lfs's object directory."""
     for sha256, listed in register.files.items():
         if not source.copy_file(register.repository, listed.file, files):
-            lacking += 1
             continue
         destination = target / "lfs" / "objects" / sha256[:2] / sha256[2:4] / sha256
         destination.parent.mkdir(parents=True, exist_ok=True)
         shutil.move(files.path / file_of(sha256, "lfs"), destination)
-    return lacking

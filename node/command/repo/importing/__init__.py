@@ -1,1 +1,1 @@
-"""``gitquorum repo import``: copies a repository from any other Git server, as one change."""
+"""``gitquorum repo import``: copies repositories from any other Git server, and keeps them up to date."""

@@ -1,44 +1,40 @@
-"""Recognizes the repository of an import that was killed, so that the same command can finish it.
+"""Recognizes the repository of an import that was interrupted, so that the same command can finish it.
 
-Such a repository was created with the source's default branch, which ``repo create`` never specifies. Its history only creates
-refs, and each ref still has the same value as in the source. Any other repository is left alone.
+An import that needs several pushes marks the repository (``pieces.py``). An unmarked repository qualifies if it has exactly the
+source's refs, because then nothing is overwritten. It also qualifies if it was created with the source's default branch, which
+``repo create`` never specifies, its history only creates refs, and each ref still has the same value as in the source.
 """
 
-from typing import Any
+from collections.abc import Iterable, Mapping
 
-from node.command.client import get, refuse
 from node.command.output import CommandError
+from node.command.repo.importing.pieces import all_pages
 from node.command.repo.repositories import path_of
+from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
 from node.protocol.model.names import RepositoryName
 
-HISTORY_PAGE, REFS_PAGE = 256, 1000
+HISTORY_PAGE = 256
 
 
-def imported_refs(url: str, repository: RepositoryName, head: str | None, listing: str) -> set[str]:
-    """The refs that an earlier run has written. ``listing`` is the output of ``git ls-remote`` for the source.
+def is_half(purpose: str, refs: Iterable[str]) -> bool:
+    """Whether these are the refs of an unfinished ``import`` or ``restore``."""
+    prefixes = tuple(f"{prefix}{purpose}/" for prefix in INCOMPLETE_PREFIXES)
+    return any(ref.startswith(prefixes) for ref in refs)
 
-    Raises:
-        CommandError: the repository may not come from an interrupted import.
-    """
-    path = path_of(repository)
-    created, *later = _all(url, f"{path}/history?limit={HISTORY_PAGE}", "changes", "since") or [{}]
-    if head is not None and created.get("kind") == "create" and created["requests"][0]["head"] == head:
-        refs = {each["name"]: each["oid"] for each in _all(url, f"{path}/refs?limit={REFS_PAGE}", "refs", "cursor")}
+
+def check_resumable(
+    url: str, repository: RepositoryName, head: str | None, there: Mapping[str, str], here: Mapping[str, str]
+) -> None:
+    """Raises ``CommandError`` if the repository may not come from an import of this source."""
+    if is_half("import", here) or here == there:
+        return
+    if head is not None and here.items() <= there.items():
+        path, failed = (
+            f"{path_of(repository)}/history?limit={HISTORY_PAGE}",
+            "the repository exists already, and cannot be read",
+        )
+        created, *later = all_pages(url, path, "changes", "since", failed) or [{}]
         updates = sum(request["update_count"] for change in later for request in change["requests"])
-        if updates == len(refs) and {f"{oid}\t{ref}" for ref, oid in refs.items()}.issubset(listing.split("\n")):
-            return set(refs)
-    raise CommandError(
-        f"{repository} exists already; import into a new name. If it is left over from an interrupted import, first run: "
-        f"gitquorum repo delete {repository}"
-    )
-
-
-def _all(url: str, path: str, field: str, parameter: str) -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = []
-    following = ""
-    while (answer := get(url, path + following)).ok:
-        found += answer.body[field]
-        if answer.body["next"] is None:
-            return found
-        following = f"&{parameter}={answer.body['next']}"
-    raise refuse(answer, "the repository exists already, and cannot be read")
+        if created.get("kind") == "create" and created["requests"][0]["head"] == head and updates == len(here):
+            return
+    raise CommandError(f"{repository} exists already; import into a new name, or add --update to bring it up to date")

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from node.command.output import CommandError
 from node.command.repo.repositories import counted
+from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES
 from node.protocol.model.names import STANDARD_NAMESPACES, NameRefused, check_ref_level, check_writable_ref
 from node.protocol.model.outpost_refs import recovered_ref
 from node.storage.git.refs import COMPONENT_BYTES_MAX, storable
@@ -17,7 +18,9 @@ INVALID_SHOWN = 10
 @dataclass(slots=True)
 class Selection:
     level: int
-    refs: set[str] = field(default_factory=set)
+    refs: dict[str, str] = field(default_factory=dict)
+    exclusions: list[str] = field(default_factory=list)
+    """Refspecs that keep a fetch from writing the refs with invalid names."""
     left_out: list[str] = field(default_factory=list)
 
     def accepts(self, ref: str) -> bool:
@@ -36,6 +39,8 @@ def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
     for value, _, ref in (line.partition("\t") for line in listing.split("\n")):
         if not ref.startswith("refs/") or ref.endswith("^{}"):
             continue
+        if ref.startswith(INCOMPLETE_PREFIXES):
+            raise CommandError("the source is itself half imported or half restored; finish that first")
         reason = _refusal(ref, level)
         if value.startswith("ref: "):
             if not reason:
@@ -43,8 +48,9 @@ def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
         elif len(value) != 40:
             raise CommandError("the source uses SHA-256 object names, and gitquorum stores only SHA-1 repositories")
         elif not reason:
-            selection.refs.add(ref)
+            selection.refs[ref] = value
         elif ref.startswith(STANDARD_NAMESPACES):
+            selection.exclusions.append(f"^{ref}")
             invalid.append(f"{_readable(ref)}: {reason}")
         else:
             skipped[_readable(_pattern(ref)), reason] += 1
@@ -57,7 +63,7 @@ def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
 
 
 def _refusal(ref: str, level: int) -> str:
-    if ref.split("/")[1] in INTERNAL:
+    if ref.split("/")[1] in INTERNAL or ref.startswith(TEMPORARY_PREFIXES):
         return "internal to the source"
     try:
         name = check_writable_ref(recovered_ref(ref))

@@ -4,16 +4,87 @@ import os
 import re
 import shutil
 import subprocess
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
-from node.command.output import CommandError, Output
+from node.command.local.git_credentials import environment
+from node.command.output import CommandError
+from node.command.repo.importing.local import ERROR_BYTES_MAX, NO_GIT, LocalRepository
 from node.command.repo.importing.selection import Selection
-from node.protocol.model.names import CONFLICTS_PREFIX
-from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
+
+Settings = Sequence[tuple[str, str]]
+
+_LOCATIONS = frozenset(
+    {"GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY", "GIT_COMMON_DIR", "GIT_NAMESPACE"}
+)
+"""These variables would make git write somewhere else. Git sets some of them for hooks."""
+
+
+@dataclass(frozen=True, slots=True)
+class Remote:
+    """A repository that git reads. Methods raise ``CommandError``."""
+
+    url: str
+    settings: Settings = ()
+    """They are passed in git's environment, where ``ps`` does not show them."""
+    quiet: bool = False
+    """If true, git neither prompts nor prints, and its last words become part of the error."""
+
+    def listing(self) -> str:
+        return self.git("ls-remote", "--symref", "--", self.url)
+
+    def clone(self, copy: Path, patterns: Iterable[str] = ()) -> None:
+        """Creates a bare clone with branches, tags and the refs that match ``patterns``. It replaces an existing ``copy``."""
+        new = copy.with_suffix(".new")
+        shutil.rmtree(new, ignore_errors=True)
+        others = [f"--config=remote.origin.fetch=+{pattern}:{pattern}" for pattern in patterns]
+        # Without --no-local, git would copy a local repository file by file.
+        arguments = "--bare", "--no-local", "--template=", *others, "--", self.url, str(new)
+        self.git("clone", *arguments, options=("-c", "clone.defaultRemoteName=origin"))
+        LocalRepository(new).run("config", "--remove-section", "remote.origin")  # the URL may contain a password
+        shutil.rmtree(copy, ignore_errors=True)
+        new.rename(copy)
+
+    def fetch(self, copy: Path, refspecs: Iterable[str]) -> None:
+        options = f"--git-dir={copy}", "-c", "gc.autoDetach=false", "-c", "maintenance.autoDetach=false"
+        # Without --update-shallow, git would skip the refs of a shallow source, and still succeed.
+        self.git(
+            "fetch",
+            "--prune",
+            "--no-tags",
+            "--update-shallow",
+            "--no-recurse-submodules",
+            "--",
+            self.url,
+            *refspecs,
+            options=options,
+        )
+
+    def git(self, command: str, *arguments: str, options: Sequence[str] = (), settings: Settings = ()) -> str:
+        """Returns git's output. Unless ``quiet`` is set, progress and prompts stay on the terminal."""
+        kept = {name: value for name, value in os.environ.items() if name not in _LOCATIONS}
+        kept |= environment([*self.settings, *settings], kept) | ({"GIT_TERMINAL_PROMPT": "0"} if self.quiet else {})
+        try:
+            done = subprocess.run(
+                ["git", *options, command, *arguments],
+                env=kept,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE if self.quiet else None,
+                encoding="utf-8",
+                errors="surrogateescape",
+                check=False,
+            )
+        except FileNotFoundError as error:
+            raise CommandError(NO_GIT) from error
+        if done.returncode:
+            reason = f": {' '.join(shown(done.stderr)[-ERROR_BYTES_MAX:].split())}" if self.quiet else ", for the reason above"
+            raise CommandError(f"git {command} failed{reason}")
+        return done.stdout
 
 
 def list_refs(source: str) -> str:
-    return _git("ls-remote", "--symref", "--", source)
+    return Remote(source).listing()
 
 
 def branch_in(listing: str) -> str | None:
@@ -31,61 +102,29 @@ def branch_in(listing: str) -> str | None:
     return next((ref for ref in ("refs/heads/main", "refs/heads/master", *same) if ref in same), None)
 
 
-def download(source: str, copy: Path, selection: Selection, output: Output) -> tuple[dict[str, str], Path | None]:
-    """Returns the selected refs with their values, and one pack with all objects."""
-    output.progress(f"reading {shown(source)}")
-    # A clone fetches branches and tags by default. Without --no-local it would copy a local repository file by file.
-    others = [f"--config=remote.origin.fetch=+{pattern}:{pattern}" for pattern in selection.patterns]
-    _git(
-        "-c", "clone.defaultRemoteName=origin", "clone", "--bare", "--no-local", "--template=", *others, "--", source, str(copy)
-    )
+def download(source: Remote, copy: Path, selection: Selection) -> dict[str, str]:
+    """Creates or updates the local copy, and returns the selected refs with their values."""
+    patterns = ["refs/heads/*", "refs/tags/*", *selection.patterns]
+    if not (copy.exists() and _fetched(source, copy, [*(f"+{each}:{each}" for each in patterns), *selection.exclusions])):
+        source.clone(copy, selection.patterns)
     if (copy / "shallow").exists():
+        shutil.rmtree(copy)
         raise CommandError("the source is a shallow clone; run git fetch --unshallow there, or import its origin")
-    here = f"--git-dir={copy}"
-    lines = (line.partition(" ") for line in _git(here, "for-each-ref", "--format=%(refname) %(objectname)").split("\n"))
-    packs = list(copy.glob("objects/pack/*.pack"))
-    if len(packs) > 1 or any(copy.glob("objects/??/*")):  # a static web server sends loose objects
-        _git(here, "repack", "-a", "-d", "--quiet")
-        packs = list(copy.glob("objects/pack/*.pack"))
-    refs = {ref: oid for ref, _, oid in lines if ref and selection.accepts(ref)}
-    if any(ref.startswith(CONFLICTS_PREFIX) for ref in refs):
-        output.progress(f"the refs below {CONFLICTS_PREFIX} are stored below {RECOVERED_PREFIX}")
-    return {recovered_ref(ref): oid for ref, oid in refs.items()}, packs[0] if packs else None
+    namespaces = tuple(pattern.removesuffix("*") for pattern in patterns)  # the copy may have others from an earlier run
+    return {
+        ref: oid for ref, oid in LocalRepository(copy).refs().items() if ref.startswith(namespaces) and selection.accepts(ref)
+    }
 
 
-def large_files(copy: Path, head: str | None, left_out: list[str], *, missing: bool) -> dict[str, Path]:
-    """Downloads the Git LFS files that any commit points to. With ``missing``, unavailable ones are skipped."""
-    here, problem = f"--git-dir={copy}", ""
-    if shutil.which("git-lfs"):
-        if _run(here, "-c", "lfs.storage=lfs", "lfs", "fetch", "--all", "origin").returncode:
-            problem = "git lfs fetch failed, for the reason above"
-    elif head and not _run(here, "grep", "--quiet", "filter=lfs", head, "--", "*.gitattributes").returncode:
-        problem = "it has large files, and git-lfs is not installed (apt-get install git-lfs)"
-    if problem and not missing:
-        raise CommandError(f"{problem}; to continue without those files, add --missing-files")
-    if problem:
-        left_out.append(f"large files: {problem}")
-    return {path.name: path for path in sorted(copy.glob("lfs/objects/??/??/*"))}
-
-
-def shown(source: str) -> str:
-    """Strips credentials from the URL, because CI logs are retained."""
-    return re.sub(r"(?<=://)[^/@]*@", "", source)
-
-
-def _git(*arguments: str) -> str:
-    if (done := _run(*arguments)).returncode != 0:
-        what = next(word for word in arguments if word in ("ls-remote", "clone", "for-each-ref", "repack"))
-        raise CommandError(f"git {what} failed, for the reason above")
-    return done.stdout
-
-
-def _run(*arguments: str) -> "subprocess.CompletedProcess[str]":
-    """Runs git, leaving its progress and prompts on the terminal."""
-    kept = {name: value for name, value in os.environ.items() if name not in ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")}
+def _fetched(source: Remote, copy: Path, refspecs: Sequence[str]) -> bool:
+    """A killed run may have left lock files in the copy, so a failed fetch is no reason to give up."""
     try:
-        return subprocess.run(
-            ["git", *arguments], env=kept, stdout=subprocess.PIPE, encoding="utf-8", errors="surrogateescape", check=False
-        )
-    except FileNotFoundError as error:
-        raise CommandError("git is not installed; run: apt-get install git") from error
+        source.fetch(copy, refspecs)
+    except CommandError:
+        return False
+    return True
+
+
+def shown(text: str) -> str:
+    """Strips credentials from URLs, because CI logs are retained."""
+    return re.sub(r"(?<=://)[^/\s]*@", "", text)

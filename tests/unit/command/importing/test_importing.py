@@ -10,7 +10,7 @@ import pytest
 from api.git.pkt import FLUSH_PKT, pkt
 from node.command.client import get
 from node.command.output import CommandError, Exit
-from node.command.repo.importing import importing, ref_batches
+from node.command.repo.importing import ref_batches, repository
 from node.command.repo.importing.importing import import_
 from node.command.repo.importing.selection import select
 from node.command.repo.importing.source import branch_in
@@ -61,10 +61,12 @@ def test_refs_above_the_request_limit_are_imported_in_several_changes(node: Serv
     monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
     import_(address(node), str(path), "team/many", Recorder())
     assert len(node.refs("team/many")) == 5
-    assert get(address(node), "/repos/team/many").body["version"] == 4
+    assert get(address(node), "/repos/team/many").body["version"] == 5, (
+        "the last change deletes the mark of an incomplete import"
+    )
     history = get(address(node), "/repos/team/many/history").body["changes"]
     written = [update["ref"] for change in history for each in change["requests"] for update in each["updates"]]
-    assert written[-2:] == ["refs/heads/develop", "refs/heads/topic"]
+    assert written[-3:-1] == ["refs/heads/develop", "refs/heads/topic"]
 
 
 def test_the_default_branch_is_kept_even_if_another_branch_sorts_first(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -132,7 +134,7 @@ def test_a_failed_download_leaves_no_repository(node: Server, monkeypatch: pytes
     def cut(source: str, *_: Any) -> None:
         raise CommandError("git clone failed, for the reason above")
 
-    monkeypatch.setattr(importing, "download", cut)
+    monkeypatch.setattr(repository, "download", cut)
     with pytest.raises(CommandError, match=r"team/half was not imported: git clone failed, for the reason above$"):
         import_(address(node), str(path), "team/half", Recorder())
     assert get(address(node), "/repos/team/half").status == 404
@@ -157,10 +159,9 @@ def test_a_repository_is_not_deleted_if_somebody_else_pushed_meanwhile(node: Ser
 
     def overtaken(*arguments: Any) -> Any:
         node.git("push", "--quiet", node.url("team/raced"), "develop", cwd=path)
-        return download(*arguments)
+        raise CommandError("git clone failed, for the reason above")
 
-    download = importing.download
-    monkeypatch.setattr(importing, "download", overtaken)
+    monkeypatch.setattr(repository, "download", overtaken)
     with pytest.raises(CommandError, match=r"team/raced was not imported: .*; team/raced was left"):
         import_(address(node), str(path), "team/raced", Recorder())
     assert set(node.refs("team/raced")) == {"refs/heads/develop"}
@@ -187,7 +188,7 @@ def test_an_unknown_outcome_is_awaited_and_an_aborted_batch_is_retried_in_halves
     monkeypatch.setattr(ref_batches, "push", push)
     monkeypatch.setattr(ref_batches, "SPLIT_MIN", 1)
     import_(address(node), str(path), "team/patient", Recorder())
-    assert pushes == [(5, True), (2, True), (3, False)]
+    assert pushes == [(6, True), (3, True), (3, False), (1, False)]
     assert node.refs("team/patient") == node.refs("team/first")
 
 
@@ -227,6 +228,7 @@ def test_a_truncated_report_is_an_unknown_outcome(node: Server) -> None:
     with answering(Answers()) as server:
         server.answer("POST /repos", 201, {"version": 1})
         server.answer("GET /repos/team/broken", 200, {})
+        server.answer("GET /repos/team/broken/refs?limit=1000", 200, {"refs": [], "next": None})
         server.answer("POST /team/broken.git/git-receive-pack", 200, b"0005\x01001f\x01000eunpack")
         with pytest.raises(CommandError, match="outcome unknown") as unknown:
             import_(server.url, str(path), "team/broken", Recorder())
@@ -282,13 +284,6 @@ def test_shallow_and_sha256_sources_are_refused_with_a_specific_reason(node):
         with pytest.raises(CommandError, match=reason):
             import_(address(node), str(node.folder / name), f"team/{name}", Recorder())
         assert get(address(node), f"/repos/team/{name}").status == 404
-
-
-def test_a_pack_above_the_limit_is_not_uploaded(tmp_path):
-    with serve(tmp_path, pack_bytes_max=1024) as small:
-        with pytest.raises(CommandError, match="the limit is 1,024; raise pack_bytes_max"):
-            import_(address(small), str(small.work(commits=8)), "team/large", Recorder())
-        assert not any("receive-pack" in each["path"] for each in small.requests)
 
 
 def test_a_repository_can_be_imported_from_a_static_web_server(node):

@@ -1,0 +1,49 @@
+"""Decides which refs an import writes and deletes. Without ``--prune``, no commit ever becomes unreachable."""
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from node.protocol.model.outpost_refs import KEPT_PREFIXES
+
+
+@dataclass(slots=True)
+class Plan:
+    in_the_way: list[str] = field(default_factory=list)
+    """These refs are deleted first, because git cannot store both ``a`` and ``a/b``."""
+    writes: dict[str, str] = field(default_factory=dict)
+    deletions: list[str] = field(default_factory=list)
+
+    def __bool__(self) -> bool:
+        return bool(self.in_the_way or self.writes or self.deletions)
+
+
+def plan(
+    there: Mapping[str, str],
+    here: Mapping[str, str],
+    *,
+    prune: bool,
+    is_imported: Callable[[str], bool],
+    is_ancestor: Callable[[str, str], bool],
+) -> Plan:
+    """``there`` are the source's refs and ``here`` the cluster's. ``is_imported`` says whether a source could supply a ref."""
+    found, extra = Plan(), here.keys() - there.keys()
+    clashing = {ref for ref in extra if any(folder in there for folder in _folders(ref))}
+    blocked = {folder for ref in clashing for folder in _folders(ref)}
+    for ref in there:
+        if above := extra.intersection(_folders(ref)):
+            clashing |= above
+            blocked.add(ref)
+    for ref, oid in there.items():
+        if (old := here.get(ref)) == oid:
+            continue
+        if prune or (ref not in blocked if old is None else not ref.startswith("refs/tags/") and is_ancestor(old, oid)):
+            found.writes[ref] = oid
+    if prune:
+        for ref in sorted(ref for ref in extra if is_imported(ref) and not ref.startswith(KEPT_PREFIXES)):
+            (found.in_the_way if ref in clashing else found.deletions).append(ref)
+    return found
+
+
+def _folders(ref: str) -> Iterator[str]:
+    while (ref := ref.rpartition("/")[0]).count("/") > 1:
+        yield ref

@@ -1,0 +1,291 @@
+"""Imports or updates one repository. Several threads may do so at once, for different repositories.
+
+1. Stock git lists the source, with this user's own settings and passwords. ``selection.py`` chooses the refs.
+2. The repository is created, so that a bad name or a missing right is reported before a long download.
+3. Stock git creates or updates a local copy (``workspace.py``). Nothing is written until the whole source has been read.
+4. The large files that the cluster lacks are collected (``large_files.py``) and uploaded, before any ref points to them.
+5. The refs are written (``plan.py``), in pieces if necessary (``pieces.py``). Branches come last.
+6. The refs and large files in the cluster are read again, and compared with the source's.
+
+A new repository is deleted if the import is refused. After an interruption it keeps what has arrived, and the next run
+continues (``resumption.py``). A repository that existed before the run is never deleted.
+"""
+
+import os
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from node.command.access.records import change, record
+from node.command.client import NodeSilent, authorization, get, refuse, request
+from node.command.lfs import upload_all
+from node.command.output import CommandError, Exit, Output
+from node.command.remote import trust
+from node.command.repo.importing.large_files import absent_from, collect
+from node.command.repo.importing.lfsconfig import redirects_in, warnings_about
+from node.command.repo.importing.local import LocalGitFailed, LocalRepository
+from node.command.repo.importing.pieces import Sender, refs_of
+from node.command.repo.importing.plan import Plan, plan
+from node.command.repo.importing.pointers import Pointer, pointers_in, some_of
+from node.command.repo.importing.report import Report, divergence
+from node.command.repo.importing.resumption import check_resumable, is_half
+from node.command.repo.importing.selection import Selection, select
+from node.command.repo.importing.source import Remote, Settings, branch_in, download, shown
+from node.command.repo.importing.workspace import Workspace, workspace
+from node.command.repo.repositories import clone_url, counted, path_of, repository_name
+from node.command.writes import settled, write
+from node.protocol.levels import LOWEST
+from node.protocol.model.incomplete import TEMPORARY_PREFIXES
+from node.protocol.model.names import CONFLICTS_PREFIX
+from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
+
+UNKNOWN_TIPS_MAX = 200
+"""How many refs that only the cluster knows are fetched, so that their history is not sent again."""
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    source: str
+    name: str
+    update: bool = False
+    prune: bool = False
+    skip_invalid_refs: bool = False
+    missing_files: bool = False
+    head: str | None = None
+    """The default branch, as a full ref name. By default it is the source's."""
+    about: str | None = None
+    """This setting and the next two are applied last. ``None`` leaves a setting as it is."""
+    public: bool | None = None
+    archived: bool | None = None
+    git_settings: Settings = ()
+    """Settings for git and git-lfs when they read the source."""
+    quiet: bool = False
+    """See ``Remote.quiet``."""
+
+
+class _FilesMissing(CommandError):
+    """The source did not send some large files. A rerun needs only those."""
+
+
+def import_repository(url: str, job: Job, output: Output) -> Report:
+    """Raises ``CommandError`` and ``NodeSilent``. Refs that have diverged are not an error, but a ``Report.problem``."""
+    location = os.path.abspath(job.source) if os.path.exists(job.source) else job.source
+    with workspace(shown(location), repository_name(job.name).key, lasting=job.update) as folder:
+        return _Import(url, job, Remote(location, job.git_settings, job.quiet), folder, output).run()
+
+
+class _Import:
+    def __init__(self, url: str, job: Job, source: Remote, folder: Workspace, output: Output) -> None:
+        self._url, self._job, self._source, self._folder, self._output = url, job, source, folder, output
+        self._name, self._repository = job.name, repository_name(job.name)
+        self._path, self._check_with = path_of(self._repository), f"gitquorum repo show {job.name}"
+        self._local = LocalRepository(folder.copy)
+        self._created_version: int | None = None
+        """The version at which this run created the repository."""
+        self._uploads = 0
+        self._sender: Sender | None = None
+
+    def run(self) -> Report:
+        was_kept, self._folder.keep = self._folder.keep, True  # an earlier run's download must survive an unreachable source
+        listing = self._source.listing()
+        selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs).refs  # refuses before anything is created
+        head = next((ref for ref in (self._job.head, branch_in(listing)) if ref in selected), None)
+        if not (self._job.update and get(self._url, self._path).ok):
+            self._create(head)
+        if not (found := get(self._url, self._path)).ok:
+            raise refuse(found, self._name)
+        if (present := found.body.get("repo_id", self._name)).lower() != self._repository.key:
+            raise CommandError(f"{self._name} was renamed to {present}; use that name", Exit.NOT_FOUND)
+        selection = select(listing, found.body.get("limits", {}).get("level", LOWEST), skip_invalid=self._job.skip_invalid_refs)
+        here = {} if self._created_version is not None else self._existing_refs(selection, head)
+        self._folder.keep = was_kept
+        with self._cleaning_up():
+            return self._transfer(selection, head, here)
+
+    def _create(self, head: str | None) -> None:
+        body = {"repo_id": str(self._repository), **({"head": head} if head else {})}
+        if (answer := write(self._url, "POST", "/repos", body, check_with=self._check_with)).status != 409:
+            self._created_version = settled(answer, f"{self._name} was not created")["version"]
+
+    def _existing_refs(self, selection: Selection, head: str | None) -> dict[str, str]:
+        """Returns the refs of a repository that existed before this run. Raises ``CommandError`` if it must be left alone."""
+        here = refs_of(self._url, self._name)
+        if is_half("restore", here):
+            raise CommandError(f"{self._name} is half restored; run gitquorum restore again, or import into a new name")
+        if not self._job.update:
+            there = {str(recovered_ref(ref)): oid for ref, oid in selection.refs.items()}
+            check_resumable(self._url, self._repository, head, there, here)
+            self._output.progress(f"{self._name} exists: continuing an earlier import")
+        return here
+
+    def _transfer(self, selection: Selection, head: str | None, here: Mapping[str, str]) -> Report:
+        job, left_out = self._job, selection.left_out
+        live = bool(here) and not is_half("import", here)
+        there = self._download(selection, here if live else {})
+        if job.prune and live and not there:
+            raise CommandError("the source has no refs, so --prune would delete everything; check the source")
+        if head is not None and head in there:
+            self._local.run("symbolic-ref", "HEAD", head)  # git-lfs reads .lfsconfig there
+        elif there:
+            head = None
+            left_out.append("HEAD: it names no imported branch, so the node chooses the default branch")
+        self._sender = sender = Sender(self._url, self._name, self._folder.copy, self._output, purpose="import", live=live)
+        steps = plan(there, sender.refs, prune=job.prune, is_imported=selection.accepts, is_ancestor=self._is_ancestor)
+        pointers, redirects = pointers_in(self._local, there.values()), redirects_in(self._local, there, head)
+        absent = absent_from(self._url, self._name, pointers)
+        files, reason = self._collect(absent, [each.url for each in redirects], sender.limits)
+        sender.missing_files = len(files) < len(absent)
+        moves_head = head is not None and get(self._url, self._path).body.get("head", head) != head
+        with self._unarchived(needed=bool(steps or files or moves_head)):
+            upload_all(self._url, self._name, files, self._output, self._count_upload)
+            problem = self._write(sender, steps, head, moves_head=moves_head)
+        shutil.rmtree(self._folder.large_files, ignore_errors=True)
+
+        here = {ref: oid for ref, oid in refs_of(self._url, self._name).items() if not ref.startswith(TEMPORARY_PREFIXES)}
+        differing = sorted(ref for ref, oid in there.items() if here.get(ref) != oid)
+        missing = [str(each) for each in absent_from(self._url, self._name, pointers)]
+        left_out += (f"large file {line}: {reason}" for line in missing)
+        if missing and not job.missing_files:
+            problem = f"{self._name} lacks {counted(len(missing), 'large file')}; run the command again"
+        self._set({"about": job.about, "public": job.public, "archived": job.archived})
+        return Report(
+            repo_id=str(self._repository),
+            source=shown(job.source),
+            head=head,
+            created=not (live and job.update),
+            refs=there,
+            written=len(steps.writes),
+            deleted=len(steps.in_the_way) + len(steps.deletions),
+            differing=differing,
+            only_here=sorted(here.keys() - there.keys()),
+            large_files=len(pointers),
+            uploaded=len(files),
+            missing_files=missing,
+            left_out=left_out,
+            warnings=warnings_about(redirects, clone_url(self._url, self._name)),
+            problem=divergence(self._name, differing) if differing else problem,
+        )
+
+    def _download(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
+        """Returns the source's refs by their names in the cluster. What the cluster has, ``here``, is read from the cluster,
+        which is usually closer. If the cluster does not send it, the import only transfers more."""
+        headers = [(f"http.{self._url}.extraHeader", f"{name}: {value}") for name, value in authorization(self._url).items()]
+        cluster = Remote(clone_url(self._url, self._name), [*headers, *trust.git_settings(self._url)], quiet=True)
+        if here and not self._folder.copy.exists():
+            self._output.progress(f"reading {self._name}, to find out what is new")
+            with suppress(CommandError):
+                cluster.clone(self._folder.copy)
+        self._output.progress(f"reading {shown(self._job.source)}")
+        refs = download(self._source, self._folder.copy, selection)
+        if any(ref.startswith(CONFLICTS_PREFIX) for ref in refs):
+            self._output.progress(f"the refs below {CONFLICTS_PREFIX} are stored below {RECOVERED_PREFIX}")
+        known = self._local.present(here.values())
+        if unknown := [ref for ref, oid in here.items() if oid not in known and ref in refs]:
+            with suppress(CommandError):
+                cluster.fetch(self._folder.copy, unknown[:UNKNOWN_TIPS_MAX])
+        return {recovered_ref(ref): oid for ref, oid in refs.items()}
+
+    def _is_ancestor(self, old: str, new: str) -> bool:
+        return self._local.succeeds("merge-base", "--is-ancestor", old, new)
+
+    def _collect(self, wanted: Sequence[Pointer], servers: list[str], limits: Mapping[str, int]) -> tuple[dict[str, Path], str]:
+        """Returns the large files that can be uploaded, and the reason why others cannot."""
+        if wanted:
+            self._output.progress(f"reading {counted(len(wanted), 'large file')}")
+        files, reason = collect(self._source, self._folder, wanted, servers)
+        for sha256, path in files.items():
+            if (size := path.stat().st_size) > (limit := limits.get("lfs_file_bytes_max", size)):
+                raise CommandError(
+                    f"large file {sha256} has {size:,} bytes, and the limit is {limit:,}; raise lfs_file_bytes_max on the nodes"
+                )
+        if lacking := [str(each) for each in wanted if each.sha256 not in files]:
+            try:
+                self._source.listing()
+            except CommandError as error:
+                raise _FilesMissing(f"the source stopped answering before it had sent all large files: {error}") from error
+            if not self._job.missing_files:
+                what = f"{counted(len(lacking), 'large file')} cannot be read: {reason}"
+                raise _FilesMissing(f"{what}; to continue without those files, add --missing-files:{some_of(lacking)}")
+        return files, reason
+
+    def _count_upload(self, version: int) -> None:
+        if self._created_version is not None:
+            self._uploads += version == self._created_version + self._uploads + 1  # a larger step is another client's write
+
+    def _write(self, sender: Sender, steps: Plan, head: str | None, *, moves_head: bool) -> str:
+        """Returns why the default branch could not follow the source's, or an empty string."""
+        problem = ""
+        sender.delete(steps.in_the_way)
+        sender.write(steps.writes, head)
+        if moves_head and head in sender.refs:
+            answer = write(self._url, "PATCH", self._path, {"head": head}, check_with=self._check_with)
+            try:
+                settled(answer, f"the default branch of {self._name} was not changed to {head}")
+                self._output.progress(f"the default branch of {self._name} is now {head}, as in the source")
+            except CommandError as error:
+                problem = str(error)
+        sender.delete(steps.deletions)
+        sender.finish()
+        return problem
+
+    @contextmanager
+    def _unarchived(self, *, needed: bool) -> Iterator[None]:
+        """Opens an archived repository for the writes, but only if the job is in charge of that flag."""
+        may_be_archived = needed and self._job.archived is not None and self._created_version is None
+        if not (may_be_archived and record(self._url, self._repository.key).get("archived")):
+            yield
+            return
+        self._set({"archived": False})
+        try:
+            yield
+        finally:
+            self._set({"archived": True})
+
+    def _set(self, settings: Mapping[str, object]) -> None:
+        if wanted := {key: value for key, value in settings.items() if value is not None}:
+            failed = f"the settings of {self._name} were not changed"
+            change(self._url, {self._repository.key: wanted}, failed, check_with=f"gitquorum repo access {self._name}")
+
+    @contextmanager
+    def _cleaning_up(self) -> Iterator[None]:
+        """After a failure, keeps what a rerun can use, and says what is left."""
+        try:
+            yield
+        except (CommandError, NodeSilent, OSError) as error:
+            code = error.code if isinstance(error, CommandError) else Exit.FAILED
+            code = Exit.UNAVAILABLE if isinstance(error, NodeSilent) else code
+            if code is Exit.UNKNOWN:
+                self._folder.keep = True
+                raise
+            if isinstance(error, LocalGitFailed):
+                self._folder.keep = False  # the next run starts with a new copy
+            elif code is Exit.UNAVAILABLE or isinstance(error, _FilesMissing):
+                self._folder.keep = True
+            removed = self._remove(interrupted=code is Exit.UNAVAILABLE)
+            left = f"{self._name} was left as it is, see: {self._check_with}"
+            left = "run the command again to continue" if code is Exit.UNAVAILABLE else left
+            what = "updated" if self._job.update and self._created_version is None else "imported"
+            message = str(error) if removed else ("\n" if "\n" in str(error) else "; ").join((str(error), left))
+            raise CommandError(f"{self._name} was not {what}: {message}", code) from error
+        except KeyboardInterrupt:
+            self._folder.keep = True
+            self._remove(interrupted=True)
+            raise
+        finally:
+            if self._folder.keep and not self._job.update and self._folder.copy.exists():
+                self._output.warning(f"the download stays in {self._folder.path} for the next run")
+
+    def _remove(self, *, interrupted: bool) -> bool:
+        """Deletes the repository if this run created it, unless another client has written to it or a rerun can continue."""
+        written = self._uploads + (self._sender.changes if self._sender else 0)
+        if self._created_version is None or (interrupted and written):
+            return False
+        try:
+            found = get(self._url, self._path)
+            untouched = found.ok and found.body.get("version") == self._created_version + written
+            has_trash = untouched and found.body.get("limits", {}).get("level", LOWEST) > LOWEST
+            return untouched and request(self._url, "DELETE", self._path + "?permanent=true" * has_trash).ok
+        except (NodeSilent, CommandError):
+            return False

@@ -1,0 +1,72 @@
+"""The folder in which an import keeps its copy of the source. The same command finds the folder again.
+
+An interrupted import leaves the folder in TMPDIR, so that a rerun does not download the source again. ``--update`` keeps the
+folder in the user's cache, so that the next update downloads only what is new. Deleting the folder is always safe.
+"""
+
+import fcntl
+import hashlib
+import os
+import shutil
+import stat
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from node.command.output import CommandError
+
+
+@dataclass(slots=True)
+class Workspace:
+    path: Path
+    keep: bool
+    """Whether the folder outlives the command."""
+
+    @property
+    def copy(self) -> Path:
+        return self.path / "copy.git"
+
+    @property
+    def large_files(self) -> Path:
+        return self.path / "lfs"
+
+
+@contextmanager
+def workspace(source: str, name: str, *, lasting: bool) -> Iterator[Workspace]:
+    """Locks the folder. Raises ``CommandError`` if another process uses it."""
+    key = hashlib.sha256(os.fsencode(f"{source}\n{name}")).hexdigest()[:16]
+    path = _parent(lasting=lasting) / f"{name.replace('/', '-')}-{key}"
+    path.mkdir(exist_ok=True)
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise CommandError(f"another import of {name} is running on this machine; wait until it has finished") from error
+        folder = Workspace(path, keep=lasting)
+        try:
+            yield folder
+        finally:
+            if not folder.keep or not any(path.iterdir()):
+                shutil.rmtree(path, ignore_errors=True)
+    finally:
+        os.close(descriptor)
+
+
+def _parent(*, lasting: bool) -> Path:
+    if lasting:
+        with suppress(OSError):  # a service account may have no home folder
+            return _private(Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")) / "gitquorum" / "imports")
+    return _private(Path(tempfile.gettempdir()) / f"gitquorum-imports-{os.getuid()}")
+
+
+def _private(path: Path) -> Path:
+    """Creates a folder that only this user can enter. In TMPDIR, another user could have created it first."""
+    path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    found = path.lstat()
+    if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid():
+        raise CommandError(f"{path} is a link or belongs to another user; remove it, or set TMPDIR and XDG_CACHE_HOME")
+    path.chmod(0o700)
+    return path.absolute()

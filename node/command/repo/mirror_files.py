@@ -1,0 +1,84 @@
+"""Downloads the large files of a mirror, and reports those that the cluster cannot send."""
+
+import hashlib
+import os
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+from node.command.client import answer_of, refuse
+from node.command.lfs import PAUSES_S, PROGRESS_S, SILENCE_S
+from node.command.output import CommandError, Output
+from node.command.repo.importing.pointers import Pointer
+from node.command.repo.repositories import counted
+from node.command.transfers import BLOCK_BYTES, Connection
+
+DOWNLOADS_MAX = 4
+
+
+def download_all(
+    url: str, name: str, headers: Mapping[str, str], wanted: Sequence[Pointer], storage: Path, output: Output
+) -> dict[str, str]:
+    """Saves every file that the node sends, and maps each other file to the reason. Raises ``CommandError``, ``NodeSilent``."""
+    lacking, reported_at = {}, time.monotonic()
+    with ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
+        reasons = pool.map(lambda pointer: _download(url, name, headers, pointer, storage), wanted)
+        try:
+            for done, (pointer, reason) in enumerate(zip(wanted, reasons, strict=True), 1):
+                if reason:
+                    lacking[str(pointer)] = reason
+                if time.monotonic() - reported_at > PROGRESS_S:
+                    output.progress(f"{name}: {done:,} of {len(wanted):,} large files read")
+                    reported_at = time.monotonic()
+        finally:
+            pool.shutdown(cancel_futures=True)
+    return lacking
+
+
+def report(result: Mapping[str, Any], summary: str, lacking: Mapping[str, str], output: Output, *, accepted: bool) -> None:
+    """Prints a mirror's result. Then it raises ``CommandError`` if large files are lacking, unless that is ``accepted``."""
+    lines = ["it lacks these large files:", *(f"  {file}: {reason}" for file, reason in lacking.items())] if lacking else []
+    output.result({**result, "missing_files": list(lacking)}, "\n".join([summary, *lines]))
+    if lacking and not accepted:
+        raise CommandError(
+            f"{result['folder']} lacks {counted(len(lacking), 'large file')} that no node has sent, and has everything else; "
+            "to accept that, add --missing-files"
+        )
+
+
+def _download(url: str, name: str, headers: Mapping[str, str], pointer: Pointer, storage: Path) -> str:
+    """Returns why the file was not saved, or an empty string."""
+    path = f"/{name}.git/info/lfs/objects/{pointer.sha256}"
+    for pause_s in PAUSES_S:
+        with closing(Connection(url, SILENCE_S)) as connection, connection.request("GET", path, headers) as response:
+            if response.status == 200:
+                return _save(iter(lambda: response.read(BLOCK_BYTES), b""), pointer.file_in(storage))
+            answer = answer_of(response)
+        if answer.status != 429:
+            break
+        time.sleep(pause_s)
+    if answer.status in (401, 403, 429):
+        raise refuse(answer, f"large file {pointer.sha256} was not downloaded")
+    return "the cluster does not have it" if answer.status == 404 else answer.reason
+
+
+def _save(blocks: Iterable[bytes], file: Path) -> str:
+    """Gives the file its name only after checking it, so that an interrupted download never counts as saved."""
+    file.parent.mkdir(parents=True, exist_ok=True)
+    partial, digest = file.with_suffix(".partial"), hashlib.sha256()
+    try:
+        with partial.open("wb") as saved:
+            for block in blocks:
+                digest.update(block)
+                saved.write(block)
+            saved.flush()
+            os.fsync(saved.fileno())
+        if digest.hexdigest() != file.name:
+            return "the download was damaged or cut short"
+        partial.replace(file)
+    finally:
+        partial.unlink(missing_ok=True)
+    return ""

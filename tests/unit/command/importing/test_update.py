@@ -1,0 +1,151 @@
+"""``gitquorum repo import --update``, and imports that are interrupted, against a real single-node cluster."""
+
+import shutil
+
+import pytest
+
+from node.command.client import NodeSilent, get
+from node.command.output import CommandError, Exit
+from node.command.repo.importing import ref_batches, repository
+from node.command.repo.importing.importing import import_
+from node.command.repo.importing.pieces import refs_of
+from node.command.repo.importing.plan import Plan, plan
+from node.command.repo.importing.repository import Job, import_repository
+from node.command.repo.importing.workspace import workspace
+from node.command.repo.mirror import mirror
+from node.command.repo.names import rename
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.in_process.operated import operated
+
+MAIN, A, A_B = "refs/heads/main", "refs/heads/a", "refs/heads/a/b"
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with operated(tmp_path_factory.mktemp("node")) as made:
+        yield made
+
+
+@pytest.mark.parametrize(
+    ("there", "here", "kept", "pruned"),
+    [
+        ({MAIN: "12"}, {MAIN: "1"}, Plan(writes={MAIN: "12"}), Plan(writes={MAIN: "12"})),
+        ({MAIN: "1"}, {MAIN: "12"}, Plan(), Plan(writes={MAIN: "1"})),
+        ({"refs/tags/v1": "12"}, {"refs/tags/v1": "1"}, Plan(), Plan(writes={"refs/tags/v1": "12"})),
+        ({MAIN: "1"}, {MAIN: "1", A: "1"}, Plan(), Plan(deletions=[A])),
+        ({A_B: "1"}, {A: "1"}, Plan(), Plan([A], {A_B: "1"})),
+        ({A: "1"}, {A_B: "1"}, Plan(), Plan([A_B], {A: "1"})),
+        ({}, {"refs/conflicts/eu/1": "1", "refs/recovered/eu/1": "1", "refs/tmp/1": "1"}, Plan(), Plan()),
+    ],
+)
+def test_only_prune_overwrites_or_deletes_a_ref(there, here, kept, pruned):
+    checks = {"is_imported": lambda ref: "tmp" not in ref, "is_ancestor": lambda old, new: new.startswith(old)}
+    assert plan(there, here, prune=False, **checks) == kept
+    assert plan(there, here, prune=True, **checks) == pruned
+
+
+@pytest.mark.slow
+def test_an_update_sends_what_is_new_and_keeps_a_diverged_branch_until_it_is_pruned(node, monkeypatch):
+    path, counts = node.server.work("source", commits=3), []
+
+    def update(**options):
+        return import_(node.url, str(path), "team/web", Recorder(), update=True, **options)
+
+    def push(*arguments, **options):
+        counts.append(int.from_bytes(arguments[3].read_bytes()[8:12]) if arguments[3] else 0)
+        pushed(*arguments, **options)
+
+    import_(node.url, str(path), "team/web", Recorder())
+    node.git("clone", node.remote("team/web"), "ours")
+    ours = node.server.commit(node.server.folder / "ours", "ours")
+    node.git("push", "origin", "main", "main:mine", cwd=node.server.folder / "ours")
+    node.git("checkout", "-b", "next", cwd=path)
+    theirs = node.server.commit(path, "theirs")
+    pushed = ref_batches.push
+    monkeypatch.setattr(ref_batches, "push", push)
+    with pytest.raises(CommandError, match=r"differs from the source in 1 ref.*--prune:\n  refs/heads/main") as diverged:
+        update()
+    assert (diverged.value.code, counts) == (Exit.FAILED, [3]), "one commit with its tree and its file"
+    assert refs_of(node.url, "team/web").items() >= {MAIN: ours, "refs/heads/mine": ours, "refs/heads/next": theirs}.items()
+    assert get(node.url, "/repos/team/web").body["head"] == "refs/heads/next"
+
+    newest = node.server.commit(path, "newest")
+    result = update(prune=True)
+    assert (result["written"], result["deleted"], result["differing"], result["only_here"]) == (2, 1, [], [])
+    assert refs_of(node.url, "team/web")["refs/heads/next"] == newest
+
+
+@pytest.mark.slow
+def test_a_source_that_vanishes_or_is_emptied_deletes_nothing(node, monkeypatch):
+    path = node.server.work("vanishing", commits=1)
+    job = Job(str(path), "team/vanishing", update=True, prune=True, quiet=True)
+    before = import_repository(node.url, job, Recorder()).refs
+
+    def vanishing(*arguments):
+        shutil.rmtree(path)
+        return download(*arguments)
+
+    download = repository.download
+    with monkeypatch.context() as changed:
+        changed.setattr(repository, "download", vanishing)
+        with pytest.raises(CommandError, match=r"was not updated: git clone failed: .*does not exist"):
+            import_repository(node.url, job, Recorder())
+    node.git("init", str(path))
+    with pytest.raises(CommandError, match="--prune would delete everything"):
+        import_repository(node.url, job, Recorder())
+    assert refs_of(node.url, job.name) == before
+
+
+@pytest.mark.slow
+def test_an_interrupted_import_continues_from_its_download_even_if_the_source_has_moved_on(node, monkeypatch):
+    path = node.server.work("moving", commits=1)
+    job = Job(str(path), "team/moving", about="The shop", archived=True)
+
+    def push(*arguments, **options):
+        if refs_of(node.url, job.name):
+            raise NodeSilent("the node is gone", sent=False)
+        pushed(*arguments, **options)
+
+    pushed = ref_batches.push
+    with monkeypatch.context() as changed:
+        changed.setattr(ref_batches, "push", push)
+        changed.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 1)
+        with pytest.raises(CommandError, match="run the command again to continue"):
+            import_repository(node.url, job, Recorder())
+    clone = repository.Remote.clone
+    monkeypatch.setattr(repository.Remote, "clone", lambda *_: pytest.fail("the source was downloaded again"))
+    newest = node.server.commit(path, "newest")
+    assert not import_repository(node.url, job, Recorder()).problem
+    assert refs_of(node.url, job.name).keys() == {MAIN, "refs/tags/v1"}
+    assert refs_of(node.url, job.name)[MAIN] == newest
+
+    monkeypatch.setattr(repository.Remote, "clone", clone)
+    node.server.commit(path, "after archiving")
+    assert import_repository(node.url, Job(str(path), job.name, archived=True, update=True), Recorder()).written == 1
+    assert node.do("GET", "/access")["records"][job.name].items() >= {"about": "The shop", "archived": True}.items()
+
+
+def test_two_imports_never_share_a_folder_and_prune_needs_update():
+    with (
+        workspace("source", "team/web", lasting=True),
+        pytest.raises(CommandError, match="another import of team/web is running"),
+        workspace("source", "team/web", lasting=True),
+    ):
+        pass
+    with pytest.raises(CommandError, match="--prune needs --update"):
+        import_("", "source", "team/web", Recorder(), prune=True)
+
+
+@pytest.mark.slow
+def test_a_mirror_follows_a_new_name_and_description_and_never_prunes_a_working_copy(tmp_path):
+    with operated(tmp_path / "node", replicas=3, trash_days=7) as node:
+        path, target = node.server.work(commits=1), tmp_path / "mirror.git"
+        import_(node.url, str(path), "alice/project", Recorder())
+        mirror(node.url, "alice/project", target, Recorder())
+        with pytest.raises(CommandError, match="is not a mirror"):
+            mirror(node.url, "alice/project", path / ".git", Recorder())
+        rename(node.url, "alice/project", "alice/shop", Recorder(), keep_access=False)
+        node.do("PATCH", "/access", {"alice/shop": {"about": "-The shop"}})
+        mirror(node.url, "alice/shop", target, Recorder())
+        assert node.git("remote", "get-url", "origin", cwd=target).out.strip() == node.server.url("alice/shop")
+        assert (target / "description").read_text() == "-The shop\n"
