@@ -37,6 +37,8 @@ GIVE_WAY_S_MAX = 10.0
 """The maximum time that a repack waits for queued pushes. After that, piled-up packs slow pushes more than a repack does."""
 REPACK_BYTES_PER_S = 2e6
 """The repack speed that other nodes assume when they decide how long to wait."""
+REPACK_BYTES = 2 * 1024**3
+"""A repack may always be this large. With a low ``pack_bytes_max``, packs would otherwise become too many to sweep or fork."""
 RETRY_S, RETRY_S_MAX = 5.0, 3600.0
 ROUND_AGAIN_S = 60.0
 ROUNDS_MAX = 16
@@ -86,7 +88,8 @@ class PackScheduler:
         self._collector = GarbageCollector(env, storage, cluster.peers, replacing)
         self._tasks = tasks
         config, obsolete_packs = env.config, storage.store.obsolete_packs
-        self._thresholds = Thresholds(config.join_packs, config.join_bytes, config.join_quiet_packs, config.pack_bytes_max)
+        bytes_max = max(REPACK_BYTES, config.pack_bytes_max)
+        self._thresholds = Thresholds(config.join_packs, config.join_bytes, config.join_quiet_packs, bytes_max)
         self._removal = ObsoletePackRemoval(env, storage, report, registry, obsolete_packs) if obsolete_packs else None
         self._plans = BoundedDict[RepoId, _Plan](PLANS_MAX)
         self._sweeps = BoundedDict[RepoId, _Plan](PLANS_MAX)

@@ -43,6 +43,9 @@ STDERR_BYTES_MAX = 16 * 1024
 END_GRACE_S = 2.0
 EXIT_POLL_S = 0.002
 
+SLOWEST_BYTES_PER_S = 100_000
+"""Work on a whole repository gets one more second of CPU time for this many bytes of packs."""
+
 REASON_LENGTH_MAX = 600
 _PATH = re.compile(r"(?:'|\")?/[^\s'\"]*/([^\s/'\"]+)(?:'|\")?")
 
@@ -72,6 +75,19 @@ class GitLimits:
     """The number of prestarted ``git index-pack`` processes for small pushes; 0 turns them off."""
     warm_idle_s: float = 20.0
     """How long a prestarted process may stay idle before it is terminated."""
+
+    def cpu_s_for(self, stored_bytes: int) -> int:
+        """The CPU limit for work on this many bytes of stored packs. ``cpu_s_max`` alone would limit a repository's size."""
+        return self.cpu_s_max + stored_bytes // SLOWEST_BYTES_PER_S
+
+
+def pack_bytes_in(objects: Path) -> int:
+    """The size of the packs in an object directory. Blocking."""
+    total = 0
+    for pack in objects.glob("pack/*.pack"):
+        with suppress(OSError):  # an obsolete pack may be deleted at any time, and git reports an unreadable pack
+            total += pack.stat().st_size
+    return total
 
 
 class Git:
@@ -125,10 +141,17 @@ class Git:
         return {**self._environment, **numbered, **extra}
 
     def spawn(
-        self, args: Sequence[str], environment: Mapping[str, str], folder: Path, *, binary: str = "", nice: int = 0
+        self,
+        args: Sequence[str],
+        environment: Mapping[str, str],
+        folder: Path,
+        *,
+        binary: str = "",
+        nice: int = 0,
+        stored_bytes: int = 0,
     ) -> "Spawned":
         """Starts ``git args…``, or another program with git's limits. Runs in a worker thread. ``nice`` is added to the nice
-        value of this process."""
+        value of this process. ``stored_bytes`` is the size of the stored packs that the process must read in full."""
         errors = tempfile.TemporaryFile()  # noqa: SIM115 - Spawned.end closes it
         self._running[errors] = folder
         try:
@@ -148,7 +171,7 @@ class Git:
             raise
         spawned = Spawned(process, errors, self.seconds["pre-receive" if binary else args[0]], self._running)
         try:
-            self._limit(process.pid)
+            self._limit(process.pid, stored_bytes)
             if nice:
                 os.setpriority(os.PRIO_PROCESS, process.pid, os.nice(0) + nice)
         except BaseException:
@@ -177,11 +200,14 @@ class Git:
             await self.threads.finish(spawned.end)
             raise
 
-    def _limit(self, pid: int) -> None:
-        limits = self.limits
+    def _limit(self, pid: int, stored_bytes: int) -> None:
+        limits, (_, inherited_s) = self.limits, resource.getrlimit(resource.RLIMIT_CPU)
+        cpu_s = limits.cpu_s_for(stored_bytes)
+        if inherited_s != resource.RLIM_INFINITY:  # only root may raise a hard limit
+            cpu_s = min(cpu_s, inherited_s - 1)
         for what, soft, hard in (
             (resource.RLIMIT_DATA, limits.memory_bytes_max, limits.memory_bytes_max),
-            (resource.RLIMIT_CPU, limits.cpu_s_max, limits.cpu_s_max + 1),
+            (resource.RLIMIT_CPU, cpu_s, cpu_s + 1),
             (resource.RLIMIT_CORE, 0, 0),
         ):
             resource.prlimit(pid, what, (soft, hard))

@@ -283,3 +283,10 @@ async def test_after_a_move_only_the_new_voters_store_the_files_and_check_a_repa
         await tidy(cluster, 1)
         stages = [(to, message) for _, to, message in cluster.network.log if isinstance(message, Stage)]
         assert set() < {to for to, message in stages if message.repository == NAME.key} <= set(cluster.nodes)
+
+
+async def test_a_low_limit_on_pushes_does_not_stop_repacks(tmp_path: Path) -> None:
+    async with InProcessCluster(disks=tmp_path, pack_bytes_max=1024, **SOON) as cluster:
+        await cluster.create()
+        await pushes(cluster, (A,) * 4)
+        assert len((await tidy(cluster, 1)).packs) == 1

@@ -10,7 +10,7 @@ from typing import IO, TypeVar, cast
 
 from node.ports.errors import DiskFull, DiskRefused, PackRefused
 from node.protocol.messages import InlinePack
-from node.storage.git.process import Git, Spawned, error_line
+from node.storage.git.process import Git, Spawned, error_line, pack_bytes_in
 from node.storage.git.receive.index_pack import name_alternate, remove
 
 T = TypeVar("T")
@@ -82,10 +82,18 @@ class ScratchRepository:
 
         return self._run(arguments, talk)
 
+    def _stored_bytes(self) -> int:
+        """Maintenance, which runs at low priority, may take as long as its packs require. Work for a push may not."""
+        if not self._nice:
+            return 0
+        return pack_bytes_in(self._repository / "objects" if self._repository else self.folder)
+
     def _run(self, arguments: Sequence[str], talk: Callable[["Popen[bytes]"], T]) -> T:
         git = self._git
         environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": str(self.folder)})
-        self._spawned = spawned = git.spawn(arguments, environment, self.folder, nice=self._nice)
+        self._spawned = spawned = git.spawn(
+            arguments, environment, self.folder, nice=self._nice, stored_bytes=self._stored_bytes()
+        )
         spawned.reads_in(self._repository or self.folder)
         if self._nice:
             spawned.began_at = None  # its run time is meaningless at low priority

@@ -16,7 +16,7 @@ from pathlib import Path
 from node.ports.errors import FetchFailed, FetchRefused
 from node.ports.object_reader import Export, Log, RemoteArchive
 from node.protocol.model.ids import ZERO_OID, Oid
-from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, error_line
+from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, error_line, pack_bytes_in
 from node.storage.git.receive.index_pack import objects_of
 
 HELD_BYTES = 1024**2
@@ -110,7 +110,8 @@ async def pack_between(
         folder = find(source)
         extra = {"GIT_DIR": str(git.home), **objects_of(find(target), str(folder / "objects"))}
         arguments = ["pack-objects", "--revs", "--stdout", "--delta-base-offset", "--quiet"]
-        spawned = git.spawn(arguments, git.environment({"pack.threads": "1"}, extra), folder, nice=NICE)
+        environment = git.environment({"pack.threads": "1"}, extra)
+        spawned = git.spawn(arguments, environment, folder, nice=NICE, stored_bytes=pack_bytes_in(folder / "objects"))
         git.memory.add(spawned)
         return spawned
 

@@ -28,7 +28,7 @@ from node.storage.git.layout import CONFIG, usable
 from node.storage.git.locations import Locations
 from node.storage.git.packs.multi_pack_index import beside_index, has_valid_trailer
 from node.storage.git.packs.pack_files import holds, pack_base
-from node.storage.git.process import Git
+from node.storage.git.process import Git, pack_bytes_in
 from node.storage.git.stat_cache import FOREIGN
 
 READ_BYTES = 1024 * 1024
@@ -242,7 +242,7 @@ def verify_objects(git: Git, locations: Locations, name: str) -> Finding | None:
         return Finding("repository", str(error))
     environment = git.environment({}, {"GIT_DIR": str(folder)})
     arguments = ["fsck", "--connectivity-only", "--no-dangling", "--no-progress", "--no-reflogs"]
-    spawned = git.spawn(arguments, environment, folder, nice=19)
+    spawned = git.spawn(arguments, environment, folder, nice=19, stored_bytes=pack_bytes_in(folder / "objects"))
     try:
         assert spawned.process.stdin is not None
         assert spawned.process.stdout is not None

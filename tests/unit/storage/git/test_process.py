@@ -251,3 +251,20 @@ def test_a_git_that_would_ignore_the_limits_is_refused_at_the_start(
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(StorageError, match=re.escape(reason)):
         Git(tmp_path, GitLimits(), Threads(1))
+
+
+async def test_the_cpu_limit_of_a_sweep_grows_with_the_repository(objects: DiskObjects, monkeypatch) -> None:
+    value, given, prlimit = await filled(objects), [], resource.prlimit
+
+    def noting(pid, what, limits):
+        given.extend([limits[0]] if what == resource.RLIMIT_CPU else [])
+        return prlimit(pid, what, limits)
+
+    monkeypatch.setattr("node.storage.git.process.SLOWEST_BYTES_PER_S", 1)
+    monkeypatch.setattr("node.storage.git.packs.repacker.NICE", 1)
+    monkeypatch.setattr(resource, "prlimit", noting)
+    packs, roots = value.needs(0).packs, {value.refs[MAIN].oid}
+    swept = await objects.repacker.sweep(value.name, packs, roots)
+    await objects.repacker.check_swept(swept, roots)
+    extra_s = [each - objects._git.limits.cpu_s_max for each in given]
+    assert extra_s == [sum(pack.size_bytes for pack in packs), swept.size_bytes, swept.size_bytes]
