@@ -77,7 +77,8 @@ class Carrier:
     async def push(
         self, push: Push, source: Register, target: Register, actor: str = SYSTEM, check: Check | None = None
     ) -> Outcome:
-        """Pushes from ``source`` to ``target``. Quotas do not apply, because the clients' pushes are already acknowledged."""
+        """Pushes from ``source`` to ``target``. Quotas and ``pack_bytes_max`` do not apply, because the clients' pushes are
+        already acknowledged."""
         options = [OPTION]
 
         async def checked(
@@ -93,7 +94,8 @@ class Carrier:
 
         commands = [Command(update.ref, update.old, update.new) for update in push.updates]
         async with aclosing(self._pack(push, source, target)) as pack:
-            request = PushRequest(RepositoryName.parse(target.repository), commands, pack, atomic=True, options=options)
+            name, size = RepositoryName.parse(target.repository), sum(each.pack.size_bytes for each in source.packs.values())
+            request = PushRequest(name, commands, pack, atomic=True, options=options, source_bytes=size)
             return await self._pushes.run(request, _Checked(actor, always, checked))
 
     async def _pack(self, push: Push, source: Register, target: Register) -> AsyncGenerator[bytes, None]:

@@ -45,9 +45,6 @@ PAGE = 1000
 """The maximum number of refs per push. With their common values, they stay small enough for the change to be batched (C1)."""
 TRIES = 3
 
-_OVERSIZED = "pack exceeds maximum allowed size"
-"""git's error message, which the quarantine also uses."""
-
 log = structlog.get_logger()
 
 
@@ -65,14 +62,6 @@ class ReconcilerServices:
 
 class CutOff(ReadUnavailable):
     """Retrying is useless until a peer comes back."""
-
-
-class TooLarge(PackRefused):
-    """One ref has gained more than ``pack_bytes_max`` of objects, so every retry fails until that setting is raised."""
-
-    def __init__(self, ref: RefName, limit_bytes: int, needed_bytes: int) -> None:
-        super().__init__(f"more than pack_bytes_max ({limit_bytes:,} bytes) must be sent at once for {ref}")
-        self.needed_bytes = needed_bytes
 
 
 class Reconciler:
@@ -326,11 +315,7 @@ class Reconciler:
         except NodeError as error:  # nothing was written
             self._job = job
             if isinstance(error, PackRefused):
-                refs = _subjects(push)
-                self._page = max(1, min(self._page, len(refs)) // 2)
-                if len(refs) == 1 and _OVERSIZED in str(error):
-                    limit_bytes = self._env.config.pack_bytes_max
-                    raise TooLarge(refs.pop(), limit_bytes, _needed_bytes(source, target, limit_bytes)) from error
+                self._page = max(1, min(self._page, len(_subjects(push))) // 2)
             raise
         if outcome.settled:
             self._job = job
@@ -369,12 +354,6 @@ def _subjects(push: Push) -> set[RefName]:
     if push.receipt:
         return {each.ref for each in push.receipt.processed}
     return {subject_of(update.ref) for update in push.updates if not is_receipt(update.ref)}
-
-
-def _needed_bytes(source: Register, target: Register, limit_bytes: int) -> int:
-    """Returns twice the size of the packs that only the source has, as a new pack may compress less and pushes may follow."""
-    own_bytes = sum(pack.size_bytes for pack in source.needs(0).packs if pack.name not in target.packs)
-    return 2 * max(own_bytes, limit_bytes)
 
 
 def _reason(authors: Authors, update: RefUpdate) -> str:

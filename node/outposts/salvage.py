@@ -86,7 +86,7 @@ class Salvage:
         return updates
 
     async def _push(self, updates: Sequence[RefUpdate]) -> None:
-        """Splits a push in half if its pack is too large. Raises ``PackRefused`` if a single ref's pack is too large."""
+        """Splits a push in half if its pack is refused. Raises ``PackRefused`` if a single ref's pack is refused."""
         try:
             outcome = await self._carrier.push(Push(tuple(updates)), self._outpost, self._home)
         except PackRefused:

@@ -13,7 +13,7 @@ import structlog
 from node.catalog.repositories import Outpost, key_of
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
-from node.outposts.reconciler import CutOff, Reconciler, ReconcilerServices, TooLarge
+from node.outposts.reconciler import CutOff, Reconciler, ReconcilerServices
 from node.ports.errors import NodeError, ReadUnavailable
 from node.protocol.messages import SUMMARY_PAGE
 from node.protocol.model.ids import RefName, RepoId
@@ -190,7 +190,6 @@ class Scheduler:
             before,
             problem=problem[:PROBLEM_LENGTH_MAX],
             failing_since_ms=since_ms if problem else 0,
-            pack_bytes_needed=error.needed_bytes if isinstance(error, TooLarge) else 0,
         )
         if report != OutpostReport(outpost) and outpost in self._here:
             own[outpost] = report

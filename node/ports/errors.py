@@ -147,6 +147,10 @@ class WrongKind(DiskRefused):
     is lost as a result."""
 
 
+PACK_TOO_LARGE = "pack exceeds maximum allowed size"
+"""git's words for a pack above ``pack_bytes_max``. The node uses the same words."""
+
+
 class PackRefused(NodeError):
     """Received objects were refused; the text is git's own, ready for ``unpack`` in a report-status."""
 

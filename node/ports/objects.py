@@ -133,10 +133,12 @@ class ObjectStore(Protocol):
         *,
         urgent: bool = False,
         write_out: WriteOut = already_on_disk,
+        source_bytes: int = 0,
     ) -> Quarantine:
         """Runs git to index and check the pack of a push. ``head`` is all of a small pack, or the start of a large one whose
         ``rest`` streams in with bounded memory. An exception from ``rest`` is passed on. With ``urgent``, the remaining disk
-        space may be used up.
+        space may be used up. ``source_bytes`` is set if this node makes the pack from a stored repository of that size. The
+        limits on the size and the CPU time of a client's push then do not apply.
 
         Raises:
             PackRefused: in git's own words; nothing is left behind.

@@ -77,7 +77,7 @@ def _findings(outpost: Shown, state: str, nodes: Sequence[ClusterNode]) -> list[
 
 
 def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[ClusterNode]) -> Check:
-    """Advises raising the limit in the whole region: any node may be the reconciler, which applies it in both directions."""
+    """Advises raising the limit in the whole region, where any node may be the reconciler. Only release 0.3.0 reports this."""
     fix = f"set pack_bytes_max = {needed_bytes} on the nodes of {region}, and restart them; it can be lowered again afterwards"
     if any(node.address for node in nodes):
         return _check("problem", detail, fix)

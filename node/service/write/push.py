@@ -75,6 +75,8 @@ class PushRequest:
     stores: Oid | None = None
     access_version: int | Unset = UNSET
     """See ``Request.access_version``."""
+    source_bytes: int = 0
+    """See ``ObjectStore.receive``."""
 
 
 @dataclass(slots=True)
@@ -236,7 +238,14 @@ class Pushes:
         if replica.register.exists:
             name = RepositoryName.parse(replica.register.name)  # the folder has the case that the creator chose
         return await self._storage.store.receive(
-            name, push.txn, start, rest, shallow, urgent=name == REGISTER, write_out=partial(self._write_out, push)
+            name,
+            push.txn,
+            start,
+            rest,
+            shallow,
+            urgent=name == REGISTER,
+            write_out=partial(self._write_out, push),
+            source_bytes=push.request.source_bytes,
         )
 
     async def _write_out(self, push: _Push) -> None:

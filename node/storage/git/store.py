@@ -109,10 +109,10 @@ class DiskObjects:
         *,
         urgent: bool = False,
         write_out: WriteOut = already_on_disk,
+        source_bytes: int = 0,
     ) -> ReceivedObjects:
-        return await Intake(self._shared, self.path(str(repository)), txn, shallow, write_out).receive(
-            head, rest, urgent=urgent
-        )
+        intake = Intake(self._shared, self.path(str(repository)), txn, shallow, write_out, source_bytes)
+        return await intake.receive(head, rest, urgent=urgent)
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
         """Returns the packs that are absent. The others count as needed by ``change`` until it is applied or discarded."""

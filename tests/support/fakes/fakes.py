@@ -450,6 +450,7 @@ class FakeObjects:
         *,
         urgent: bool = False,
         write_out: WriteOut = already_on_disk,
+        source_bytes: int = 0,
     ) -> FakeQuarantine:
         await write_out()
         self.check("receive")

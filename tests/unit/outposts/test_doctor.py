@@ -41,7 +41,7 @@ def limit_packs(w, node, size_bytes):
     w.cluster[node].store._shared.limits = git.limits
 
 
-async def test_a_backlog_above_the_pack_limit_and_a_persistent_failure_are_reported(tmp_path):
+async def test_a_persistent_failure_is_reported_and_a_backlog_above_the_pack_limit_then_goes_home(tmp_path):
     program = tmp_path / "pre-receive"
     program.write_text("#!/bin/sh\n")
     program.chmod(0o755)
@@ -54,18 +54,9 @@ async def test_a_backlog_above_the_pack_limit_and_a_persistent_failure_are_repor
             for name in "abc":
                 tip = await bob.commit(name, os.urandom(100_000).hex())
                 await bob.push()
-        await w.wait_for(lambda: report(w).pack_bytes_needed)
-        await bob.push(f"{w.first}:refs/heads/small")
-        await w.wait_for(lambda: "refs/heads/small" in w.refs() and report(w).unsent == 1)
-        (found,) = await findings(w)
-        needed = report(w).pack_bytes_needed
-        assert (found.state, f"{WEB}@eu" in found.detail, MAIN in found.detail) == ("problem", True, True)
-        assert found.commands == (f"gitquorum kill {near}", f"GITQUORUM_PACK_BYTES_MAX={needed} gitquorum start {near}")
+            program.chmod(0o644)
+        await w.wait_for(lambda: report(w).problem)
         assert await findings(w, who="bob") == []
-
-        program.chmod(0o644)
-        limit_packs(w, near, needed)
-        await w.wait_for(lambda: report(w).problem and not report(w).pack_bytes_needed)
         assert [each.state for each in await findings(w)] == ["note"]
         with patch.object(outposts, "FAILING_S", 0.1):
             (found,) = await findings(w)
@@ -111,3 +102,9 @@ async def test_the_printed_command_completes_a_removal_that_waits_for_a_lost_reg
 
 def operator_secret(w):
     return operators.secret("gitquorum", A, w.cluster[A].clock.wall_ms() // 1000, w.cluster.signers[A].sign)
+
+
+def test_a_region_that_runs_an_older_release_is_told_to_raise_the_pack_limit():
+    shown = dict.fromkeys(("unsent_refs", "conflicts"), 0) | {"repo_id": WEB, "region": "eu", "problem": "too large"}
+    (found,) = outposts._findings(shown | {"pack_bytes_needed": 5000}, "active", [])
+    assert (found.state, "set pack_bytes_max = 5000 on the nodes of eu" in found.fix) == ("problem", True)

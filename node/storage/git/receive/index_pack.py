@@ -93,12 +93,15 @@ class OutOfMemory(PackRefused):
 class IndexPack:
     """One process and its output folder. It validates exactly one pack, for one repository (G1)."""
 
-    def __init__(self, git: Git, folder: str, threads: int = 1) -> None:
-        """Each of git's ``threads`` holds a file, its delta base and the delta in memory."""
+    def __init__(self, git: Git, folder: str, threads: int = 1, source_bytes: int = 0) -> None:
+        """Each of git's ``threads`` holds a file, its delta base and the delta in memory. ``ObjectStore.receive`` describes
+        ``source_bytes``."""
         self.folder = folder
         self._threads = threads
         self._interrupted = False
-        self.timeout_s = git.limits.cpu_s_max * 2.0
+        self._source_bytes = source_bytes
+        self._cpu_s_max = git.limits.cpu_s_for(source_bytes)
+        self.timeout_s = self._cpu_s_max * 2.0
         self._git = git
         self._spawned: Spawned | None = None
 
@@ -123,10 +126,11 @@ class IndexPack:
         else:
             os.makedirs(f"{self.folder}/{_STAND_IN}/objects")
             name_alternate(self.folder, Path(self.folder, _STAND_IN))
-        limits = f"--max-input-size={git.limits.pack_bytes_max}", f"--threads={self._threads}"
+        size_max = 0 if self._source_bytes else git.limits.pack_bytes_max  # git takes 0 for no limit
+        limits = f"--max-input-size={size_max}", f"--threads={self._threads}"
         arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, *limits]
         environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": self.folder})
-        self._spawned = git.spawn(arguments, environment, git.home)
+        self._spawned = git.spawn(arguments, environment, git.home, stored_bytes=self._source_bytes)
         self._spawned.reads_in(repository or Path(self.folder))
         if repository is None:
             self._spawned.began_at = None
@@ -200,7 +204,7 @@ class IndexPack:
         if "ut of memory" in words or "unable to create thread" in words:
             return OutOfMemory(f"{words}; {WHOLE_FILES}")
         if code < 0:
-            limit = f"index-pack was stopped by signal {-code}: more than {self._git.limits.cpu_s_max} s of CPU time?"
+            limit = f"index-pack was stopped by signal {-code}: more than {self._cpu_s_max} s of CPU time?"
             return PackRefused(f"{words}; {limit}" if words else limit)
         return PackRefused(words or f"index-pack failed ({code})")
 

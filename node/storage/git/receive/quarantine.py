@@ -18,7 +18,7 @@ from types import TracebackType
 from typing import IO
 
 from node.common.counts import Load
-from node.ports.errors import Busy, DiskFull, PackRefused, ShortOfMemory
+from node.ports.errors import PACK_TOO_LARGE, Busy, DiskFull, PackRefused, ShortOfMemory
 from node.ports.objects import EMPTY_PACK, WriteOut
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef, RefUpdate
@@ -104,7 +104,9 @@ class IntakeTurns:
 class Intake:
     """Receives one pack for the repository at ``repository``, which need not exist."""
 
-    def __init__(self, shared: IntakeTurns, repository: Path, txn: TxnId, shallow: Sequence[Oid], write_out: WriteOut) -> None:
+    def __init__(
+        self, shared: IntakeTurns, repository: Path, txn: TxnId, shallow: Sequence[Oid], write_out: WriteOut, source_bytes: int
+    ) -> None:
         self.shared = shared
         self.repository = repository
         self.write_out = write_out
@@ -114,6 +116,12 @@ class Intake:
         """The size of a large pack, once all of it has been fed to git."""
         self._txn = txn
         self._shallow = tuple(shallow)
+        self._source_bytes = source_bytes
+
+    def check_size(self, size_bytes: int) -> None:
+        """Raises ``PackRefused`` if a client's pack is too large."""
+        if not self._source_bytes and size_bytes > self.shared.limits.pack_bytes_max:
+            raise PackRefused(f"{PACK_TOO_LARGE} ({self.shared.limits.pack_bytes_max} bytes)")
 
     async def receive(self, head: bytes, rest: AsyncIterator[bytes] | None, *, urgent: bool) -> "ReceivedObjects":
         """Implements ``ports.ObjectStore.receive``."""
@@ -140,7 +148,7 @@ class Intake:
     async def _streamed(self, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
         """Indexes a large pack. If git runs out of memory with several threads, retries with one, which needs less."""
         threads, folder = self.shared.threads, f"{self.shared.quarantine}/{self._txn}"
-        index_pack = IndexPack(self.shared.git, folder, INDEX_THREADS)
+        index_pack = IndexPack(self.shared.git, folder, INDEX_THREADS, self._source_bytes)
         try:
             try:
                 return await self._index(index_pack, head, rest)
@@ -151,7 +159,7 @@ class Intake:
                     raise
             with received:
                 await threads.finish(index_pack.discard)
-                index_pack = IndexPack(self.shared.git, f"{folder}-again")
+                index_pack = IndexPack(self.shared.git, f"{folder}-again", 1, self._source_bytes)
                 return await self._index(index_pack, b"", _sealed(received, size_bytes, threads))
         except BaseException:
             await threads.finish(index_pack.discard)
@@ -170,8 +178,7 @@ class Intake:
         going = await process.feed(head)
         async for chunk in rest:
             fed += len(chunk)
-            if fed > self.shared.limits.pack_bytes_max:
-                raise PackRefused(f"pack exceeds maximum allowed size ({self.shared.limits.pack_bytes_max} bytes)")
+            self.check_size(fed)
             spent_s = time.monotonic() - began_at
             if self.shared.crowded and spent_s > PACE_GRACE_S and fed < spent_s * PACE_BYTES_PER_S:
                 raise PackRefused("the upload was too slow while other pushes were waiting; try again later")
@@ -276,8 +283,8 @@ class ReceivedObjects:
                 shared.threads.submit(remove, before)
         self._set_indexed(indexed)
         self._staged = False
-        if indexed and indexed.ref.size_bytes > shared.limits.pack_bytes_max:
-            raise PackRefused(f"pack exceeds maximum allowed size ({shared.limits.pack_bytes_max} bytes)")
+        if indexed:
+            self._intake.check_size(indexed.ref.size_bytes)
 
     async def promote(self) -> None:
         large = [pack for pack in self.packs if pack.sha256 not in {inline.sha256 for inline in self.inline}]
