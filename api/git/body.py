@@ -63,14 +63,16 @@ class RequestBody:
         self.ended = not self._declared.strip(b"0") and b"transfer-encoding" not in headers
         """Whether the body has ended."""
 
-    async def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes, None]:
-        """Yields the decoded body, which may be at most ``bytes_max`` long. ``what`` names the body in error messages.
+    async def pieces(self, bytes_max: int, what: str, advice: str = "") -> AsyncGenerator[bytes, None]:
+        """Yields the decoded body, which may be at most ``bytes_max`` long. ``what`` names the body in error messages,
+        and ``advice`` is added to the message for a body that is too long.
 
         Raises:
             BodyRefused: always raised as one of its subclasses.
         """
+        too_large = f"{what} is larger than {bytes_max} bytes" + (f"; {advice}" if advice else "")
         if not self._encoding and self._declared.isdigit() and int(self._declared) > bytes_max:
-            raise BodyTooLarge(f"{what} is larger than {bytes_max} bytes")
+            raise BodyTooLarge(too_large)
         inflate = self._inflater()
         total = 0
         while not self.ended:
@@ -78,7 +80,7 @@ class RequestBody:
             for part in inflate.feed(piece) if inflate else (piece,):
                 total += len(part)
                 if total > bytes_max:
-                    raise BodyTooLarge(f"{what} is larger than {bytes_max} bytes")
+                    raise BodyTooLarge(too_large)
                 if part:
                     yield part
         if inflate:

@@ -22,7 +22,15 @@ from api.problems import Problem
 from api.request_log import RequestLogEntry, RequestResult
 from node.access.rules import Credential, Ruling
 from node.config import Config
-from node.ports.errors import AccessRefused, DiskRefused, NodeError, PackRefused, PreReceiveFailed, RepositoryAbsent
+from node.ports.errors import (
+    PACK_TOO_LARGE,
+    AccessRefused,
+    DiskRefused,
+    NodeError,
+    PackRefused,
+    PreReceiveFailed,
+    RepositoryAbsent,
+)
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import TxnId
@@ -38,6 +46,10 @@ SKIP_S = 2.0
 
 LINGER_S = 600.0
 """How long a larger body is drained after the report: git sends its whole pack before it reads the response."""
+LINGER_BYTES = 1024**4
+"""In effect only ``LINGER_S`` ends the draining. A push far above ``pack_bytes_max`` would otherwise never see the reason."""
+
+USE_IMPORT = "send it in pieces with: gitquorum repo import --update PATH OWNER/REPO"
 
 _NOTHING_TO_WRITE = Outcome(OutcomeKind.COMMITTED, TxnId(""), sent=False)
 """The outcome if the repository already has every pushed value. No transaction is needed then."""
@@ -53,7 +65,7 @@ async def receive_pack(
     exchange: GitExchange, service: Service, config: Config, budget: Budget, name: RepositoryName, by: Credential
 ) -> None:
     """Answer ``POST …/git-receive-pack`` for a repository that exists."""
-    pieces = exchange.body.pieces(config.push_commands_bytes_max + config.pack_bytes_max, "the pack")
+    pieces = exchange.body.pieces(config.push_commands_bytes_max + config.pack_bytes_max, "the pack", USE_IMPORT)
     with Share(budget, config.push_commands_bytes_max) as share:
         async with aclosing(pieces):
             request, head = await read_commands(pieces, config.push_commands_bytes_max, share)
@@ -82,7 +94,7 @@ async def answer_push(
     _note(exchange.log_entry, outcome)
     if not exchange.body.ended:
         await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
-        exchange.linger = (config.pack_bytes_max, LINGER_S)
+        exchange.linger = (LINGER_BYTES, LINGER_S)
     said = report(request.commands, outcome, atomic=request.atomic, url=config.client_url, written_as=written_as)
     remarks = "\n".join(filter(None, (remark(outcome, region_of(name)), _renamed(outcome, written_as), exchange.warning)))
     await band.finish(said if request.wants_report else b"", remarks)
@@ -91,7 +103,7 @@ async def answer_push(
 async def refuse_oversized(exchange: GitExchange, what: Problem) -> None:
     """Refuses on the error side-band: git shows only an HTTP error's status, and a report would have to list every ref."""
     exchange.log_entry.refuse(what)
-    exchange.linger = (exchange.config.pack_bytes_max, LINGER_S)
+    exchange.linger = (LINGER_BYTES, LINGER_S)
     await exchange.answer(HTTPStatus.OK, RESULT, pkt(f"\x03nothing was written: {what.detail}\n".encode()) + FLUSH_PKT)
 
 
@@ -157,7 +169,9 @@ async def _push(
             say=band.send_message,
             txn=exchange.txn,
         )
-    except (PackRefused, DiskRefused, PreReceiveFailed) as error:
+    except PackRefused as error:
+        return (PackRefused(f"{error}; {USE_IMPORT}") if PACK_TOO_LARGE in str(error) else error), {}
+    except (DiskRefused, PreReceiveFailed) as error:
         return error, {}
     except NodeError as error:
         if exchange.started or exchange.stock_git:

@@ -4,7 +4,7 @@ from contextlib import aclosing
 
 from api.git import advertise, reads
 from api.git.budget import Share
-from api.git.receive_pack import answer_push, read_commands
+from api.git.receive_pack import USE_IMPORT, answer_push, read_commands
 from api.ssh.call import Call
 
 SILENT_S = 6 * 3600.0
@@ -35,5 +35,5 @@ async def push(call: Call) -> None:
         channel.when_gone = None  # a truncated pack ends the push; with a complete pack it continues, and its outcome is logged
         async with call.request("push", pack=request.sends_pack) as exchange:
             await reads.find(service, exchange, call.name)
-            async with aclosing(exchange.body.pieces(config.pack_bytes_max, "the pack")) as pack:
+            async with aclosing(exchange.body.pieces(config.pack_bytes_max, "the pack", USE_IMPORT)) as pack:
                 await answer_push(exchange, service, config, call.name, call.by, request, b"", pack)

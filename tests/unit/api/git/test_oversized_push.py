@@ -1,10 +1,17 @@
 """git shows only the status code of a 413, so the node reports the limit in the error side band instead."""
 
+import random
+from dataclasses import replace
+
+import pytest
+
 from api.git.pkt import FLUSH_PKT, packets, pkt
 from api.git.smart_http import SmartHttp
 from node.protocol.model.ids import ZERO_OID
 from tests.support.asgi import ask
 from tests.support.in_process.git_node import git_node
+from tests.support.in_process.git_server import serve
+from tests.support.in_process.runtime import A
 from tests.support.wire import PUSH_TYPE
 
 
@@ -21,3 +28,17 @@ async def test_an_oversized_ref_list_is_refused_with_a_message_that_names_the_li
         ]
     assert (git.status, other.status) == (200, 413)
     assert next(packets(git.body)).startswith(b"\x03nothing was written: the list of refs exceeds 4096 bytes")
+
+
+@pytest.mark.slow
+def test_a_push_far_above_the_pack_limit_is_told_to_use_repo_import(tmp_path):
+    with serve(tmp_path, pack_bytes_max=100_000, push_commands_bytes_max=500_000) as server:
+        objects = server.service.cluster[A].store
+        objects._git.limits = objects._shared.limits = replace(objects._git.limits, pack_bytes_max=100_000)
+        server.create("alice/project")
+        work = server.work(commits=1)
+        for size in (200_000, 500_000, 6_000_000):  # refused by git, for the declared length, and while it streams
+            (work / "noise").write_bytes(random.Random(size).randbytes(size))
+            server.commit(work, str(size))
+            pushed = server.git("push", "origin", "main", cwd=work, ok=False)
+            assert (pushed.code != 0, "gitquorum repo import --update" in pushed.err) == (True, True), pushed.err
