@@ -141,7 +141,9 @@ class GitExchange:
         if (
             in_band
             and self.stock_git
-            and (kind.status == HTTPStatus.SERVICE_UNAVAILABLE or kind.slug == "malformed-git-request")
+            and (
+                kind.status == HTTPStatus.SERVICE_UNAVAILABLE or kind.slug in ("malformed-git-request", "repository-incomplete")
+            )
         ):
             await self.answer(HTTPStatus.OK, in_band, pkt(b"ERR " + said.encode()[:ERR_BYTES_MAX]), headers)
             return

@@ -115,7 +115,7 @@ class SmartHttp:
             self._require_keeper(elsewhere.repository, tag)
             raise
         self._require_keeper(name.key, tag)
-        register = await reads.read(self._service, exchange, name, reads.freshness(exchange))
+        register = await reads.to_fetch(self._service, exchange, name, reads.freshness(exchange))
         await exchange.until_gone(bundles.send_bundle(exchange, self._service, name, register, sha256))
 
     def _require_keeper(self, repository: RepoId, tag: str) -> None:
@@ -151,7 +151,7 @@ class SmartHttp:
             offered = bundles.offered(self._service, self._config, name, register)
             pieces = iter((head + advertise.upload_pack_v2(bundles=offered),))
         else:
-            pieces = advertise.upload_pack_v0(await reads.read(self._service, exchange, name, fresh), head)
+            pieces = advertise.upload_pack_v0(await reads.to_fetch(self._service, exchange, name, fresh), head)
         await send_pieces(exchange, f"application/x-{service}-advertisement".encode(), pieces)
 
     async def _serve(self, exchange: GitExchange, scope: Scope, name: RepositoryName, what: str, by: Credential) -> None:
@@ -162,7 +162,7 @@ class SmartHttp:
             async def read() -> Register:
                 """Checks access again: the client chooses when its request ends, and may have lost its permission by then."""
                 await self._service.access.require(await self._credential(scope), GIT[what], name)
-                return await reads.read(self._service, exchange, name, fresh)
+                return await reads.to_fetch(self._service, exchange, name, fresh)
 
             bundle_list = partial(bundles.bundle_list, self._service, self._config, name, base_url(self._config, scope))
             await upload_pack(exchange, self._service, self._config, self.budget, version, read, bundle_list)

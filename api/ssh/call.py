@@ -101,7 +101,7 @@ class Call:
     async def read(self, exchange: GitExchange) -> Register:
         """Rechecks access, then reads. The client decides when its request ends, and may have lost its permission by then."""
         await self.check()
-        return await reads.read(self.ssh_context.service, exchange, self.name, self.fresh)
+        return await reads.to_fetch(self.ssh_context.service, exchange, self.name, self.fresh)
 
     async def check(self) -> None:
         await self.ssh_context.service.access.require(self.by, self.right, self.name)

@@ -34,7 +34,7 @@ async def fetch_v0(call: Call) -> None:
     """Serves a protocol v0 fetch, as used by JGit, libgit2, and git with plink."""
     ssh_context, channel = call.ssh_context, call.channel
     async with call.request("refs") as exchange:
-        register = await reads.read(ssh_context.service, exchange, call.name, call.fresh)
+        register = await reads.to_fetch(ssh_context.service, exchange, call.name, call.fresh)
         await channel.write(advertise.upload_pack_v0(register))
     if await channel.more(SILENT_S) and not channel.ends():
         with Share(ssh_context.budget, ssh_context.config.fetch_request_bytes_max) as share:

@@ -31,6 +31,7 @@ from node.replica.parts import Environment, Storage
 from node.replica.registry import Registry
 from node.replica.transfer.distribute import Distributor
 from node.service.access.authorizer import Access
+from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
 from node.service.repositories.names import NameService
 from node.service.routing import require_local
@@ -101,6 +102,8 @@ class Forks:
         async with self._limiter.turn(name.key, client_of((await admit()).name)), AsyncExitStack() as stack:
             await require_local(source.key)
             parent = await self.reads.read(source, Consistency.LINEARIZABLE)
+            if incomplete := why_incomplete(parent):
+                raise ReadUnavailable(f"{source} cannot be forked: {incomplete}")
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
                 raise ReadUnavailable(f"{source} has too many packs for a fork; try again after the next repack")
             if await self._storage.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):

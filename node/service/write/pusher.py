@@ -7,6 +7,7 @@ from node.access.rules import Credential, Decision, Right, Ruling, Who
 from node.ports.errors import AccessRefused
 from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
+from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
 from node.protocol.model.names import RepositoryName
 from node.service.access.authorizer import Access
 from node.service.write.protection import ProtectionVerdict, Protector
@@ -47,6 +48,8 @@ class ClientPusher:
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
         assert self._who is not None, "admit comes first"
+        if any(update.ref.startswith(INCOMPLETE_PREFIXES) for update in updates):  # these refs stop all fetches
+            await self._access.require(self._by, Right.ADMIN, self._name.key)
         self._judged = await self._protector.judge(self._name, self._who, self._say, updates, quarantine, revalidation)
         return self._judged
 

@@ -1,0 +1,22 @@
+"""Recognizes a repository that is half restored or half imported. No client may clone, fetch or fork such a repository."""
+
+from node.protocol.model.ids import RefName
+from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
+from node.protocol.model.register import Register
+
+_COMMANDS = {"restore": "gitquorum restore", "import": "gitquorum repo import"}
+
+
+def unfinished_command(register: Register) -> str:
+    """Returns the command that has not finished writing the repository, or an empty string."""
+    for purpose, command in _COMMANDS.items():
+        if any(RefName(prefix + purpose) in register.refs.folders for prefix in INCOMPLETE_PREFIXES):
+            return command
+    return ""
+
+
+def why_incomplete(register: Register) -> str:
+    """Returns the refusal for a client, or an empty string if the repository is complete."""
+    if not (command := unfinished_command(register)):
+        return ""
+    return f"the repository is incomplete until '{command}' has finished; if that command was interrupted, run it again"
