@@ -7,10 +7,14 @@ Repositories are saved by id, with the names that they had in the last read of t
 An outpost is read before its home, so a push that is forwarded home in the meantime is in at least one of the two snapshots.
 
 If a repository cannot be read, the others are still saved. The backup lists it as missed, and the command fails.
+
+Every large file that a backup lacks is listed. The command fails if the cluster should have had the file. It only warns if the
+file was never uploaded, because the backup then holds all that the cluster does.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Annotated, Any
 
@@ -21,19 +25,22 @@ from node.catalog.references import reference_in
 from node.catalog.repositories import Lists, key_of
 from node.command.backup.folder import Backup, Damaged, Folder, Saved, writing
 from node.command.backup.names import lists_in
+from node.command.backup.pointers import reached_files, unlisted_pointers
 from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
 from node.command.backup.prune import prune
 from node.command.backup.source import Source
 from node.command.options import BackupFolder, NodeUrl
 from node.command.output import CommandError, Exit, Output
-from node.protocol.model.ids import RepoId
+from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.register import Register
+from node.service.read.incomplete import unfinished_command
 
 SNAPSHOTS_MAX = 20
 """How many snapshots to try for a repository whose packs are replaced while they are copied."""
 ROUNDS_MAX = 5
 """The maximum number of passes over repositories whose access records keep changing."""
+FILES_SHOWN = 10
 MISSED_IN_A_ROW_MAX = 10
 """This many failures in a row indicate a problem with the node or the cluster rather than with the repositories."""
 
@@ -60,16 +67,27 @@ def backup(
         "bytes_copied": run.size_bytes,
         "missed": made.missed,
         "removed": removed,
+        "large_files_lacking": [
+            {"repository": made.key_of(name), "sha256": sha256, "path": at, "reason": reason}
+            for reason, lacking in (("unavailable", run.incomplete), ("never uploaded", run.never_uploaded))
+            for name, files in sorted(lacking.items())
+            for sha256, at in sorted(files.items())
+        ],
     }
     told = f"backup {number} in {path}: {made.contents}; {run.packs} new packs" + f", {run.files} new large files" * bool(
         run.files
     )
-    output.result(result, f"{told}, {megabytes(run.size_bytes)}" + (f"; {len(removed)} old backups removed" * bool(removed)))
+    told += f", {megabytes(run.size_bytes)}" + (f"; {len(removed)} old backups removed" * bool(removed))
+    lacking = sum(map(len, (*run.incomplete.values(), *run.never_uploaded.values())))
+    output.result(result, told + f"; large files that it lacks: {lacking}" * bool(lacking))
     if made.missed:
         raise CommandError(f"backup {number} missed {len(made.missed)} repositories: run it again, with another --node")
     if run.incomplete:
         incomplete = ", ".join(map(run.reference, sorted(run.incomplete)))
         raise CommandError(f"backup {number} lacks large files of {incomplete}: see docs/lfs.md, Lost files")
+    if run.unsearched:
+        unsearched = ", ".join(map(run.reference, sorted(run.unsearched)))
+        raise CommandError(f"git cannot read {unsearched} in backup {number}; run: gitquorum backup verify {path}")
     return result
 
 
@@ -87,8 +105,12 @@ class Run:
 
     def __init__(self, source: Source, folder: Folder, before: dict[RepoId, Saved], output: Output) -> None:
         self.packs = self.files = self.size_bytes = 0
-        self.incomplete: set[RepoId] = set()
-        """Repositories that were saved without some of their large files."""
+        self.incomplete: dict[RepoId, Mapping[Digest, str | None]] = {}
+        """The large files that a saved repository lists, but that no node could send. Their paths are not searched for."""
+        self.never_uploaded: dict[RepoId, Mapping[Digest, str | None]] = {}
+        """The large files that a saved repository points to but does not list, each with one of its paths."""
+        self.unsearched: set[RepoId] = set()
+        """Repositories whose saved packs could not be searched for pointers."""
         self._source = source
         self._folder = folder
         self._output = output
@@ -160,6 +182,9 @@ class Run:
     def _save(self, name: RepoId) -> None:
         """Saves one repository. If a pack is gone, retries with a newer snapshot and reuses the packs already copied."""
         before, failed = self._saved.get(name), None
+        self.incomplete.pop(name, None)
+        self.never_uploaded.pop(name, None)
+        self.unsearched.discard(name)
         had = None
         if before:
             with suppress(Damaged):  # a damaged snapshot is copied again
@@ -173,18 +198,50 @@ class Run:
             if before and register.position != before.position and register.position.version <= before.position.version:
                 raise self._other_cluster(name)
             pack = self._copy_packs(register)
-            lacking = pack or self._copy_files(register)
+            files = [] if pack else self._copy_files(register)
+            lacking = pack or next(iter(files), "")
             if not lacking or (lacking == failed and not pack):  # a lost large file must not prevent the backup of the commits
-                if lacking:
-                    self._output.warning(f"{name} is saved, but no node could send its large file {lacking}")
-                    self.incomplete.add(name)
+                if files:
+                    self._warn([f"{name} is saved, but no node could send its large file {file}" for file in files])
+                    self.incomplete[name] = dict.fromkeys(files)
+                if command := unfinished_command(register):
+                    self._output.warning(f"{self.reference(name)} is saved incomplete: '{command}' has not finished writing it")
                 if content:
                     self._saved[name] = Saved(register.position, self._folder.put([content], "snapshot"))
+                listed = self._search_pointers(register, had if before and before.pointers_listed else None)
+                self._saved[name] = replace(self._saved[name], pointers_listed=listed)
                 return
             if lacking == failed:
                 raise CommandError(f"{name}: {lacking} is damaged on this node; repair it with: gitquorum verify --id {name}")
             failed = lacking
         raise CommandError(f"{name}: its packs are replaced faster than they can be copied")
+
+    def _search_pointers(self, register: Register, searched: Register | None) -> bool:
+        """Reports files that were never uploaded, and returns ``Saved.pointers_listed``. Skips the packs of ``searched``."""
+        name = register.repository
+        if name == REGISTER.key:
+            return False
+        if searched and (searched.deleted_at_version, searched.dropped) != (register.deleted_at_version, register.dropped):
+            searched = None
+        packs = [pack for pack in register.needs(0).packs if searched is None or pack.name not in searched.packs]
+        try:
+            pointers = unlisted_pointers(self._folder, register, packs)
+            files = reached_files(self._folder, register, pointers)
+        except CommandError as error:
+            self._output.warning(f"{name} is saved, but may lack large files: {error}")
+            self.unsearched.add(name)
+            return False
+        if files:
+            self.never_uploaded[name] = files
+            shown = self.reference(name)
+            self._warn([f"{shown} is saved without {path} ({file}), which was never uploaded" for file, path in files.items()])
+        return not pointers
+
+    def _warn(self, lines: list[str]) -> None:
+        for line in lines[:FILES_SHOWN]:
+            self._output.warning(line)
+        if len(lines) > FILES_SHOWN:
+            self._output.warning(f"and {len(lines) - FILES_SHOWN:,} more; --json lists them all")
 
     def _copy_packs(self, register: Register) -> str:
         """Copies the missing packs. Returns the name of the first unavailable one, or an empty string."""
@@ -198,16 +255,16 @@ class Run:
             self.size_bytes += pack.size_bytes + pack.index_size_bytes
         return ""
 
-    def _copy_files(self, register: Register) -> str:
-        """Copies the missing large files, continuing past failures. Returns the first unavailable one, or an empty string."""
-        lacking = ""
+    def _copy_files(self, register: Register) -> list[Digest]:
+        """Copies the missing large files, continuing past failures. Returns those that are unavailable."""
+        lacking = []
         for file in (each.file for each in register.files.values() if not self._folder.has(each.file)):
             self._progress.report(f"{register.name}: {self.files} large files copied so far, {megabytes(self.size_bytes)}")
             if self._source.copy_file(register.repository, file, self._folder):
                 self.files += 1
                 self.size_bytes += file.size_bytes
             else:
-                lacking = lacking or file.sha256
+                lacking.append(file.sha256)
         return lacking
 
     def _other_cluster(self, name: RepoId) -> CommandError:

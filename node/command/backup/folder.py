@@ -60,6 +60,8 @@ class Saved:
     position: Position
     snapshot: str
     """The SHA-256 of the snapshot file."""
+    pointers_listed: bool = False
+    """Whether every pointer in the packs is known to name a listed large file. The next backup then searches only new packs."""
 
 
 @dataclass(frozen=True, slots=True)

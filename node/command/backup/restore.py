@@ -4,6 +4,9 @@ Branch protection is restored after each repository, and accounts come last. The
 Each repository starts a new history. It is created with an ``Idempotency-Key`` that names the snapshot, so a retry recognizes
 it. A retry adds only refs that no change has touched since. It never moves a ref, and never brings back a deleted ref.
 
+A repository that needs several requests has temporary refs until the last one (``repo/importing/pieces.py``). While they exist,
+the nodes refuse to let clients fetch it.
+
 If a different repository now has a saved repository's name (``identity.py``), the saved one is skipped and the command fails.
 """
 
@@ -22,9 +25,9 @@ from node.catalog.repository_edits import SEGMENT_MAX
 from node.command.access.records import repository_key
 from node.command.backup.folder import Backup, Damaged, Folder, file_of, reading
 from node.command.backup.identity import Identity
-from node.command.backup.objects import objects_of
+from node.command.backup.objects import Objects, objects_of
 from node.command.backup.outposts import merged
-from node.command.backup.progress import Progress
+from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
 from node.command.backup.rights import Rights
 from node.command.backup.source import Source
@@ -33,17 +36,22 @@ from node.command.cluster import selfcheck
 from node.command.lfs import upload_all
 from node.command.options import BackupFolder, NodeUrl
 from node.command.output import CommandError, Exit, Output
-from node.command.repo.importing.ref_batches import portions, written
+from node.command.repo.importing.pieces import Sender
 from node.command.repo.importing.report import listed
 from node.command.repo.repositories import counted, repository_name
 from node.command.writes import settled
+from node.protocol.levels import LOWEST
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import RepoId
+from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.protocol.model.register import Register
+from node.service.read.incomplete import unfinished_command
 
 SUGGESTED_SUFFIX = "-restored"
+LARGE_BYTES = 16 * 1024**2
+"""A repository of this size takes so long to pack and send that it is marked as incomplete before its first piece."""
 
 
 def restore(
@@ -116,7 +124,7 @@ def restore(
     output.result(result, "\n".join([summary, said, *listed(left_out)]))
     if run.failed:
         failed = counted(len(run.failed), "repository is", "repositories are")
-        raise CommandError(f"{failed} not restored, for the reasons above; it is safe to try again")
+        raise CommandError(f"{failed} not restored; remove the causes above, then run the same command to continue")
     if run.lacking:
         raise CommandError(f"the backup lacks {counted(run.lacking, 'large file')}: see docs/lfs.md, Lost files")
     return result
@@ -132,6 +140,18 @@ def _named(changes: Iterable[Change]) -> set[str]:
     for each in (each for change in changes for each in change.requests):
         named.update((update.ref for update in each.updates), (file.sha256 for file in (each.lfs.adds if each.lfs else ())))
     return named
+
+
+def _temporary(refs: Iterable[str], saved: Register) -> list[str]:
+    """The refs that this restore has added for its own use. A repository that was saved incomplete must stay incomplete."""
+    own = tuple(f"{prefix}restore/" for prefix in INCOMPLETE_PREFIXES)
+    return [ref for ref in refs if ref.startswith(own) and ref not in saved.refs]
+
+
+def _mark_incomplete(sender: Sender, objects: Objects) -> None:
+    usual, lowest = INCOMPLETE_PREFIXES
+    oid = objects.empty_commit()
+    sender.write({f"{usual if sender.limits.get('level', LOWEST) > LOWEST else lowest}restore/{oid}": oid}, None)
 
 
 class Run:
@@ -215,21 +235,28 @@ class Run:
         refs = {str(ref): str(value.oid) for ref, value in wanted.refs.items() if ref not in named}
         files = {sha256: file_of(sha256, "lfs") for sha256 in wanted.files if sha256 not in named}
         self.left_out += (f"{name}: lock on {lock.path} ({lock.holder})" for lock in wanted.locks.values())
-        if found and not refs and not files:
+        if command := unfinished_command(wanted):
+            self.left_out.append(f"{name}: all that '{command}' had not yet written at the backup; it stays incomplete")
+        if found and not refs and not files and not _temporary(found.refs, wanted):
             rights.protections.finish(name)
             return False
         if stranger := rights.stranger(name):
             raise CommandError(f"{stranger} of this cluster could read it; if that is intended, add --trust-names")
+        size = sum(each.pack.size_bytes for each in wanted.packs.values())
+        if size >= LARGE_BYTES:
+            self._output.progress(f"{name}: checking and sending {megabytes(size)}")
         with objects_of(self._folder, wanted) as objects:
-            pack = objects.pack(set(refs.values())) if refs else None
             if found is None:
                 self._create(wanted, mark)
             rights.protections.begin(name, created=found is None)
-            for portion in portions(refs, wanted.head):
-                for _ in written(self._source.url, wanted.name, portion, pack, self._output):
-                    pack = None
+            sender = Sender(self._source.url, wanted.name, objects.path, self._output, purpose="restore")
+            sender.missing_files = True  # the large files follow the refs
+            if refs and size >= LARGE_BYTES:
+                _mark_incomplete(sender, objects)
+            sender.write({ref: oid for ref, oid in refs.items() if ref not in sender.refs}, wanted.head, unfinished=bool(files))
         whole = {str(sha256): self._folder.path / file for sha256, file in files.items() if self._is_intact(name, file)}
         upload_all(self._source.url, wanted.name, whole, self._output)
+        sender.delete(_temporary(sender.refs, wanted))
         rights.protections.finish(name)
         return True
 
@@ -245,6 +272,9 @@ class Run:
             if self._identity.state(saved_id) == "trash":
                 advice += f"; or bring it back from the trash: gitquorum repo undelete --id {saved_id} --as {other}"
             raise CommandError(f"another repository has its name now; {advice}")
+        if found.position != self._backup.repositories[saved_id].position and (command := unfinished_command(found)):
+            advice = f"run that command again with its own source or --number, or first run: gitquorum repo delete {name}"
+            raise CommandError(f"another '{command}' has not finished writing it; {advice}")
         if found.position != self._backup.repositories[saved_id].position:
             self.left_out.append(f"{name}: it exists, and keeps its current refs and settings")
 

@@ -50,9 +50,9 @@ def test_a_partial_restore_restores_protection_and_lists_omitted_grants(node):
     assert WEB not in records(node), "an admin removed it after the restore"
 
 
-@pytest.mark.parametrize("step", ["written", "upload_all"])
+@pytest.mark.parametrize("step", ["Sender", "upload_all"])
 def test_an_interrupted_restore_is_protected_and_the_next_run_finishes_it(node, monkeypatch, step):
-    def interrupt(*_):
+    def interrupt(*_, **__):
         raise KeyboardInterrupt
 
     node.do("DELETE", f"/repos/{WEB}")

@@ -1,0 +1,102 @@
+"""The limit on one push does not limit a restore, and a backup lists the large files that it lacks."""
+
+import random
+from hashlib import sha256
+
+import pytest
+
+from node.command.backup import backup as backing_up
+from node.command.backup import restore as restoring
+from node.command.backup.backup import backup
+from node.command.backup.restore import restore
+from node.command.client import request
+from node.command.output import CommandError
+from node.command.repo.importing import pieces
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.in_process.operated import operated
+from tests.support.values.lfs import pointer
+
+pytestmark = pytest.mark.slow
+
+BIG = "acme/big"
+LIMIT_BYTES = 100_000
+
+
+@pytest.fixture
+def node(tmp_path):
+    with operated(tmp_path / "node", pack_bytes_max=LIMIT_BYTES, push_commands_bytes_max=4096) as node:
+        node.do("PATCH", "/access", {"bob": {"kind": "user"}, "acme": {"kind": "group", "members": {"bob": "write"}}})
+        node.do("POST", "/repos", {"repo_id": BIG})
+        node.work, node.backup = node.server.work(commits=1), tmp_path / "backup"
+        yield node
+
+
+def push_file(node, name, content, ref="refs/heads/main"):
+    (node.work / name).write_bytes(content)
+    node.server.commit(node.work, name)
+    node.git("push", node.remote(BIG), f"HEAD:{ref}", "v1", cwd=node.work)
+
+
+def test_an_interrupted_restore_in_pieces_cannot_be_cloned_and_continues(node, monkeypatch, tmp_path):
+    for number in range(4):
+        push_file(node, f"noise-{number}", random.Random(number).randbytes(60_000))
+    before = node.git("ls-remote", node.remote(BIG)).out
+    backup(node.url, node.backup, None, Recorder())
+    push_file(node, "later", b"later")
+    backup(node.url, node.backup, None, Recorder())
+    node.do("DELETE", f"/repos/{BIG}")
+    written, sizes, stops = pieces.written, [], [1, 3]
+
+    def interrupted(url, name, refs, pack, *others, **options):
+        if stops and len(sizes) == stops[0]:
+            stops.pop(0)
+            raise KeyboardInterrupt
+        sizes.append(pack.stat().st_size if pack else 0)
+        return written(url, name, refs, pack, *others, **options)
+
+    monkeypatch.setattr(pieces, "written", interrupted)
+    monkeypatch.setattr(restoring, "LARGE_BYTES", LIMIT_BYTES)
+    for protocol in (0, 2):  # the first run stops before any piece, and the second after two pieces
+        with pytest.raises(KeyboardInterrupt):
+            restore(node.url, node.backup, Recorder(), only=[BIG], number=1)
+        cloned = node.git("-c", f"protocol.version={protocol}", "clone", node.remote(BIG), str(tmp_path / "half"), ok=False)
+        assert (cloned.code, "incomplete until 'gitquorum restore' has finished" in cloned.err) == (128, True)
+    assert "incomplete" in request(node.url, "POST", "/repos", body={"repo_id": "acme/fork", "from": BIG}).reason
+    with pytest.raises(CommandError, match="not restored; remove the causes"):
+        restore(node.url, node.backup, Recorder(), only=[BIG], number=2)
+
+    assert restore(node.url, node.backup, Recorder(), only=[BIG], number=1)["restored"] == [BIG]
+    assert node.git("ls-remote", node.remote(BIG)).out == before
+    assert (max(sizes) <= LIMIT_BYTES, sum(sizes) < 250_000) == (True, True), "no piece is sent twice"
+    node.git("clone", node.remote(BIG), str(tmp_path / "whole"))
+
+
+def test_a_writer_cannot_mark_a_repository_as_incomplete(node):
+    token = node.do("POST", "/tokens", {"for": "bob", "name": "t", "may": "write"})["token"]
+    node.git("push", node.remote(BIG, token), "main", cwd=node.work)
+    pushed = node.git(
+        "push", node.remote(BIG, token), "main:refs/notes/gitquorum/incomplete/restore/x", cwd=node.work, ok=False
+    )
+    assert (pushed.code, "admin" in pushed.err) == (1, True)
+    assert "incomplete" not in node.git("ls-remote", node.remote(BIG)).out
+
+
+def test_a_backup_lists_the_files_that_were_never_uploaded_on_any_ref(node, monkeypatch):
+    search, searched = backing_up.unlisted_pointers, []
+
+    def noting(folder, register, packs):
+        searched.append(len(packs))
+        return search(folder, register, packs)
+
+    def lacking():
+        return backup(node.url, node.backup, None, Recorder())["large_files_lacking"]
+
+    monkeypatch.setattr(backing_up, "unlisted_pointers", noting)
+    push_file(node, "readme", b"text")
+    assert (lacking(), lacking()) == ([], [])
+    push_file(node, "logo.psd", pointer(b"logo"), "refs/tags/old")
+    wanted = {"repository": BIG, "sha256": sha256(b"logo").hexdigest(), "path": "logo.psd", "reason": "never uploaded"}
+    assert (lacking(), lacking()) == ([wanted], [wanted])
+    assert searched == [1, 0, 1, 2], "only a repository that lacks files is searched again"
+    node.git("push", node.remote(BIG), ":refs/tags/old", cwd=node.work)
+    assert lacking() == []
