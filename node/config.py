@@ -358,7 +358,9 @@ class Config(BaseSettings):
         description="Total memory for the git processes of pushes and fetches. Above it, the largest is killed. 0: half the "
         "memory of the machine or container.",
     )
-    git_cpu_s_max: int = Field(default=600, ge=1, description="CPU time that one git process may use.")
+    git_cpu_s_max: int = Field(
+        default=600, ge=1, description="CPU time that one git process may use. Maintenance gets 10 s more for each MB of packs."
+    )
     plain_packs: bool = Field(default=True, description="Has no effect: git validates every pack.")
     inflated_bytes_max: int = Field(
         default=4 * 1024**3,
