@@ -12,6 +12,7 @@ from api.github.request import NO_REV, NOT_OFFERED, ApiRequest, Paging, inflated
 from api.problems import problem
 from api.rest.repositories import REFS_INLINE_MAX
 from api.web.revisions import Rev
+from node.access.ref_patterns import lookup
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX, check_deletable_ref, check_writable_ref
 from node.protocol.model.outpost_refs import visible
@@ -126,8 +127,8 @@ def _short(req: ApiRequest, ref: RefName) -> Json:
 def _protection(req: ApiRequest) -> Callable[[str], bool]:
     """Returns a test for whether a protection rule covers a branch. The default branch is always covered."""
     patterns = set() if req.service.access.open else {req.register.head, *req.settings(req.register).protect}
-    prefixes = tuple(pattern[:-1] for pattern in patterns if pattern.endswith("*"))
-    return lambda ref: ref in patterns or ref.startswith(prefixes)
+    covered = lookup(dict.fromkeys(patterns, "yes"))
+    return lambda ref: bool(covered(ref))
 
 
 async def _page(req: ApiRequest, paging: Paging, wanted: Callable[[str], bool], *, newest_first: bool = False) -> list[RefName]:

@@ -9,6 +9,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from node.access.records import Protection
+from node.access.ref_patterns import lookup
 from node.access.rules import RIGHTS, Right, Who, right_of
 from node.access.snapshot import Snapshot
 from node.protocol.model.change import RefUpdate
@@ -41,18 +42,18 @@ def refused(
 
     def barred(how: str, allowed: Mapping[str, Sequence[str]]) -> Callable[[RefName], str]:
         """Returns a function that explains why a rule bars this client from a ref. It returns an empty string if none does."""
-        return _by_pattern(
-            {
-                covered: _needs(how, names, who)
-                for pattern, names in allowed.items()
-                if not any(_is(access, who, has, name) for name in names)
-                for covered in _with_shadow(head if pattern == "HEAD" else pattern)
-            }
-        )
+        reasons = {
+            head if pattern == "HEAD" else pattern: _needs(how, names, who)
+            for pattern, names in allowed.items()
+            if not any(_is(access, who, has, name) for name in names)
+        }
+        direct = lookup(reasons)
+        shadowed = lookup({shadow: reason for pattern, reason in reasons.items() if (shadow := _shadow_of(pattern))})
+        return lambda ref: direct(ref) or ("" if ref.startswith(STANDARD_NAMESPACES) else shadowed(ref))
 
     protected = barred("push", {pattern: rule.push for pattern, rule in rules.items()})
     force = barred("force", {pattern: rule.force for pattern, rule in rules.items()})
-    within = _by_pattern(dict.fromkeys(who.refs, "yes")) if who.refs else None
+    within = lookup(dict.fromkeys(who.refs, "yes")) if who.refs else None
 
     def push(ref: RefName) -> str:
         if within and not within(ref):
@@ -86,12 +87,10 @@ def full_pattern(pattern: str) -> str:
     return pattern if pattern == "HEAD" or pattern.startswith("refs/") else f"refs/heads/{pattern}"
 
 
-def _with_shadow(pattern: str) -> tuple[str, ...]:
+def _shadow_of(pattern: str) -> str:
     """Git resolves ``release/1`` to ``refs/release/1`` before it tries tags or branches, so their rules cover that ref too."""
     namespace, _, short = pattern.removeprefix("refs/").partition("/")
-    shadow = f"refs/{short}"
-    shadowed = namespace in ("heads", "tags") and "/" in short and not shadow.startswith(STANDARD_NAMESPACES)
-    return (pattern, shadow) if shadowed else (pattern,)
+    return f"refs/{short}" if namespace in ("heads", "tags") and "/" in short else ""
 
 
 def _hidden_by(ref: str) -> tuple[RefName, ...]:
@@ -110,14 +109,3 @@ def _needs(how: str, names: Sequence[str], who: Who) -> str:
 def _is(access: Snapshot, who: Who, has: Right, name: str) -> bool:
     """Whether ``name`` is a role, an account or a group that includes this client."""
     return has >= RIGHTS[name] if name in RIGHTS else who.holder == name or who.holder in access.members(name)
-
-
-def _by_pattern(reasons: Mapping[str, str]) -> Callable[[RefName], str]:
-    """Returns a lookup of a ref's reason. It tries each prefix length only once, because a push may have 25,000 refs."""
-    lengths = {len(pattern) - 1 for pattern in reasons if pattern.endswith("*")}
-
-    def reason(ref: RefName) -> str:
-        found = (reasons[prefix] for length in lengths if (prefix := f"{ref[:length]}*") in reasons)
-        return reasons.get(ref) or next(found, "")
-
-    return reason

@@ -5,13 +5,13 @@ A record is a tag that points to a JSON blob. It is named after what it describe
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated, Any, Literal
 
 import msgspec
 
 from node.access.hooks import PREFIX, Hook, HookName, hook_name
-from node.access.ref_patterns import check_pattern
+from node.access.ref_patterns import WILDCARDS_LEVEL, check_pattern, is_plain
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
 from node.protocol.levels import too_low
@@ -134,7 +134,7 @@ class RepositoryRecord(_Strict, frozen=True):
     grants: Mapping[str, Role] = {}
     """The role of each account or group."""
     protect: Mapping[str, Protection] = {}
-    """The rules by pattern: a ref, a prefix followed by ``*``, or ``HEAD`` for the default branch."""
+    """The rules by pattern (``ref_patterns.py``). ``HEAD`` stands for the default branch."""
     tokens: Mapping[str, Token] = {}
     keys: Mapping[str, Key] = {}
     jobs: Mapping[str, Job] = {}
@@ -192,6 +192,9 @@ def check_level(record: Record | None, level: int) -> None:
     """Raises ``NameRefused`` or ``RecordRefused`` if nodes at this cluster level could not read the record."""
     if level < 2 and (feature := _feature_of_level_2(record)):
         raise RecordRefused(too_low(feature, 2, level))
+    for pattern in _ref_patterns_of(record) if level < WILDCARDS_LEVEL else ():
+        if not is_plain(pattern):
+            raise RecordRefused(too_low(f"the pattern {pattern!r}", WILDCARDS_LEVEL, level))
     match record:
         case RepositoryRecord(protect=protect):
             for pattern in protect.keys() - {"HEAD"}:
@@ -199,6 +202,15 @@ def check_level(record: Record | None, level: int) -> None:
         case Hook(repos=repos):
             for pattern in repos:
                 check_name_level(pattern, level)
+
+
+def _ref_patterns_of(record: Record | None) -> Iterator[str]:
+    if isinstance(record, RepositoryRecord):
+        yield from record.protect
+    for token in tokens_of(record).values():
+        yield from token.refs
+    for key in keys_of(record).values():
+        yield from key.refs
 
 
 def _feature_of_level_2(record: Record | None) -> str:

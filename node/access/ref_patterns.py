@@ -1,10 +1,46 @@
-"""Patterns of refs: a full ref name, or a prefix followed by ``*``."""
+"""Patterns of refs, for protection rules and for the limits of tokens and keys.
 
-from collections.abc import Sequence
+    refs/heads/main          this ref
+    refs/heads/release/*     a final ``*`` or ``**`` matches the rest of the name, including slashes
+    refs/heads/env/*/live    any other ``*`` matches text without a slash
+    refs/heads/**/live       ``**/`` matches any number of whole parts, including none
+
+Nodes below level 3 know only *plain* patterns: a ref, or a prefix followed by one ``*``.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import lru_cache
 
 from node.protocol.model.names import NameRefused, check_writable_ref
 
 LIMIT_PATTERNS_MAX = 20
+
+WILDCARDS_LEVEL = 3
+"""The cluster level that a pattern needs unless it is plain."""
+WILDCARDS_LENGTH_MAX = 200
+"""The maximum length of a pattern that is not plain. It bounds the work for each character of a ref."""
+
+_ANY_PARTS = re.compile(r"(?<=/)\*\*/")
+
+
+def lookup(values: Mapping[str, str]) -> Callable[[str], str]:
+    """Returns a function that finds the value of a pattern that matches a ref, or else an empty string.
+
+    The function tries each length of a plain prefix only once, because a push may have 25,000 refs.
+    """
+    lengths = {len(pattern) - 1 for pattern in values if pattern.endswith("*") and is_plain(pattern)}
+    others = [(_compiled(pattern).match, value) for pattern, value in values.items() if not is_plain(pattern)]
+
+    def value_of(ref: str) -> str:
+        by_prefix = (values[prefix] for length in lengths if (prefix := f"{ref[:length]}*") in values)
+        return values.get(ref) or next(by_prefix, "") or next((value for matches, value in others if matches(ref)), "")
+
+    return value_of
+
+
+def is_plain(pattern: str) -> bool:
+    return "*" not in pattern[:-1]
 
 
 def check_limit(patterns: Sequence[str], may: str) -> None:
@@ -21,5 +57,65 @@ def check_limit(patterns: Sequence[str], may: str) -> None:
 
 
 def check_pattern(pattern: str) -> None:
-    """Raises ``NameRefused`` if the pattern matches no writable ref."""
-    check_writable_ref(pattern[:-1] + "x" if pattern.endswith("*") else pattern)
+    """Raises ``NameRefused`` if the pattern is malformed, or matches no writable ref."""
+    if "?" in pattern or "[" in pattern:
+        raise NameRefused("the only wildcards are * and **")
+    check_writable_ref(pattern.replace("*", "x"))
+    if is_plain(pattern):
+        return
+    if "*" in pattern.split("/")[1]:
+        raise NameRefused("a pattern names one kind of ref, such as refs/heads/ or refs/tags/")
+    if "***" in pattern or "**" in _ANY_PARTS.sub("", pattern.rstrip("*")):
+        raise NameRefused("** stands between slashes or at the end, as in **/*-stable and hotfix/**")
+    if len(pattern) > WILDCARDS_LENGTH_MAX:
+        raise NameRefused(f"a pattern with ** or an inner * has at most {WILDCARDS_LENGTH_MAX} characters")
+
+
+def overlap(one: str, other: str) -> bool:
+    """Whether some name matches both patterns. The search visits each pair of positions in the two patterns at most once."""
+    first, second = _steps(one), _steps(other)
+    seen, pending = {(0, 0)}, [(0, 0)]
+    while pending:
+        here, there = pending.pop()
+        reached = {(to, there) for to in _skips(first, here)} | {(here, to) for to in _skips(second, there)}
+        for character in {*first[here : here + 1], *second[there : there + 1]} - {"*", "**", "**/"}:
+            reached |= {(to, also) for to in _reads(first, here, character) for also in _reads(second, there, character)}
+        pending += reached - seen
+        seen |= reached
+    return (len(first), len(second)) in seen
+
+
+def _steps(pattern: str) -> list[str]:
+    """Splits a pattern into characters, ``*``, ``**`` for any text, and ``**/``, which makes the next two steps optional."""
+    steps = []
+    for step in re.findall(r"\*\*/|.", pattern.rstrip("*")):
+        steps += [step, "**", "/"] if step == "**/" else [step]
+    return [*steps, "**"] if pattern.endswith("*") else steps
+
+
+def _skips(steps: list[str], at: int) -> list[int]:
+    """The positions that follow ``at`` without reading a character."""
+    return {"*": [at + 1], "**": [at + 1], "**/": [at + 1, at + 3]}.get(steps[at], []) if at < len(steps) else []
+
+
+def _reads(steps: list[str], at: int, character: str) -> Iterator[int]:
+    """Yields the position that follows ``at`` after reading the character, if the pattern allows the character there."""
+    step = steps[at] if at < len(steps) else ""
+    if step == character:
+        yield at + 1
+    elif step == "**" or (step == "*" and character != "/"):
+        yield at
+
+
+@lru_cache(maxsize=4096)
+def _compiled(pattern: str) -> re.Pattern[str]:
+    """Translates a pattern into an expression whose time is linear in the length of the ref.
+
+    Each wildcard takes the shortest text after which the following piece matches. A longer text could never help the pieces
+    after that one, so an atomic group forbids the engine to try it.
+    """
+    sections = [[re.escape(piece) for piece in section.split("*")] for section in _ANY_PARTS.split(pattern.rstrip("*"))]
+    if not pattern.endswith("*"):
+        sections[-1][-1] += r"\Z"
+    first, *rest = (start + "".join(f"(?>[^/]*?{piece})" for piece in pieces) for start, *pieces in sections)
+    return re.compile(first + "".join(f"(?>(?:[^/]*+/)*?{section})" for section in rest))

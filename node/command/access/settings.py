@@ -1,12 +1,12 @@
 """``gitquorum repo grant | access | edit | protect``: a repository's permissions and settings."""
 
 from collections.abc import Mapping
-from fnmatch import fnmatchcase
 from typing import Annotated, Any, Literal
 
 import typer
 
 from node.access.protect import ALWAYS, full_pattern
+from node.access.ref_patterns import overlap
 from node.command.access.records import change, owner_name, record, repository_key
 from node.command.client import NodeSilent, get, refuse
 from node.command.options import At, NodeUrl, RepoName, url_of
@@ -114,7 +114,9 @@ def protect(
     name: RepoName,
     pattern: Annotated[
         str | None,
-        typer.Argument(help="main, 'release/*', 'refs/tags/v*', or HEAD: the default branch. Without it, show the rules."),
+        typer.Argument(
+            help="main, 'release/*', '*-stable', 'refs/tags/v*', or HEAD: the default branch. Without it, show the rules."
+        ),
     ],
     output: Output,
     *,
@@ -145,7 +147,7 @@ def protect(
         output.warning(f"there was no rule for {refs}; see: gitquorum repo protect {name}")
     head = _shown(url, name).get("head", "HEAD")
     for other in sorted(rules - {refs}):
-        if _overlap(refs, other, head):
+        if overlap(*(head if each == "HEAD" else each for each in (refs, other))):
             output.warning(f"the rule for {other} applies too, and may still refuse; see: gitquorum repo protect {name}")
     output.result({"repo_id": repository, "protect": {refs: rule}, "changed": changed})
 
@@ -157,12 +159,6 @@ def show_protected(url: str, name: str, output: Output) -> None:
     rules = {refs: {"push": ["write"], "force": ["admin"], **rule} for refs, rule in found.items()}
     rows = [(refs, ", ".join(rule["push"]), ", ".join(rule["force"])) for refs, rule in rules.items()]
     output.result(rules, table(("refs", "who may push", "who may also force-push, delete, move a tag"), rows))
-
-
-def _overlap(one: str, other: str, head: str) -> bool:
-    """Whether some ref matches both patterns."""
-    one, other = (head if each == "HEAD" else each for each in (one, other))
-    return fnmatchcase(one, other) or fnmatchcase(other, one)
 
 
 def _shown(url: str, name: str, part: str = "") -> dict[str, Any]:

@@ -37,7 +37,9 @@ Days = Annotated[
 Minutes = Annotated[int | None, typer.Option(min=1, max=525_600, help="Minutes until it expires, instead of --days.")]
 Refs = Annotated[
     list[str] | None,
-    typer.Option("--refs", help="Write only these refs: main, 'bot/*' or 'refs/tags/v*'. Repeatable.", metavar="PATTERN"),
+    typer.Option(
+        "--refs", help="Write only these refs: main, 'bot/*', 'env/*/live' or 'refs/tags/v*'. Repeatable.", metavar="PATTERN"
+    ),
 ]
 
 

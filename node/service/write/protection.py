@@ -4,12 +4,14 @@
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from node.access.protect import refused
 from node.access.rules import CLUSTER, Decision, Ruling, Who, client_of, right_of
 from node.catalog.repositories import Outpost, Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.common.offload import offloaded
 from node.config import Config
 from node.ports.errors import AccessRefused
 from node.ports.objects import Quarantine
@@ -106,7 +108,9 @@ class Protector:
     ) -> ProtectionVerdict:
         register = (await self._registry.get(name.key)).applied_register
         head, grounds = register.head, self.grounds(name, who)
-        found, if_rewound = refused(self._access.snapshot, who, name.key, head, updates, register.refs)
+        judge = partial(refused, self._access.snapshot, who, name.key, head, updates, register.refs)
+        characters = "".join(update.ref for update in updates)  # the time to match patterns grows with the length of the names
+        found, if_rewound = await offloaded(characters, judge)
         doubtful = [update for update in updates if update.ref in if_rewound]
         for update in doubtful[:REWINDS_MAX]:
             descends = await quarantine.descends(update.old, update.new)

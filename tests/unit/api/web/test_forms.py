@@ -192,7 +192,7 @@ async def test_a_refused_form_is_shown_again_with_the_users_input(world: SignedI
         ("/-/account", TOKEN, {"name": "old"}, "you already have a token named old"),
         ("/-/account", TOKEN, {"name": "my laptop"}, "a token's name is"),
         (SETTINGS, {"do": "about"}, {"about": "x" * 161}, "at most 160 characters"),
-        (SETTINGS, {"do": "protect"}, {"pattern": "a*b"}, "protect refs/heads/main"),
+        (SETTINGS, {"do": "protect"}, {"pattern": "a**b"}, "protect refs/heads/main"),
         (SETTINGS, {"do": "protect", "pattern": "a"}, {"push": "nobdy"}, "no such account or group"),
     ):
         answer = await world.ada.post(path, world.sure(fields | typed))
