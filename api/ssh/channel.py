@@ -37,6 +37,8 @@ class Channel:
         self.address = address
         self.client_url = config.client_url
         """The URL of the node that the client connected to."""
+        self.ssh_url = config.ssh_url
+        """The SSH URL of that node."""
         self.txn: TxnId | None = None
         """The ID that a forwarding node chose for the command's push."""
         self._data = data

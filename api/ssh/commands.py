@@ -5,7 +5,7 @@ from contextlib import nullcontext
 
 import msgspec
 
-from api.git import reads
+from api.git import moved, reads
 from api.lfs.links import RIGHTS, action
 from api.outpost_routing import nearest
 from api.ssh.archive import archive
@@ -42,8 +42,9 @@ async def run(ssh_context: SshContext, command: Command, by: Credential, channel
 async def execute(ssh_context: SshContext, command: Command, by: Credential, channel: Channel) -> None:
     """Raises ``Failed``. It may also raise ``Elsewhere``, but only before any input or output."""
     if found := _GIT.fullmatch(command.line):
-        await _git(ssh_context, channel, by, f"git-{found[1]}", await _name(ssh_context, by, found[3]), command.protocol)
-        channel.exit(0)
+        name = await _name(ssh_context, by, found[3])
+        await _git(ssh_context, channel, by, f"git-{found[1]}", name, command.protocol)
+        channel.exit(0, moved.notice(name, channel.ssh_url))  # only an authorized command gets this far
     elif found := _LFS.fullmatch(command.line):
         name = await _name(ssh_context, by, found[2])
         await _ticket(Call(ssh_context, channel, by, "git-lfs-authenticate", RIGHTS[found[3]], name), found[3])

@@ -46,6 +46,8 @@ class _Context(msgspec.Struct, frozen=True):
     client_url: str
     read: bool
     consistency: str
+    ssh_url: str = ""
+    """Older releases neither send nor read this field."""
 
 
 async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, by: Credential, channel: Channel) -> None:
@@ -61,7 +63,9 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
             yield _frame(packet)
 
     config = ssh_context.config
-    signed = _Context(to.repository, command, by.key, channel.address, config.client_url, to.read, config.consistency)
+    signed = _Context(
+        to.repository, command, by.key, channel.address, config.client_url, to.read, config.consistency, config.ssh_url
+    )
     context = json.dumps(msgspec.to_builtins(signed))
     try:
         request = Outgoing(to.repository, "POST", "ssh?", context, write=not to.read, body=body)
@@ -139,6 +143,7 @@ class ForwardedCommands:
             exits.setblocking(False)
             async with asyncio.TaskGroup() as tasks:
                 channel.client_url, channel.txn = context.client_url, txn
+                channel.ssh_url = context.ssh_url or channel.ssh_url
                 command = tasks.create_task(self._command(context, channel))
                 command.add_done_callback(lambda _: their_data.shutdown(socket.SHUT_RDWR))
                 channel.when_gone = command.cancel  # cancel the command if its client disconnects (S10)

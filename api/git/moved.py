@@ -1,0 +1,59 @@
+"""Tells the user of a former name where the repository is now.
+
+The notice names the current name, which may be private, so callers send it only after they have authorized the request. It is
+not an HTTP redirect: git drops the credentials of a URL when it follows one, and some clients follow none.
+"""
+
+import re
+
+from api.git.pkt import pkt
+from node.catalog.repositories import Resolved
+from node.protocol.model.names import RepositoryName
+
+LINE_BYTES_MAX = 900
+"""A packet of the older side-band has at most 1,000 bytes."""
+
+_LENGTH = re.compile(rb"[0-9a-f]{4}")
+_PACK_BEGINS = (b"\x01PACK", b"\x02")
+
+
+def notice(name: RepositoryName, base_url: str) -> str:
+    """Returns the lines for the user, or an empty string if the client used the current name."""
+    if not isinstance(name, Resolved) or name.asked.key == str(name).lower():
+        return ""
+    return (
+        f"gitquorum: {name.asked} has moved to {name}. Update your remote:\n  git remote set-url origin {base_url}/{name}.git"
+    )
+
+
+class NoticeInserter:
+    """Inserts a notice into the answer to a fetch, where the side-bands of the pack begin.
+
+    The earlier rounds of a negotiation have no pack, so the user sees the notice once.
+    """
+
+    def __init__(self, text: str) -> None:
+        self._packets = b"".join(pkt(b"\x02" + line.encode()[:LINE_BYTES_MAX] + b"\n") for line in text.splitlines())
+        self.held = b""
+        """An incomplete packet. The caller sends it if the answer ends here."""
+
+    @property
+    def pending(self) -> bool:
+        return bool(self._packets)
+
+    def feed(self, piece: bytes) -> bytes:
+        """Returns the output to send for this piece of the answer."""
+        data, at = self.held + piece, 0
+        while len(data) >= at + 4:
+            if not _LENGTH.match(data, at):  # the client asked for a pack without side-bands
+                self._packets = self.held = b""
+                return data
+            end = at + max(int(data[at : at + 4], 16), 4)
+            if data.startswith(_PACK_BEGINS, at + 4, end):
+                packets, self._packets, self.held = self._packets, b"", b""
+                return data[:at] + packets + data[at:]
+            if end > len(data):
+                break
+            at = end
+        self.held = data[at:]
+        return data[:at]
