@@ -8,8 +8,9 @@ from typing import Any
 from starlette.requests import ClientDisconnect
 from starlette.responses import RedirectResponse, Response
 
+from api.addresses import base_url
 from api.web.page_request import NotFound, Page, PageRequest
-from api.web.revisions import Rev, branches, default_branch, guess, qualified, rev_and_path, rev_of
+from api.web.revisions import Rev, branches, default_branch, guess, qualified, rev_and_path, rev_of, tag_object
 from node.access.rules import Right
 from node.ports.errors import FetchFailed
 from node.workers.html.job import PageJob, PageResult
@@ -73,7 +74,8 @@ async def blame(req: PageRequest) -> Page | Response:
 async def commit(req: PageRequest) -> Page:
     """Shows a commit. The page lists the branches that contain it, so it depends on the repository's version."""
     rev = rev_of(req.register, req.parts["rev"])
-    return _page(await run_page(req, "commit", rev, version=req.register.position.version, **_diff_options(req)), "log")
+    tag_oid, version = tag_object(req.register, rev), req.register.position.version
+    return _page(await run_page(req, "commit", rev, tag_oid=tag_oid, version=version, **_diff_options(req)), "log")
 
 
 async def compare(req: PageRequest) -> Page:
@@ -89,7 +91,13 @@ async def refs(req: PageRequest) -> Page:
 
 
 async def run_page(req: PageRequest, kind: str, rev: Rev, path: str = "", **options: Any) -> PageResult:
-    return await run_job(req, partial(PageJob, kind=kind, repository=str(req.name), root=req.root, **options), rev, path)
+    job_of = partial(PageJob, kind=kind, repository=str(req.name), root=req.root, own_urls=_own_urls(req), **options)
+    return await run_job(req, job_of, rev, path)
+
+
+def _own_urls(req: PageRequest) -> tuple[str, ...]:
+    config = req.config
+    return base_url(config, req.request.scope), config.client_url, config.ssh_url, *config.urls.values()
 
 
 async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, path: str) -> R:

@@ -40,6 +40,12 @@ def rev_of(register: Register, word: str) -> Rev:
     return Rev(word, word.lower() if _SHORT.fullmatch(word) else "")
 
 
+def tag_object(register: Register, rev: Rev) -> str:
+    """Returns the id of the tag object if the revision is the name of an annotated tag, and otherwise an empty string."""
+    ref = register.refs.get(RefName(resolve(rev.word, register.refs) or ""))
+    return ref.oid if ref and ref.peeled == rev.oid else ""
+
+
 def rev_and_path(register: Register, text: str) -> tuple[Rev, str]:
     """Parses the revision and path from ``REV:PATH``, or from one of the forms that ``guess`` accepts."""
     word, colon, path = text.partition(":")

@@ -12,11 +12,12 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from copy import copy
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from tempfile import TemporaryFile
 from typing import IO, Any
 
 from node.workers.charsets import decode, text_of, visible
+from node.workers.identities import identity_in
 from node.workers.jobs import BEYOND_GIT, GIT_S, Job
 
 OUTPUT_BYTES_MAX = 8 * 1024**2
@@ -27,6 +28,8 @@ WORD_LENGTH_MAX = 16 * 1024
 
 COMMIT_FORMAT = "--format=%H%x00%P%x00%aN%x00%at%x00%ct%x00%<(400,trunc)%s%x00"
 COMMIT_FIELDS = 6
+_UNPARSED_AUTHORS = ("", "%aN", "(unknown)")
+"""What git's commands print for an author line that lacks a name or an email."""
 
 EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
 FOLDER, SUBMODULE, LINK = "040000", "160000", "120000"
@@ -209,7 +212,15 @@ class Git:
         return entries_of(self.output("ls-tree", "-z", "-l", *words))
 
     def commits(self, *words: str) -> list[Commit]:
-        return commits_of(self.output("log", COMMIT_FORMAT, *words))
+        return self.with_authors(commits_of(self.output("log", COMMIT_FORMAT, *words)))
+
+    def with_authors(self, commits: list[Commit]) -> list[Commit]:
+        """Fills in the authors and times that git could not parse, from the commit objects."""
+        if not (oids := [commit.oid for commit in commits if commit.author in _UNPARSED_AUTHORS or not commit.committed_at]):
+            return commits
+        with self.reader() as reader:
+            parsed = {oid: _identity_fields(reader.contents(oid)[0] or b"") for oid in oids}
+        return [replace(commit, **parsed.get(commit.oid, {})) for commit in commits]
 
     def grep(
         self, query: str, top: str, path: str, for_s: float, *, regex: bool = False, ignore_case: bool = True
@@ -248,6 +259,11 @@ def commits_of(output: bytes) -> list[Commit]:
         Commit(oid.strip(), parents.split(), author[:200], seconds(written), seconds(committed), subject.rstrip()[:400])
         for oid, parents, author, written, committed, subject in rows
     ]
+
+
+def _identity_fields(commit: bytes) -> dict[str, Any]:
+    author, committer = (identity_in(decode(commit), header) for header in ("author", "committer"))
+    return {"author": author.shown, "written_at": author.at, "committed_at": committer.at}
 
 
 def seconds(text: str) -> int:

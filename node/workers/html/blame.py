@@ -39,7 +39,7 @@ def show(git: Git, job: PageJob) -> PageResult:
         "blame", "--incremental", "--no-textconv", commit, "--", job.path, for_s=git.left_s - RESERVE_S
     )
     lines, hurried = file_lines(decode(content), entry.name, git.left_s - RESERVE_S)
-    commits, runs, at = _commits_by_line(output), [], 0
+    commits, runs, at = _commits_by_line(git, output), [], 0
     for by, group in groupby(map(commits.get, _git_line_numbers(content, len(lines)))):
         count = len(list(group))
         runs.append(Run(by, at + 1, lines[at : at + count]))
@@ -57,10 +57,10 @@ def _git_line_numbers(content: bytes, count: int) -> list[int]:
     return list(accumulate((1 + line.encode(charset).count(b"\n") for line in lines), initial=1))[:count]
 
 
-def _commits_by_line(output: bytes) -> dict[int, Commit]:
+def _commits_by_line(git: Git, output: bytes) -> dict[int, Commit]:
     """Parses ``--incremental``, which may be cut off. Each record ends with ``filename``; a commit is described only once."""
     commits: dict[str, Commit] = {}
-    lines: dict[int, Commit] = {}
+    lines: dict[int, str] = {}
     oid, numbers, fields = "", range(0), dict[bytes, bytes]()
     for line in output.split(b"\n"):
         name, _, value = line.partition(b" ")
@@ -74,5 +74,6 @@ def _commits_by_line(output: bytes) -> dict[int, Commit]:
                     decode(fields[key])[:200] for key in (b"author", b"author-time", b"committer-time", b"summary")
                 )
                 commits[oid] = Commit(oid, [], author, seconds(written), seconds(committed), summary)
-            lines |= dict.fromkeys(numbers, commits[oid])
-    return lines
+            lines |= dict.fromkeys(numbers, oid)
+    commits = {commit.oid: commit for commit in git.with_authors(list(commits.values()))}
+    return {number: commits[oid] for number, oid in lines.items()}

@@ -4,13 +4,16 @@ import shlex
 
 from node.workers.charsets import decode, text_of, visible
 from node.workers.git import EMPTY_TREE, SUBMODULE, Absent, Git, TooMuch, is_plain
-from node.workers.html import diffs, files
+from node.workers.html import diffs, files, tags
+from node.workers.html.file_history import History, history_of
 from node.workers.html.job import PageJob, PageResult
 from node.workers.html.refs import link_names
 from node.workers.html.rendering import render
 
 SHOWN = 50
 MESSAGE_BYTES_MAX = 64 * 1024
+LONG_SUBJECT = 200
+"""A subject with this many characters may be truncated: git cuts it at 400 columns, and a character may fill two."""
 CONTAINS_S = 0.05
 """How long git searches for the branches that contain a commit. The whole page has 0.15 s."""
 CONTAINS_MAX = 5
@@ -21,22 +24,38 @@ def log(git: Git, job: PageJob) -> PageResult:
     git.advise("log", job.rev, *where)
     commit = git.commit_id(job.oid, job.rev)
     plain = not job.path or is_plain(job.path)
-    found = git.commits(f"--skip={(job.page - 1) * SHOWN}", f"-n{SHOWN + 1}", commit, *where) if plain else []
+    skipped, history = (job.page - 1) * SHOWN, History()
+    if job.path and plain and any(entry.is_file for entry in git.entries(commit, *where)):
+        git.advise("log", "--follow", job.rev, *where)
+        history = history_of(git, commit, job.path, skipped + SHOWN + 1)
+        found = git.commits("--no-walk=unsorted", *history.oids[skipped:]) if history.oids[skipped:] else []
+    else:
+        found = git.commits(f"--skip={skipped}", f"-n{SHOWN + 1}", commit, *where) if plain else []
     if not found:
         raise Absent(
             "There are no more commits." if job.page > 1 else f"No commit of {visible(job.rev)} contains {visible(job.path)}."
         )
-    html = render("log.html", job, commits=found[:SHOWN], more=len(found) > SHOWN)
-    return PageResult(visible(f"Commits of {job.path + ' at ' if job.path else ''}{job.rev}"), html, commit=commit)
+    html = render("log.html", job, commits=found[:SHOWN], more=len(found) > SHOWN, history=history, command=git.advice)
+    return PageResult(
+        visible(f"Commits of {job.path + ' at ' if job.path else ''}{job.rev}"), html, commit=commit, hurried=history.hurried
+    )
 
 
 def one(git: Git, job: PageJob) -> PageResult:
-    """Shows a commit, comparing a merge with its first parent. Like ``git show``, it also shows a tagged tree or file."""
+    """Like ``git show``, shows the annotation of a tag, and then a commit, a tree or a file."""
     git.advise("show", job.rev)
-    if (found := git.object(job.oid, job.rev)).mode != SUBMODULE:
-        return files.show(git, job)
-    (commit,) = git.commits("-n1", found.oid)
-    body, _ = git.limited_output("log", "-n1", "--format=%b", commit.oid, bytes_max=MESSAGE_BYTES_MAX)
+    found, named = git.object(job.oid, job.rev), job.tag_oid or job.oid
+    annotations = b"" if found.oid.startswith(named) else tags.annotations(git, job, named)
+    result = _commit(git, job, found.oid) if found.mode == SUBMODULE else files.show(git, job)
+    result.html = annotations + result.html
+    return result
+
+
+def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
+    """Shows a commit, comparing a merge with its first parent. The body repeats a subject that the heading truncates."""
+    (commit,) = git.commits("-n1", oid)
+    part = "%B" if len(commit.subject) >= LONG_SUBJECT else "%b"
+    body, whole = git.limited_output("log", "-n1", f"--format={part}", oid, bytes_max=MESSAGE_BYTES_MAX)
     diff = diffs.between(git, job, next(iter(commit.parents), EMPTY_TREE), commit.oid)
     words = ("for-each-ref", "--format=%(refname)", f"--contains={commit.oid}", "refs/heads", "refs/tags")
     try:
@@ -44,7 +63,9 @@ def one(git: Git, job: PageJob) -> PageResult:
     except TooMuch:  # one of the refs has a date that git cannot sort
         refs, complete = b"", False
     having = _having(text_of(refs).split("\n")[:-1] if complete else [], git)
-    html = render("commit.html", job, commit=commit, body=decode(body).strip(), diff=diff, having=having, new=commit.oid)
+    html = render(
+        "commit.html", job, commit=commit, body=decode(body).strip(), whole=whole, diff=diff, having=having, new=commit.oid
+    )
     return PageResult(visible(commit.subject[:100]), html, commit=commit.oid, hurried=not complete)
 
 

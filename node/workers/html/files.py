@@ -1,4 +1,4 @@
-"""The page of a path: a file, a submodule, or a folder (``folders.py``)."""
+"""The page of a path: a file, a submodule (``submodules.py``), or a folder (``folders.py``)."""
 
 import re
 from dataclasses import dataclass
@@ -8,7 +8,7 @@ from markupsafe import Markup
 
 from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary, text_of, visible
 from node.workers.git import LINK, Entry, Git
-from node.workers.html import folders
+from node.workers.html import folders, submodules
 from node.workers.html.formatting import counted, size
 from node.workers.html.highlighting import file_lines
 from node.workers.html.job import PageJob, PageResult
@@ -41,9 +41,7 @@ def show(git: Git, job: PageJob) -> PageResult:
     elif entry.is_file:
         _file(git, job, entry, result)
     else:
-        message = f"This is a submodule: commit {entry.oid[:12]} of another repository. In a clone, run:"
-        git.advise("submodule", "update", "--init", "--", job.path)
-        result.html = render("instead.html", job, message=message, command=git.advice)
+        result.html = submodules.show(git, job, entry)
     return result
 
 

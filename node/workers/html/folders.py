@@ -4,6 +4,7 @@ from markupsafe import Markup
 
 from node.workers.charsets import decode, is_binary
 from node.workers.git import Entry, Git
+from node.workers.html import submodules
 from node.workers.html.job import PageJob, PageResult
 from node.workers.html.last_commits import last_commits
 from node.workers.html.markup import formats
@@ -20,6 +21,7 @@ def fill(git: Git, job: PageJob, result: PageResult) -> None:
     shown = entries[:ENTRIES_MAX]
     readme = find_readme(git, job.oid, entries)
     prose = _render_readme(git, job, readme, result) if readme else None
+    linked = submodules.linked(git, job, shown)
     names = {entry.name for entry in shown}
     commits = last_commits(git, job, result.commit, names) if result.commit else {}
     result.unfinished = bool(result.commit and names - commits.keys())
@@ -29,6 +31,7 @@ def fill(git: Git, job: PageJob, result: PageResult) -> None:
         entries=shown,
         left_out=len(entries) - len(shown),
         commits=commits,
+        submodules=linked,
         unfinished=result.unfinished,
         readme=readme,
         prose=prose,

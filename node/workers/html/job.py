@@ -35,6 +35,10 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     repository: str
     root: str = ""
     """The path of ``public_url``."""
+    own_urls: tuple[str, ...] = ()
+    """The base URLs of this cluster, for links to submodules."""
+    tag_oid: str = ""
+    """The tag object, if ``rev`` names an annotated tag. ``oid`` is then the tagged object."""
     version: int = 0
     """The repository's version. It is set only for pages that read refs."""
     page: int = 1

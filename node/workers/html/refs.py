@@ -8,12 +8,20 @@ from node.workers.charsets import decode, text_of
 from node.workers.git import Git, TooMuch, seconds
 from node.workers.html.job import PageJob, PageResult
 from node.workers.html.rendering import render
+from node.workers.identities import identity_in
 from node.workers.revisions import candidates, link_name, short_name
 
 SHOWN = 100
 """One page shows this many branches and this many tags."""
 
-_FIELDS = ("%(refname)", "%(creatordate:unix)", "%(authorname)%(taggername)", "%(contents:subject)", "%(objecttype)%(type)")
+_FIELDS = (
+    "%(refname)",
+    "%(creatordate:unix)",
+    "%(authorname)%(taggername)",
+    "%(contents:subject)",
+    "%(objecttype)%(type)",
+    "%(objectname)",
+)
 _FORMAT = f"--format={'%00'.join(_FIELDS)}%00"
 
 
@@ -22,7 +30,17 @@ class Ref(NamedTuple):
     at: int
     author: str
     subject: str
-    is_commit: bool
+    kind: str
+    """The type of the object. For an annotated tag, the type of the tagged object follows, as in ``tagcommit``."""
+    oid: str
+
+    @property
+    def is_commit(self) -> bool:
+        return self.kind.endswith("commit")
+
+    @property
+    def is_annotated(self) -> bool:
+        return self.kind.startswith("tag")
 
 
 def show(git: Git, job: PageJob) -> PageResult:
@@ -61,7 +79,18 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
         output = git.output(*words, *named)
     fields, width = output.split(b"\0"), len(_FIELDS)
     rows = (map(decode, fields[at : at + width]) for at in range((page - 1) * SHOWN * width, len(fields) - width, width))
-    return [
-        Ref(name.lstrip("\n"), seconds(at), author[:200], subject[:400], kind.endswith("commit"))
-        for name, at, author, subject, kind in rows
+    refs = [
+        Ref(name.lstrip("\n"), seconds(at), author[:200], subject[:400], kind, oid)
+        for name, at, author, subject, kind, oid in rows
     ]
+    if not (unparsed := [ref for ref in refs if not ref.author and (ref.is_commit or ref.is_annotated)]):
+        return refs
+    with git.reader() as reader:
+        parsed = {ref: _with_author(ref, decode(reader.contents(ref.oid)[0] or b"")) for ref in unparsed}
+    return [parsed.get(ref, ref) for ref in refs]
+
+
+def _with_author(ref: Ref, content: str) -> Ref:
+    """Takes the author and the time from the object, because git prints neither for a line without an email."""
+    author, dated = ("tagger", "tagger") if ref.is_annotated else ("author", "committer")
+    return ref._replace(author=identity_in(content, author).shown, at=identity_in(content, dated).at)

@@ -4,12 +4,13 @@ from base64 import encodebytes
 from codecs import getincrementaldecoder
 from contextlib import suppress
 
-from node.workers.git import LINK, SUBMODULE, Absent, Entry, Git, TooMuch, Unreadable, entries_of
+from node.workers.git import LINK, SUBMODULE, Absent, Entry, Git, TooMuch, entries_of
 from node.workers.objects import shapes
 from node.workers.objects.calls import Call, CallResult, Refused
 from node.workers.objects.lookup import parse, types_of, valid
 from node.workers.objects.shapes import Json, result_of
 from node.workers.readme import find_readme, follow_symlinks
+from node.workers.submodules import submodules_of
 
 CONTENT_BYTES_MAX = 1024**2
 BLOB_BYTES_MAX = 6 * 1024**2
@@ -98,7 +99,8 @@ def _children(git: Git, call: Call) -> list[Entry]:
 def _file(git: Git, call: Call, entry: Entry) -> CallResult:
     shown = shapes.content(call, call.rev, entry)
     if entry.mode == SUBMODULE:
-        return result_of(shown | {"submodule_git_url": _submodule_url(git, call, entry.path)})
+        submodule = submodules_of(git, call.oid).get(entry.path)
+        return result_of(shown | {"submodule_git_url": valid(submodule.url) if submodule else ""})
     if call.media == "raw":
         return _raw(git, entry)
     if entry.mode == LINK:
@@ -117,16 +119,6 @@ def _raw(git: Git, entry: Entry) -> CallResult:
 
 def _base64(git: Git, entry: Entry) -> Json:
     return {"content": encodebytes(git.output("cat-file", "blob", entry.oid)).decode(), "encoding": "base64"}
-
-
-def _submodule_url(git: Git, call: Call, path: str) -> str:
-    with suppress(Unreadable):  # the file is absent or malformed
-        output = git.output("config", "--no-includes", f"--blob={call.oid}:.gitmodules", "--list", "-z")
-        settings = dict(line.partition("\n")[::2] for line in output.decode(errors="replace").split("\0"))
-        for key, value in settings.items():
-            if key.endswith(".path") and value == path:
-                return settings.get(f"{key.removesuffix('.path')}.url", "")
-    return ""
 
 
 def _tree_entry(call: Call, entry: Entry) -> Json:

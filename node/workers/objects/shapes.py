@@ -1,7 +1,6 @@
 """Git objects as GitHub's JSON."""
 
 import gzip
-import re
 import time
 from typing import Any
 from urllib.parse import quote
@@ -9,6 +8,7 @@ from urllib.parse import quote
 import msgspec
 
 from node.workers.git import FOLDER, LINK, SUBMODULE, Entry
+from node.workers.identities import identity_of
 from node.workers.objects.calls import Call, CallResult
 from node.workers.objects.lookup import Parsed, valid
 
@@ -16,8 +16,6 @@ Json = dict[str, Any]
 
 COMPRESSED_ABOVE = 256 * 1024
 """Answers above this size are kept in the node's memory only in compressed form."""
-
-_DATE = re.compile(r" (\d{1,11})(?: |$)", re.ASCII)
 
 
 def result_of(content: object, **fields: Any) -> CallResult:
@@ -117,7 +115,5 @@ def _commit_data(call: Call, found: Parsed) -> Json:
 
 
 def _person(line: str) -> Json:
-    name, _, rest = line.partition("<")
-    email, _, rest = rest.partition(">")
-    date = _DATE.match(rest)
-    return {"name": name.strip(), "email": email, "date": timestamp(int(date[1]) if date else 0)}
+    name, email, at = identity_of(line)
+    return {"name": name, "email": email, "date": timestamp(at)}

@@ -1,0 +1,65 @@
+"""Lists the commits of a file across renames.
+
+``git log --follow`` omits merges, and misses a rename among the commits that ``--skip`` drops. So this module lists the
+ordinary history of one name at a time. If the commit that added the name renamed a file, the list continues at the parent of
+that commit, with the earlier name.
+"""
+
+from dataclasses import dataclass, field
+
+from node.workers.charsets import text_of
+from node.workers.git import Git
+
+RESERVE_S = 1.0
+"""The part of the page's time that the search for a rename leaves for the other work."""
+
+
+@dataclass(slots=True)
+class History:
+    oids: list[str] = field(default_factory=list)
+    """The commits, the newest first."""
+    renames: dict[str, tuple[str, str]] = field(default_factory=dict)
+    """The earlier and the later path, for each commit that renamed the file."""
+    hurried: bool = False
+    """Whether there was no time to check if the file had an earlier name."""
+
+
+def history_of(git: Git, commit: str, path: str, count: int) -> History:
+    """Returns the newest ``count`` commits of the file. Raises ``TooMuch``."""
+    history = History()
+    while (left := count - len(history.oids)) > 0:
+        oids, additions = _log(git, path, left, commit)
+        for added, parent in additions:
+            if earlier := _earlier_path(git, history, parent, added, path):
+                history.renames[added] = earlier, path
+                # Older commits with this path changed another file, or this file before it was renamed away and back.
+                history.oids += oids if oids[-1] == added else _log(git, path, left, commit, f"^{parent}")[0]
+                commit, path = parent, earlier
+                break
+        else:
+            history.oids += oids
+            break
+    return history
+
+
+def _log(git: Git, path: str, count: int, *revisions: str) -> tuple[list[str], list[tuple[str, str]]]:
+    """Returns the commits of a path, and each commit that added the path together with its parent. Git quotes odd paths."""
+    output = git.output("log", f"-n{count}", "--format=%H %P", "--name-status", "--no-renames", *revisions, "--", path)
+    oids: list[str] = []
+    parents: list[str] = []
+    additions: dict[str, str] = {}
+    for line in filter(None, output.split(b"\n")):
+        if b"\t" not in line:
+            oid, *parents = line.decode().split()
+            oids.append(oid)
+        elif line.startswith(b"A") and parents:
+            additions[oids[-1]] = parents[0]
+    return oids, list(additions.items())
+
+
+def _earlier_path(git: Git, history: History, parent: str, commit: str, path: str) -> str:
+    words = ("diff-tree", "-r", "-M", "-z", "--name-status", "--diff-filter=R", parent, commit)
+    output, complete = git.limited_output(*words, for_s=git.left_s - RESERVE_S)
+    history.hurried |= not complete
+    fields = text_of(output).split("\0")[:-1]
+    return next((old for old, new in zip(fields[1::3], fields[2::3], strict=False) if new == path), "")

@@ -1,0 +1,34 @@
+"""The links to submodules in a folder, and the page of one submodule."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from node.workers.git import SUBMODULE, Entry, Git
+from node.workers.html.job import PageJob
+from node.workers.html.rendering import render
+from node.workers.links import Links
+from node.workers.submodules import Submodule, page_elsewhere, repository_here, submodules_of
+
+
+class Linked(NamedTuple):
+    submodule: Submodule
+    href: str
+    """The files of the pinned commit on this server, the repository's page on another server, or an empty string."""
+
+
+def show(git: Git, job: PageJob, entry: Entry) -> bytes:
+    git.advise("submodule", "update", "--init", "--", job.path)
+    return render("submodule.html", job, entry=entry, linked=linked(git, job, [entry]).get(entry.path), command=git.advice)
+
+
+def linked(git: Git, job: PageJob, entries: Sequence[Entry]) -> dict[str, Linked]:
+    """Returns the entries that ``.gitmodules`` describes, by path."""
+    pinned = {entry.path: entry.oid for entry in entries if entry.mode == SUBMODULE}
+    described = submodules_of(git, job.oid) if pinned else {}
+    return {path: Linked(each, _href(job, each.url, pinned[path])) for path, each in described.items() if path in pinned}
+
+
+def _href(job: PageJob, url: str, commit: str) -> str:
+    if repository := repository_here(url, job.repository, job.own_urls):
+        return Links(repository, commit, job.root).to("files")
+    return page_elsewhere(url)
