@@ -67,6 +67,8 @@ class GitExchange:
         """Identifies the client for fair queuing."""
         self.warning = ""
         """A warning about the client's token, shown during a push."""
+        self.moved = ""
+        """The notice for a client that used a former name (``moved.py``). It is set only for an authorized request."""
         self.log_entry = log_entry_of(scope)
         self.txn = take_txn(scope)
         self.started = False

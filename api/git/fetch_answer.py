@@ -5,10 +5,12 @@ So this module sends the opening itself and strips it from git's output. A waiti
 that no proxy closes the connection as idle. Where the protocol allows no messages, the client waits in silence.
 """
 
+import os
 from http import HTTPStatus
 
 from api.git.exchange import GitExchange
 from api.git.fetch_request import Objects
+from api.git.moved import NoticeInserter
 from api.git.pkt import FLUSH_PKT, pkt
 from node.common.text.printable import printable_lines
 from node.ports.objects import Stored
@@ -28,6 +30,7 @@ class FetchAnswer:
     def __init__(self, exchange: GitExchange, request: Objects) -> None:
         self._exchange = exchange
         self._request = request
+        self._notice = NoticeInserter(exchange.moved)
         self._left_out = b""
         """The start of git's output that the client has already received."""
         self.waited = False
@@ -58,7 +61,12 @@ class FetchAnswer:
                 return
             piece = piece.removeprefix(self._left_out)
         self.begun = True
-        await self._exchange.write(piece)
+        if self._notice.pending and not (isinstance(piece, Stored) and piece.file.closed):
+            piece = self._notice.feed(
+                piece if isinstance(piece, bytes) else os.pread(piece.file.fileno(), piece.size, piece.at)
+            )
+        if piece:
+            await self._exchange.write(piece)
 
     async def refuse(self, said: str) -> None:
         """Sends an error to a client that has waited, in the error side-band. Git prints it and exits."""
@@ -68,4 +76,6 @@ class FetchAnswer:
     async def end(self) -> None:
         if not self._exchange.started:
             await self._exchange.start(HTTPStatus.OK, RESULT)
+        if self._notice.held:
+            await self._exchange.write(self._notice.held)
         await self._exchange.end()

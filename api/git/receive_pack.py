@@ -96,7 +96,9 @@ async def answer_push(
         await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
         exchange.linger = (LINGER_BYTES, LINGER_S)
     said = report(request.commands, outcome, atomic=request.atomic, url=config.client_url, written_as=written_as)
-    remarks = "\n".join(filter(None, (remark(outcome, region_of(name)), _renamed(outcome, written_as), exchange.warning)))
+    remarks = "\n".join(
+        filter(None, (remark(outcome, region_of(name)), _renamed(outcome, written_as), exchange.warning, exchange.moved))
+    )
     await band.finish(said if request.wants_report else b"", remarks)
 
 

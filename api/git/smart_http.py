@@ -19,7 +19,7 @@ from starlette.types import Receive, Scope, Send
 
 from api.addresses import base_url
 from api.authorization import GIT, admitted, client_of, note, secret_of
-from api.git import advertise, bundles, reads
+from api.git import advertise, bundles, moved, reads
 from api.git.body import ClientGone
 from api.git.budget import Budget
 from api.git.exchange import ClientStalled, GitExchange
@@ -100,6 +100,7 @@ class SmartHttp:
             _check_method(exchange, "POST")
             _check_media_type(exchange, what)
             name, by = await self._admit(exchange, scope, name, what)
+            exchange.moved = moved.notice(name, base_url(self._config, scope))
             await self._serve(exchange, scope, name, what, by)
         elif bundle := bundles.PATH.fullmatch(what):
             _check_method(exchange, "GET", "HEAD")
