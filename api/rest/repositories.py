@@ -62,6 +62,7 @@ from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import HIDDEN_PREFIX, RESTORE_KEY_PREFIX, RepositoryName, check_repo_id, check_writable_ref
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
+from node.service.read.incomplete import unfinished_command
 from node.service.read.reads import Consistency
 from node.service.repositories.fork import Forked
 from node.services import Service
@@ -361,6 +362,7 @@ class RepositoryRoutes:
             large_files=len(register.files),
             large_files_size=register.files.size_bytes,
             about=self._service.access.snapshot.repository(name.key).about,
+            unfinished=unfinished_command(register),
             limits=PushLimits(
                 level=self._service.status.state().levels.active,
                 pack_bytes_max=self._config.pack_bytes_max,

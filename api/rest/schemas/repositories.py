@@ -53,6 +53,7 @@ class Repository(BaseModel):
             "large_files": 1,
             "large_files_size": 48000000,
             "about": "The shop",
+            "unfinished": "",
             "limits": _LIMITS,
         }
     )
@@ -66,6 +67,7 @@ class Repository(BaseModel):
     large_files: int = Field(description="The number of Git LFS files.")
     large_files_size: int = Field(description="The total size of the Git LFS files, in bytes.")
     about: str = Field(description="Its description, or empty.")
+    unfinished: str = Field(default="", description="The restore or import command that has not finished writing it, or empty.")
     limits: PushLimits
 
 

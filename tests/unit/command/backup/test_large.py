@@ -10,6 +10,8 @@ from node.command.backup import restore as restoring
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from node.command.client import request
+from node.command.doctor.incomplete import repositories_complete
+from node.command.local.home import ClusterNode
 from node.command.output import CommandError
 from node.command.repo.importing import pieces
 from tests.support.fakes.command_cluster import Recorder
@@ -62,11 +64,15 @@ def test_an_interrupted_restore_in_pieces_cannot_be_cloned_and_continues(node, m
         cloned = node.git("-c", f"protocol.version={protocol}", "clone", node.remote(BIG), str(tmp_path / "half"), ok=False)
         assert (cloned.code, "incomplete until 'gitquorum restore' has finished" in cloned.err) == (128, True)
     assert "incomplete" in request(node.url, "POST", "/repos", body={"repo_id": "acme/fork", "from": BIG}).reason
+    statuses = {ClusterNode("node-1", node.server.port, tmp_path, address=node.url): {"ready": True}}
+    (found,) = repositories_complete(statuses)
+    assert found.detail == f"{BIG} cannot be cloned until 'gitquorum restore' has finished"
     with pytest.raises(CommandError, match="not restored; remove the causes"):
         restore(node.url, node.backup, Recorder(), only=[BIG], number=2)
 
     assert restore(node.url, node.backup, Recorder(), only=[BIG], number=1)["restored"] == [BIG]
     assert node.git("ls-remote", node.remote(BIG)).out == before
+    assert repositories_complete(statuses) == []
     assert (max(sizes) <= LIMIT_BYTES, sum(sizes) < 250_000) == (True, True), "no piece is sent twice"
     node.git("clone", node.remote(BIG), str(tmp_path / "whole"))
 

@@ -1,0 +1,45 @@
+"""Finds the repositories that a restore or an import has not finished writing. Clients cannot fetch them."""
+
+import time
+from contextlib import suppress
+from functools import partial
+
+from node.command.client import NodeSilent, at_once, get
+from node.command.doctor.check import Check, Statuses
+from node.command.output import CommandError
+from node.command.repo.repositories import LIST_MAX, list_repos, path_of, repository_name
+
+SEARCH_S, REQUEST_S = 5.0, 2.0
+"""How long doctor asks about all repositories, and about one."""
+REPOSITORIES_SHOWN = 50
+
+
+def repositories_complete(statuses: Statuses) -> list[Check]:
+    """The findings are notes, because the command may still be running. The other checks report nodes that are not ready."""
+    if not statuses or not all(state["ready"] for state in statuses.values()):
+        return []
+    url = next(iter(statuses)).url
+    try:
+        listed, more = list_repos(url, LIST_MAX)
+    except (NodeSilent, CommandError):
+        return []
+    names = [each["repo_id"] for each in listed]
+    commands = at_once(partial(_unfinished_command, url, time.monotonic() + SEARCH_S), names)
+    found = [_incomplete(name, command) for name, command in zip(names, commands, strict=True) if command]
+    if more or None in commands or len(found) > REPOSITORIES_SHOWN:
+        detail = "other repositories may be half restored or half imported: not all were checked or shown"
+        return [*found[:REPOSITORIES_SHOWN], Check("incomplete", "note", detail, "see 'unfinished' in: gitquorum repo show")]
+    return found
+
+
+def _unfinished_command(url: str, deadline_at: float, name: str) -> str | None:
+    """Returns ``None`` if no answer came in time."""
+    with suppress(NodeSilent):
+        if time.monotonic() < deadline_at:
+            return str(get(url, path_of(repository_name(name)), REQUEST_S, local=True).body.get("unfinished", ""))
+    return None
+
+
+def _incomplete(name: str, command: str) -> Check:
+    fix = f"unless it is still running, run it again with the same arguments; or give up with: gitquorum repo delete {name}"
+    return Check("incomplete", "note", f"{name} cannot be cloned until '{command}' has finished", fix)
