@@ -21,6 +21,7 @@ from node.command.doctor import (
     clocks,
     disks,
     founding,
+    incomplete,
     journals,
     lfs,
     machine,
@@ -79,6 +80,7 @@ _NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
     lfs.large_files,
     lfs.bucket_works,
     outposts.outposts_reconciled,
+    incomplete.repositories_complete,
 )
 
 
