@@ -43,11 +43,7 @@ async def batch(call: Call) -> None:
     link = action(
         call.service.access, call.by, call.name, asked.operation, base_url(call.config, call.scope), *shown(call.scope)
     )
-    refusals = (
-        await _uploads(call, register, files)
-        if asked.operation == "upload"
-        else _downloads(call.service.access.snapshot.lists.shown(register), register, files)
-    )
+    refusals = await (_uploads if asked.operation == "upload" else _downloads)(call, register, files)
     answers = []
     for file in files:
         answer: dict[str, Any] = {"oid": file.sha256, "size": file.size_bytes}
@@ -62,10 +58,13 @@ async def batch(call: Call) -> None:
 
 async def _uploads(call: Call, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
     """Maps each file to an error, or to ``None`` if it may be uploaded. Files that are already stored are omitted."""
+    register = await call.service.files.adopt(register, {file.sha256 for file in files}, by=call.by)
     problems = {file: error and problem_of(error) for file, error in (await call.service.files.offer(register, files)).items()}
     return {file: (what.kind.status, what.detail) if what else None for file, what in problems.items()}
 
 
-def _downloads(name: str, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
+async def _downloads(call: Call, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
+    found = await call.service.files.relatives.find(register, [file.sha256 for file in files], call.by)
+    name = call.service.access.snapshot.lists.shown(register)
     absent = 404, f"{name} does not have this large file: in a clone that has it, run git lfs push --all origin"
-    return {file: None if file.sha256 in register.files else absent for file in files}
+    return {file: None if file.sha256 in found else absent for file in files}

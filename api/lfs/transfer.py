@@ -30,15 +30,16 @@ async def upload(call: Call, sha256: str) -> None:
 
 async def download(call: Call, sha256: str) -> None:
     await call.admit(Right.FETCH)
-    exchange, listed = call.exchange, (await call.register()).files.get(Digest(sha256))
-    if listed is None:  # knowing the hash of another repository's file must not be enough to download it (L3)
+    exchange, name = call.exchange, Digest(sha256)
+    file = (await call.service.files.relatives.find(await call.register(), [name], call.by)).get(name)
+    if file is None:  # knowing the hash of another repository's file must not be enough to download it (L3)
         raise lfs_problem("file-absent")
-    size = listed.file.size_bytes
+    size = file.size_bytes
     part = range_of(exchange.headers.get(b"range", b""), size)
     first, end = part or (0, size)
     headers = [*NO_CACHE, *file_headers(part, size)]
     left = 0 if exchange.method == "HEAD" else end - first
-    async with aclosing(call.service.files.download(listed.file, first)) as pieces:
+    async with aclosing(call.service.files.download(file, first)) as pieces:
         piece = await anext(pieces, b"") if left else b""  # read first, so that a failure can still set the status
         await exchange.start(HTTPStatus.PARTIAL_CONTENT if part else HTTPStatus.OK, b"application/octet-stream", headers)
         while piece:

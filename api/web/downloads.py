@@ -5,7 +5,9 @@ A file may be malicious and has the web UI's origin, so it is served as an image
 
 import asyncio
 import re
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from dataclasses import replace
 from http import HTTPStatus
 from pathlib import PurePosixPath
 from urllib.parse import quote
@@ -22,8 +24,10 @@ from api.web.page_request import Page, PageRequest
 from api.web.revisions import rev_and_path, rev_of
 from node.ports.errors import Busy, FetchFailed, NodeError, TooSlow
 from node.ports.object_reader import Export
+from node.ports.objects import Stored
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
+from node.service.lfs.archive_formats import Form
 from node.workers.html.job import PageResult
 from node.workers.jobs import BEYOND_GIT, IMAGES
 from node.workers.revisions import short_name
@@ -41,7 +45,8 @@ async def raw(req: PageRequest) -> Page | ASGIApp:
     if not result.oid:
         return _absent(result)
     file = PurePosixPath(path or result.oid)
-    large = req.register.files.get(Digest(result.large_file))  # a pointer must not expose another repository's file (L3)
+    named = [Digest(result.large_file)] if result.large_file else []
+    large = next(iter((await req.service.files.relatives.find(req.register, named, req.by)).values()), None)
     if result.large_file and not large:
         message = "This file is stored by Git LFS, and was not uploaded here. In a clone that has it, run:"
         return req.page(
@@ -50,7 +55,7 @@ async def raw(req: PageRequest) -> Page | ASGIApp:
     media_type = IMAGES.get(file.suffix.lower()) or (
         f"text/plain; charset={result.charset.lower()}" if result.charset and not large else ""
     )
-    wanted = large.file if large else Export("blob", result.oid)
+    wanted = large or Export("blob", result.oid)
     return await download(req, wanted, media_type or "application/octet-stream", "" if media_type else file.name)
 
 
@@ -81,11 +86,15 @@ def _absent(result: PageResult) -> Page:
 
 
 async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str, save_as: str = "") -> ASGIApp:
-    """Returns a response that streams the download. The ``ETag`` is the object id or hash, which identifies the content."""
+    """Returns a response that streams the download. The ``ETag`` is the object id or hash, which identifies the content. An
+    archive with large files has no ``ETag``, because its content changes when a missing file is uploaded."""
     name = wanted.oid if isinstance(wanted, Export) else wanted.sha256
-    headers = {**GUARDS, "content-security-policy": POLICY, "etag": f'W/"{name}"'}
-    if is_cached(req.request, headers["etag"]):
-        return Response(None, 304, headers)
+    headers = {**GUARDS, "content-security-policy": POLICY}
+    filled = isinstance(wanted, Export) and wanted.form in ARCHIVES and req.service.archives.enabled(req.register)
+    if not filled:
+        headers["etag"] = f'W/"{name}"'
+        if is_cached(req.request, headers["etag"]):
+            return Response(None, 304, headers)
     if save_as:
         headers["content-disposition"] = _attachment(save_as)
     sent = [(name.encode(), value.encode()) for name, value in headers.items()]
@@ -112,14 +121,18 @@ async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str
                 raise
             exchange.log_entry.record("refused" if beyond else "failed", f"the answer was cut short: {error}")
 
-    async def stream_to(exchange: GitExchange) -> None:
+    def content() -> AsyncGenerator[bytes | Stored, None]:
         service = req.service
-        pieces = (
-            service.contents.export(req.register, wanted, client=req.client)
-            if isinstance(wanted, Export)
-            else service.files.download(wanted, 0)
-        )
-        async with aclosing(pieces):
+        if isinstance(wanted, LargeFile):
+            return service.files.download(wanted, 0)
+        if not filled:
+            return service.contents.export(req.register, wanted, client=req.client)
+        tar = service.contents.export(req.register, replace(wanted, form="tar"), client=req.client)
+        form: Form = "zip" if wanted.form == "zip" else "tar.gz"
+        return service.archives.filled(req.register, tar, form, by=req.by, client=req.client)
+
+    async def stream_to(exchange: GitExchange) -> None:
+        async with aclosing(content()) as pieces:
             try:
                 async with asyncio.timeout(BEGIN_S):
                     piece = await anext(pieces, None)

@@ -1,5 +1,6 @@
 """A ticket gives git-lfs read or read-write access to one repository for an hour. It refers to a credential, which is checked
-on every request as usual. Only the Git LFS endpoints accept tickets."""
+on every request as usual. Only the Git LFS endpoints accept tickets. A ticket cannot be used at another repository's address.
+But at its own repository's address, it also finds the large files of the relatives that its credential may read (L3)."""
 
 from node.access.rules import Credential, Right
 from node.access.signed import Form, Sign, Verify

@@ -57,7 +57,7 @@ class ObjectReader(Protocol):
 class Export:
     """A download: a file's bytes, a commit as a patch, or its tree as an archive whose paths begin with ``prefix``."""
 
-    form: Literal["blob", "patch", "tar.gz", "zip"]
+    form: Literal["blob", "patch", "tar", "tar.gz", "zip"]
     oid: str
     prefix: str = ""
 

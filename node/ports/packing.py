@@ -36,6 +36,10 @@ class Repacker(Protocol):
         """Returns the large files that any blob in these packs points to (L5). The packs' checksums are verified first."""
         ...
 
+    async def named_in(self, name: str, packs: Sequence[PackRef]) -> set[Digest]:
+        """Like ``pointed_to``, for a report that a client waits for. It verifies no checksums, and waits for no other job."""
+        ...
+
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
         """Returns how many bytes of the repository's packs hold objects reachable from ``roots``."""
         ...

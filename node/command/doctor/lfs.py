@@ -1,13 +1,22 @@
 """Checks of Git LFS: missing files, the bucket, and the upload limit of a proxy."""
 
+import time
 from contextlib import closing, suppress
+from functools import partial
+from typing import Any
 
-from node.command.client import NodeSilent
+from node.command.client import NodeSilent, at_once, get
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import Cluster, Home
+from node.command.output import CommandError
 from node.command.remote.cluster import RemoteHome
+from node.command.repo.repositories import LIST_MAX, UPLOAD_ADVICE, counted, list_repos, path_of, repository_name
 from node.command.transfers import Connection
 from node.config import Config
+
+SEARCH_S, REQUEST_S = 10.0, 5.0
+"""How long doctor asks for the missing files of all repositories, and of one. Nodes keep the results for the next run."""
+REPOSITORIES_SHOWN = 50
 
 
 def large_files(statuses: Statuses) -> list[Check]:
@@ -25,6 +34,46 @@ def large_files(statuses: Statuses) -> list[Check]:
     elif store := next(iter(stores), ""):
         checks.append(Check("lfs_store", "note", f"new large files are as durable as {store}; no node has a copy"))
     return checks
+
+
+def never_uploaded(statuses: Statuses) -> list[Check]:
+    """Names the repositories whose commits point to large files that were never uploaded (L4)."""
+    if (url := next((node.url for node, state in statuses.items() if state["ready"]), None)) is None:
+        return []
+    try:
+        listed, more = list_repos(url, LIST_MAX)
+    except (NodeSilent, CommandError):  # the other checks report a node that cannot answer
+        return []
+    healthy = all(state["ready"] for state in statuses.values())
+    ask = partial(_missing_in, url, time.monotonic() + SEARCH_S, local=not healthy)
+    answers = at_once(ask, [each["repo_id"] for each in listed])
+    lacking = [each for each in answers if each.get("count")]
+    checks = [_never_uploaded(each) for each in lacking[:REPOSITORIES_SHOWN]]
+    if hidden := len(lacking[REPOSITORIES_SHOWN:]):
+        detail = f"{counted(hidden, 'more repository lacks', 'more repositories lack')} large files"
+        checks.append(Check("large files", checks[0].state, detail, "gitquorum lfs missing"))
+    if healthy and (more or not all(each["complete"] for each in answers)):
+        checks.append(Check("large files", "note", "not every repository was searched for pointers", "gitquorum lfs missing"))
+    return checks
+
+
+def _missing_in(url: str, deadline_at: float, name: str, *, local: bool) -> dict[str, Any]:
+    """A 404 means that the repository was deleted meanwhile, or that the node runs 0.3.0 and cannot search."""
+    with suppress(NodeSilent):
+        if time.monotonic() < deadline_at:
+            answer = get(url, f"{path_of(repository_name(name))}/missing-files?limit=1", REQUEST_S, local=local)
+            return dict(answer.body) if answer.ok else {"complete": answer.status == 404}
+    return {"complete": False}
+
+
+def _never_uploaded(found: dict[str, Any]) -> Check:
+    """The finding is only a note if the cluster cannot record an accepted loss, because it could then never be resolved."""
+    name = repository_name(found["repo_id"])
+    detail = f"{name} lacks {counted(found['count'], 'large file')} that its commits point to"
+    if found["obstacle"]:
+        return Check("large files", "note", detail, f"{UPLOAD_ADVICE}; {found['obstacle']}")
+    fix = f"{UPLOAD_ADVICE}; only if they are lost for good, accept the loss"
+    return Check("large files", "problem", detail, fix, (f"gitquorum lfs missing {name} --accept",))
 
 
 def bucket_works(statuses: Statuses) -> list[Check]:

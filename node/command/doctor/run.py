@@ -142,7 +142,7 @@ def _without_removed(cluster: Cluster) -> tuple[Cluster, list[ClusterNode]]:
 
 
 def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check]) -> list[Check]:
-    """Runs the checks that query the nodes. The recovery advice comes last, because it depends on the other findings."""
+    """Runs the checks that query the nodes. The recovery advice depends on the findings before it."""
     link_down = any(each.check == "link" for each in earlier)
     statuses = _statuses(home, cluster, link_down=link_down)
     if removed := network.key_accepted(home, statuses):
@@ -157,7 +157,8 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check]) -> list[Ch
     blocked = any(each.commands or each.check == "peers" for each in problems if each.check not in ("outposts", "rotation"))
     found += (way_out := recovery.way_out(available, blocked=blocked or bool(full)))
     may_drain = len(full) == 1 and not (problems or way_out)
-    return found + [recovery.full_disk(available, name, reason, may_drain=may_drain) for name, reason in full.items()]
+    found += [recovery.full_disk(available, name, reason, may_drain=may_drain) for name, reason in full.items()]
+    return found + lfs.never_uploaded(statuses)  # these findings must not hold back the recovery advice
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:

@@ -15,6 +15,7 @@ from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 PAGE = 100
 LIST_MAX = 10_000
+UPLOAD_ADVICE = "in a clone that has them, run git lfs push --all origin (see docs/lfs.md if it has a .lfsconfig)"
 FORK_S = 3600.0
 """The timeout of a fork. It is long because each node reads all packs once."""
 
@@ -108,6 +109,15 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
         for each in body["replicas"]
     ]
     plain = {key: value for key, value in found.body.items() if not isinstance(value, dict | list)}
+    if (missing := get(url, path_of(repository) + "/missing-files?limit=1")).ok:  # nodes up to 0.3.0 lack this route
+        count, complete = missing.body["count"], missing.body["complete"]
+        body |= {"large_files_missing": count if complete else None, "large_files_lost": missing.body["accepted"]}
+        if count or not complete:
+            plain["large_files_missing"] = (
+                f"{count if complete else 'not counted yet'}; see: gitquorum lfs missing {repository}"
+            )
+        if missing.body["accepted"]:
+            plain["large_files_lost"] = missing.body["accepted"]
     output.result(body, Group(facts(plain), table(("node", "state", "version", "applied", "digest"), rows)))
 
 

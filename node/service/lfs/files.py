@@ -12,8 +12,8 @@ from node.ports.errors import BucketFailed, DiskFailed, DiskFull, FileRefused, F
 from node.ports.large_files import Bucket
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
-from node.protocol.model.ids import RepoId
-from node.protocol.model.lfs import LargeFile, LfsUpdate
+from node.protocol.model.ids import Digest, RepoId
+from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment, Storage
@@ -22,6 +22,7 @@ from node.replica.transfer.relay import NoQuorum, Relays
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
 from node.service.lfs import in_bucket
+from node.service.lfs.relatives import Relatives
 from node.service.write.quotas import QuotaService
 from node.service.write.writes import Writes
 
@@ -49,7 +50,9 @@ class LargeFileService:
         writes: Writes,
         access: Access,
         quotas: QuotaService,
+        relatives: Relatives,
     ) -> None:
+        self.relatives = relatives
         self._quotas = quotas
         self._env, self._storage, self._cluster, self._files = env, storage, cluster, files
         self._relays = relays
@@ -82,12 +85,45 @@ class LargeFileService:
             refusals |= dict.fromkeys(new, error)
         return refusals
 
+    async def adopt(self, register: Register, names: Collection[Digest], *, by: Credential) -> Register:
+        """Adds those of the files that a relative readable by ``by`` has, so that no pointer depends on that relative (L3).
+        The files are added by name, as in a fork. Returns ``register`` with the added files. The client must upload any file
+        that was not added, and that upload reports the limit or failure which prevented the addition."""
+        unlisted = [name for name in names if name not in register.files]
+        if not unlisted or self._env.config.me not in register.voters.nodes:
+            return register
+        found = list((await self.relatives.find(register, unlisted, by)).values())
+        with suppress(NodeError):
+            for first in range(0, len(found), FILES_PER_REQUEST_MAX):
+                register = await self._add(register, found[first : first + FILES_PER_REQUEST_MAX], by)
+        return register
+
+    async def _add(self, register: Register, files: Sequence[LargeFile], by: Credential) -> Register:
+        absent = set(await self._storage.store.files.lacking([file for file in files if not file.upload]))
+        adds, added_bytes = list[LargeFile](), 0
+        for file in files:
+            fits = len(register.files) + len(adds) < FILES_MAX and not self._refusal(register, file, added_bytes, copied=False)
+            if fits and file not in absent:
+                adds.append(file)
+                added_bytes += file.size_bytes
+        if not adds:
+            return register
+        name, update = RepositoryName.parse(register.name), LfsUpdate(adds=tuple(adds))
+        admit = partial(self._access.require, by, Right.WRITE, name.key)
+        who, txn = await admit(), self._env.entropy.txn_id()
+        with await self._quotas.reserve(register.repository, added_bytes), self._storage.store.files.kept(adds):
+            request = Request(txn, who.name, self._env.config.me, self._env.clock.wall_ms(), lfs=update)
+            outcome = await self._writes.submit(ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version)
+        if outcome.kind is not OutcomeKind.COMMITTED or outcome.position is None:
+            return register
+        return replace(register, files=register.files.changed(update.files_after(outcome.position.version)))
+
     async def _lost(self, files: set[LargeFile]) -> set[LargeFile]:
         remote = {file for file in files if file.upload and self._bucket is not None}
         lost = {file for file in files - remote if file in self._files.lost}
         return lost if self._bucket is None else lost | await in_bucket.missing(self._bucket, remote)
 
-    def _refusal(self, register: Register, file: LargeFile, coming_bytes: int = 0) -> NodeError | None:
+    def _refusal(self, register: Register, file: LargeFile, coming_bytes: int = 0, *, copied: bool = True) -> NodeError | None:
         config, new = self._env.config, file.sha256 not in register.files
         if file.size_bytes > config.lfs_file_bytes_max:
             return FileTooLarge(f"a large file may have at most {config.lfs_file_bytes_max:,} bytes (lfs_file_bytes_max)")
@@ -99,7 +135,7 @@ class LargeFileService:
             return FileTooLarge(f"a repository may have at most {FILES_MAX:,} large files")
         if self._disk.failed:
             return DiskFailed(self._disk.failed)
-        needed = 0 if self._bucket else coming_bytes + file.size_bytes
+        needed = 0 if self._bucket or not copied else coming_bytes + file.size_bytes
         if self._storage.store.free_bytes() - needed < config.free_bytes_min:
             return DiskFull("disk full: this node has no room for the file; tell an admin")
         return None

@@ -1,28 +1,74 @@
-"""Refuses a push with LFS pointers to missing files, if the repository has ever had a large file (L4)."""
+"""Finds a push's LFS pointers to missing files (L4). A repository that has had a large file refuses such a push. Any other
+repository accepts it with a warning, because the files may follow."""
 
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from typing import Protocol
+
+from node.access.rules import Credential
 from node.ports.objects import Quarantine
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import Digest
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 from node.replica.registry import Registry
 from node.service.write.revalidation import Revalidation
 
 OPTION = b"missing-files"
-"""``git push -o missing-files`` lets such a push through."""
+"""``git push -o missing-files`` lets such a push through, without a warning."""
+MOVE_BYTES = 8 * 1024**2
+"""From this size, a pack takes much longer to receive than to search."""
 
 
-async def lacking_files(registry: Registry, name: RepositoryName, quarantine: Quarantine, revalidation: Revalidation) -> str:
-    """Return why the push is refused, or "". Pointers that the repository already has are ignored, because git adds delta bases
-    to a pack."""
-    pointers = await quarantine.pointers()
+class Adopter(Protocol):
+    """Adds the large files of a repository's relatives to it. ``service/lfs/files.py`` implements it."""
+
+    async def adopt(self, register: Register, names: Collection[Digest], *, by: Credential) -> Register: ...
+
+
+def looks_like_a_move(register: Register, updates: Sequence[RefUpdate], quarantine: Quarantine) -> bool:
+    """Whether git should search the push only for the sake of a warning. An ordinary push must not wait for that search."""
+    return not register.refs or len(updates) > 2 or sum(pack.size_bytes for pack in quarantine.packs) >= MOVE_BYTES
+
+
+async def lacking_files(
+    registry: Registry,
+    name: RepositoryName,
+    quarantine: Quarantine,
+    revalidation: Revalidation,
+    adopt: Callable[[Register, Collection[Digest]], Awaitable[Register]] | None,
+    *,
+    with_git: bool,
+) -> set[Digest]:
+    """Returns the files that the repository lacks even after ``adopt`` has added those of its relatives. Pointers that the
+    repository already has are ignored, because git adds delta bases to a pack. Without ``with_git``, only a pack that can be
+    read in memory is searched."""
+    if not (pointers := await quarantine.pointers(with_git=with_git)):
+        return set()
     register = (await registry.get(name.key)).register
     if any(file not in register.files for file in pointers.values()):
         await revalidation.moved()
         register = (await registry.get(name.key)).register
-    lacking = {oid: file for oid, file in pointers.items() if file not in register.files}
-    if lacking:
-        staying = [each.pack for each in register.packs.values() if each.version > register.marked]
-        known = await quarantine.known(lacking, staying)
-        if files := {file for oid, file in lacking.items() if oid not in known}:
-            what = f"large file {min(files)[:10]} " + (f"and {len(files) - 1:,} more were" if len(files) > 1 else "was")
-            advice = f"run git lfs install, and push again; if a file is lost for good, push with -o {OPTION.decode()}"
-            return f"{what} not uploaded: {advice}{revalidation.lag_note}"
-    return ""
+    if adopt and (unlisted := {file for file in pointers.values() if file not in register.files}):
+        register = await adopt(register, unlisted)
+    if not (lacking := {oid: file for oid, file in pointers.items() if file not in register.files}):
+        return set()
+    staying = [each.pack for each in register.packs.values() if each.version > register.marked]
+    known = await quarantine.known(lacking, staying)
+    return {file for oid, file in lacking.items() if oid not in known}
+
+
+def refusal(files: Collection[Digest]) -> str:
+    advice = f"run git lfs install, and push again; if a file is lost for good, push with -o {OPTION.decode()}"
+    return f"{_subject(files)} not uploaded: {advice}"
+
+
+def warning(files: Collection[Digest], name: RepositoryName) -> str:
+    return (
+        f"warning: this push points to files in Git LFS, but {_subject(files)} not uploaded.\n"
+        "warning: fetch the files from the old server (git lfs fetch --all), and upload them (git lfs push --all REMOTE).\n"
+        f"warning: keep the old server until this command lists no file: gitquorum lfs missing {name}"
+    )
+
+
+def _subject(files: Collection[Digest]) -> str:
+    return f"large file {min(files)[:10]} " + (f"and {len(files) - 1:,} more were" if len(files) > 1 else "was")

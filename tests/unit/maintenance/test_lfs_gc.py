@@ -5,7 +5,7 @@ import os
 import random
 from collections import Counter
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,7 +15,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.protocol.model.lfs_pointers import file_named_by
 from node.service.write.command import Command
-from node.service.write.lfs_pointers import lacking_files
+from node.storage.git.read import lfs_pointers
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, stream
 from tests.support.values.git import Thing, blob, commit, pack_of, tree
 from tests.support.values.lfs import download, file_of, pointer, upload
@@ -73,18 +73,19 @@ async def test_pointers_require_their_files_after_the_first_upload(tmp_path: Pat
         assert (await push(cluster, A, "refs/heads/old", pointing(b"lost", 1))).kind is OutcomeKind.COMMITTED, "no news"
 
 
-async def test_pushes_are_not_searched_for_pointers_before_the_first_upload(
+async def test_git_does_not_search_ordinary_pushes_for_pointers_before_the_first_upload(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    searches = AsyncMock(wraps=lacking_files)
-    monkeypatch.setattr("node.service.write.push.lacking_files", searches)
+    searches = Mock(wraps=lfs_pointers.in_scratch_packs)
+    monkeypatch.setattr(lfs_pointers, "in_scratch_packs", searches)
     async with InProcessCluster(disks=tmp_path) as cluster:
         await cluster.create()
-        assert (await push(cluster, A, MAIN, pointing(b"lost"))).kind is OutcomeKind.COMMITTED
-        assert searches.await_count == 0
+        assert (await push(cluster, A, MAIN, pointing(b"first"))).kind is OutcomeKind.COMMITTED
+        assert (await push(cluster, A, MAIN, pointing(b"lost", 70))).kind is OutcomeKind.COMMITTED
+        assert searches.call_count == 0
         await upload(cluster, A, b"logo")
-        assert (await push(cluster, A, MAIN, pointing(b"logo"))).kind is OutcomeKind.COMMITTED
-        assert searches.await_count == 1
+        assert (await push(cluster, A, MAIN, pointing(b"logo", 70))).kind is OutcomeKind.COMMITTED
+        assert searches.call_count == 1
 
 
 async def test_a_sweep_drops_only_old_files_that_nothing_points_to(tmp_path: Path) -> None:

@@ -26,13 +26,14 @@ from node.storage.git.packs.scratch_repository import ScratchRepository, in_scra
 from node.storage.git.packs.stage import UNPROPOSED_S, DiskStage
 from node.storage.git.process import Git
 from node.storage.git.read import lfs_pointers as pointers
+from node.storage.git.receive import small_pack
 from node.storage.git.repositories import Repositories
 
 T = TypeVar("T")
 
 _SUFFIXES = (".pack", ".idx")
 
-NICE = 19
+NICE, REPORT_NICE = 19, 5
 NAMES_AT_ONCE = 20_000
 """Roughly how many object names are held in memory at once."""
 
@@ -68,6 +69,28 @@ class DiskRepacker:
             return set(pointers.in_scratch_packs(scratch).values())
 
         return await self._in_turn(search)
+
+    async def named_in(self, name: str, packs: Sequence[PackRef]) -> set[Digest]:
+        named, larger = set[Digest](), list[Path]()
+
+        def read_tiny() -> None:
+            for pack in packs:
+                base = pack_base(self._repositories.locations.need(name), pack)
+                tiny = pack.size_bytes <= small_pack.BYTES_MAX
+                if tiny and (found := pointers.in_tiny(Path(f"{base}.pack").read_bytes())) is not None:
+                    named.update(found.values())
+                else:
+                    larger.append(Path(base))
+
+        def search(scratch: ScratchRepository) -> None:
+            for base in larger:
+                scratch.add_pack(base)
+            named.update(pointers.in_scratch_packs(scratch).values())
+
+        await self._git.threads.run(read_tiny)
+        if larger:
+            await in_scratch(self._git, self._quarantine, REPORT_NICE, search)
+        return named
 
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
         def measure(scratch: ScratchRepository) -> int:

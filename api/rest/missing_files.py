@@ -1,0 +1,81 @@
+"""The large files that a repository points to, but lacks. ``PATCH /access`` accepts their loss."""
+
+from bisect import bisect_right
+
+from fastapi import APIRouter, Depends, Request, Response
+from pydantic import BaseModel, Field
+
+from api.authorization import client_of
+from api.rest.answers import answer, link_next
+from api.rest.openapi import FRESHNESS_PROBLEMS, documented
+from api.rest.parameters import Cursor, Fresh, Limit, Name, only, read_cursor, write_cursor
+from api.rest.schemas.common import DIGEST, example
+from api.rest.tagged import TaggedRoute
+from node.service.read.reads import Consistency
+from node.services import Service
+
+SEARCH_WAIT_S = 1.5
+"""How long a request waits for the search. The search continues, so a later request gets its result."""
+
+
+class MissingFilePage(BaseModel):
+    """The large files that pointers in a repository name, and that were never uploaded to it."""
+
+    model_config = example(
+        {
+            "repo_id": "alice/project",
+            "complete": True,
+            "count": 1,
+            "accepted": 0,
+            "files": [DIGEST],
+            "next": None,
+            "lost_files": [DIGEST[:16]],
+            "obstacle": "",
+        }
+    )
+    repo_id: str
+    complete: bool = Field(description="False while the node is still searching the repository. Ask again.")
+    count: int = Field(description="The number of missing files whose loss no admin has accepted.")
+    accepted: int = Field(description="The number of missing files whose loss an admin has accepted.")
+    files: list[str] = Field(description="The SHA-256 of the files in count, sorted.")
+    next: str | None = Field(description="Cursor of the next page; the Link header has it too.")
+    lost_files: list[str] = Field(description="To accept the loss, set the repository's lost_files to this with PATCH /access.")
+    obstacle: str = Field(description="Why this cluster cannot record an accepted loss, or empty.")
+
+
+class MissingFileRoutes:
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
+        self.router.add_api_route(
+            "/repos/{owner}/{repo}/missing-files",
+            self.index,
+            methods=["GET"],
+            operation_id="listMissingFiles",
+            dependencies=[Depends(only("cursor", "limit"))],
+            responses=documented(
+                {200: MissingFilePage}, ("bad-name", "repository-absent", *FRESHNESS_PROBLEMS), headers={200: ("Link",)}
+            ),
+        )
+
+    async def index(self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100) -> Response:
+        """The Git LFS files that the repository's commits point to, and that were never uploaded."""
+        service, after = self._service, read_cursor(cursor)
+        client = client_of(service.access, request.state.who, request.scope)
+        register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
+        missing = await service.missing_files.of(register, SEARCH_WAIT_S)
+        if missing.files and fresh.consistency is Consistency.LINEARIZABLE and await service.access.try_refresh():
+            missing = await service.missing_files.of(register, 0)  # an admin may just have accepted the loss
+        first = bisect_right(missing.files, after)
+        following = write_cursor(missing.files[first + limit - 1]) if first + limit < len(missing.files) else None
+        page = MissingFilePage(
+            repo_id=service.access.snapshot.lists.shown(register),
+            complete=missing.complete,
+            count=len(missing.files),
+            accepted=missing.accepted,
+            files=list(missing.files[first : first + limit]),
+            next=following,
+            lost_files=list(missing.acceptance),
+            obstacle=service.missing_files.obstacle,
+        )
+        return answer(page, headers=link_next(request, cursor=following, limit=limit) if following else {})

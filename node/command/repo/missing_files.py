@@ -1,0 +1,108 @@
+"""``gitquorum lfs missing``: lists the large files that were never uploaded, and accepts their loss."""
+
+import sys
+import time
+from typing import Annotated, Any
+
+import typer
+
+from node.command.access.records import change
+from node.command.client import get, refuse
+from node.command.options import NodeUrl
+from node.command.output import CommandError, Exit, Output, table
+from node.command.repo.repositories import UPLOAD_ADVICE, counted, list_repos, path_of, repository_name
+
+SEARCH_S = 600.0
+"""How long the command waits for a node to search one repository."""
+PAUSE_S = 0.5
+PAGE = 1000
+
+
+def missing(
+    url: NodeUrl,
+    output: Output,
+    name: Annotated[str | None, typer.Argument(help="Default: all that you may read.", metavar="[OWNER/NAME]")] = None,
+    *,
+    accept: Annotated[
+        bool, typer.Option("--accept", help="Accept their loss, so that they are no longer reported. Requires the admin role.")
+    ] = False,
+) -> None:
+    """List the large files that commits point to, but that were never uploaded. Exits with 1 if there are any."""
+    if name is None and accept:
+        raise CommandError("name the repository whose loss you accept: gitquorum lfs missing OWNER/NAME --accept", Exit.USAGE)
+    if name is None:
+        _show_all(url, output)
+    elif accept:
+        _accept(url, name, output)
+    else:
+        _show(url, name, output)
+
+
+def _show(url: str, name: str, output: Output) -> None:
+    with output.waiting(f"searching {name} for pointers …"):
+        found = page = _searched(url, name, f"limit={PAGE}")
+        files = list(found["files"])
+        while page["next"]:
+            page = _searched(url, name, f"limit={PAGE}&cursor={page['next']}")
+            files += page["files"]
+    nothing = f"{name} has all its large files"
+    if found["accepted"]:
+        nothing += f", except {found['accepted']:,} whose loss was accepted"
+    output.result(_summary(found) | {"files": files}, "\n".join(files) or nothing)
+    if files:
+        raise CommandError(
+            f"{name} lacks {counted(len(files), 'large file')}: {UPLOAD_ADVICE}\n"
+            f"to see their paths, run in a clone: git lfs ls-files --all --long\n"
+            f"if they are lost for good: gitquorum lfs missing {repository_name(name)} --accept"
+        )
+
+
+def _show_all(url: str, output: Output) -> None:
+    names = [each["repo_id"] for each in list_repos(url, sys.maxsize)[0]]
+    found, failures = [], []
+    with output.waiting(f"searching {counted(len(names), 'repository', 'repositories')} for pointers …"):
+        for name in names:
+            try:
+                found.append(_summary(_searched(url, name)))
+            except CommandError as error:
+                failures.append(str(error))
+    for failure in failures:
+        output.warning(failure)
+    lacking = [each for each in found if each["count"] or each["accepted"]]
+    rows = [(each["repo_id"], each["count"], each["accepted"]) for each in lacking]
+    nothing = f"no large file is missing in {counted(len(found), 'repository', 'repositories')}"
+    output.result(lacking, table(("repository", "missing", "accepted as lost"), rows) if rows else nothing)
+    if any(each["count"] for each in lacking):
+        raise CommandError("large files are missing; to list them: gitquorum lfs missing OWNER/NAME")
+    if failures:
+        raise CommandError(f"{counted(len(failures), 'repository', 'repositories')} could not be searched", Exit.UNAVAILABLE)
+
+
+def _accept(url: str, name: str, output: Output) -> None:
+    with output.waiting(f"searching {name} for pointers …"):
+        found = _searched(url, name)
+    if not found["count"]:
+        output.result(_summary(found), f"{name} has no loss to accept")
+        return
+    if found["obstacle"]:
+        raise CommandError(found["obstacle"])
+    patch = {found["repo_id"].lower(): {"lost_files": found["lost_files"]}}
+    change(url, patch, "the loss was not accepted", check_with=f"gitquorum lfs missing {name}")
+    told = f"accepted the loss of {counted(found['count'], 'large file')} in {name}; an upload is still possible"
+    output.result(_summary(found) | {"count": 0, "accepted": found["count"] + found["accepted"]}, told)
+
+
+def _searched(url: str, name: str, query: str = "limit=1") -> dict[str, Any]:
+    """Repeats the request until the node has searched the whole repository. Raises ``CommandError`` and ``NodeSilent``."""
+    deadline_at = time.monotonic() + SEARCH_S
+    while time.monotonic() < deadline_at:
+        if not (answer := get(url, f"{path_of(repository_name(name))}/missing-files?{query}")).ok:
+            raise refuse(answer, name)
+        if answer.body["complete"]:
+            return dict(answer.body)
+        time.sleep(PAUSE_S)
+    raise CommandError(f"the search of {name} has not finished; try again, and see: gitquorum doctor", Exit.UNAVAILABLE)
+
+
+def _summary(found: dict[str, Any]) -> dict[str, Any]:
+    return {key: found[key] for key in ("repo_id", "count", "accepted")}

@@ -1,0 +1,142 @@
+"""Writes an archive as a stream, from the members of git's tar output. Blocking, because it compresses."""
+
+import stat
+import time
+import zipfile
+import zlib
+from collections.abc import Iterable
+from dataclasses import dataclass
+from tarfile import BLOCKSIZE, RECORDSIZE, XGLTYPE, TarInfo
+from typing import IO, Literal, cast
+
+from node.ports.errors import FetchRefused
+
+Form = Literal["tar", "tar.gz", "zip"]
+
+ZIP_MEMBERS_MAX, ZIP_NAMES_BYTES_MAX = 200_000, 32 * 1024**2
+"""A zip file ends with a list of its members, which is held in memory until then."""
+_ZIP_FIRST_S, _ZIP_LAST_S = 315_532_800, 4_354_819_198
+"""A zip file can express times from 1980 to 2107."""
+_GZIP_WINDOW_BITS = 31
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """The start of a file, folder or link. The pieces of its content follow."""
+
+    info: TarInfo
+    headers: bytes
+    """The member's tar headers, including the extended ones."""
+
+
+class TarWriter:
+    """Writes git's headers as they are. If ``level`` is given, the archive is compressed with gzip."""
+
+    def __init__(self, level: int | None) -> None:
+        self._gzip = None if level is None else zlib.compressobj(level, wbits=_GZIP_WINDOW_BITS)
+        self._size_bytes = 0
+
+    def write(self, parts: Iterable[Member | bytes]) -> bytes:
+        """Returns the next bytes of the archive."""
+        written = bytearray()
+        for part in parts:
+            if isinstance(part, Member):
+                written += bytes(-(self._size_bytes + len(written)) % BLOCKSIZE) + part.headers
+            else:
+                written += part
+        self._size_bytes += len(written)
+        return self._gzip.compress(written) if self._gzip else bytes(written)
+
+    def finish(self) -> bytes:
+        end_bytes = -self._size_bytes % BLOCKSIZE + 2 * BLOCKSIZE
+        last = self.write([bytes(end_bytes + -(self._size_bytes + end_bytes) % RECORDSIZE)])
+        return last + self._gzip.flush() if self._gzip else last
+
+
+class ZipWriter:
+    """Writes a zip file with git's modes and links, and with the commit's ID as its comment."""
+
+    def __init__(self, level: int) -> None:
+        self._level = level
+        self._output = _Output()
+        self._zip = zipfile.ZipFile(cast(IO[bytes], self._output), "w")
+        self._content: IO[bytes] | None = None
+        self._names_bytes = 0
+
+    def write(self, parts: Iterable[Member | bytes]) -> bytes:
+        """Returns the next bytes of the archive. Raises ``FetchRefused`` if a zip file cannot hold the members."""
+        for part in parts:
+            if isinstance(part, Member):
+                self._begin(part.info)
+            else:
+                assert self._content is not None, "content follows its member"
+                self._content.write(part)
+        return self._output.take()
+
+    def finish(self) -> bytes:
+        self._end_member()
+        self._zip.close()
+        return self._output.take()
+
+    def _begin(self, member: TarInfo) -> None:
+        self._end_member()
+        if member.type == XGLTYPE:
+            self._zip.comment = member.pax_headers.get("comment", "").encode()
+            return
+        name_bytes = len(_raw(member.name)) + 1
+        self._names_bytes += name_bytes
+        if len(self._zip.filelist) >= ZIP_MEMBERS_MAX or self._names_bytes > ZIP_NAMES_BYTES_MAX or name_bytes >= 2**16:
+            raise FetchRefused("this commit has too many files or too long paths for a zip file: download the tar.gz")
+        at = time.gmtime(min(max(member.mtime, _ZIP_FIRST_S), _ZIP_LAST_S))
+        info = _ZipMember(member.name.rstrip("/") + "/" * member.isdir(), at[:6])
+        kind = stat.S_IFDIR if member.isdir() else stat.S_IFLNK if member.issym() else stat.S_IFREG
+        info.external_attr = (kind | (0o777 if member.issym() else member.mode & 0o755)) << 16
+        info.file_size = member.size  # zipfile chooses the 64-bit format by this size
+        if member.size and self._level:
+            info.compress_type = zipfile.ZIP_DEFLATED
+            info._compresslevel = self._level  # type: ignore[attr-defined]  # public only from Python 3.13
+        self._content = self._zip.open(info, "w")
+        self._content.write(_raw(member.linkname))
+
+    def _end_member(self) -> None:
+        if self._content is not None:
+            self._content.close()
+            self._content = None
+
+    def __del__(self) -> None:
+        """An abandoned download leaves a member open, and ``ZipFile`` would raise an error when it is collected."""
+        self._end_member()
+
+
+class _ZipMember(zipfile.ZipInfo):
+    """Keeps a name that is not valid UTF-8 as it is, like git."""
+
+    __slots__ = ()
+
+    def _encodeFilenameFlags(self) -> tuple[bytes, int]:
+        try:
+            return self.filename.encode(), self.flag_bits | (0 if self.filename.isascii() else 0x800)
+        except UnicodeEncodeError:
+            return _raw(self.filename), self.flag_bits
+
+
+class _Output:
+    """Collects what ``ZipFile`` writes. It cannot seek, so each member's size and checksum follow its content."""
+
+    def __init__(self) -> None:
+        self._pieces: list[bytes] = []
+
+    def write(self, piece: bytes) -> int:
+        self._pieces.append(piece)
+        return len(piece)
+
+    def flush(self) -> None:
+        """Does nothing, because ``take`` returns everything that was written."""
+
+    def take(self) -> bytes:
+        pieces, self._pieces = self._pieces, []
+        return b"".join(pieces)
+
+
+def _raw(name: str) -> bytes:
+    return name.encode("utf-8", "surrogateescape")

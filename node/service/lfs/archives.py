@@ -1,0 +1,167 @@
+"""Replaces the pointers in git's tar output with their large files, for ``repo edit --archive-lfs``.
+
+Everything is streamed, so memory does not grow with the size of a file. A pointer stays in the archive if neither the
+repository nor a relative that the client may read lists its file. If a listed file cannot be read, the download fails.
+"""
+
+import asyncio
+import os
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
+from tarfile import BLOCKSIZE, XGLTYPE, XHDTYPE, HeaderError, TarInfo
+
+from node.access.rules import Credential
+from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.ports.errors import FetchFailed, FetchRefused, TooSlow
+from node.ports.objects import Stored
+from node.protocol.model.ids import Digest, RepoId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.lfs_pointers import SIZES, file_named_by
+from node.protocol.model.register import Register
+from node.service.access.authorizer import Access
+from node.service.lfs.archive_formats import Form, Member, TarWriter, ZipWriter
+from node.service.lfs.files import LargeFileService
+
+ARCHIVES_MAX, ARCHIVES_EACH_MAX, ARCHIVES_WAITING_MAX, ARCHIVE_WAIT_S = 8, 4, 64, 20.0
+BATCH_BYTES = 256 * 1024
+"""How many bytes one call to a thread compresses."""
+EXTENDED_BYTES_MAX = 1024**2
+"""The limit of an extended tar header, which holds a long path or the target of a link."""
+LEVEL = 1
+"""The default level of compression. Most large files are compressed already."""
+
+_SIZE_FIELD, _CHECKSUM_FIELD = slice(124, 136), slice(148, 156)
+
+
+class LargeFileArchives:
+    """Serves archives that contain large files. The caller checks the right to read the repository."""
+
+    def __init__(self, access: Access, files: LargeFileService) -> None:
+        self._access = access
+        self._files = files
+        self._limiter = ConcurrencyLimiter(
+            "archives with large files",
+            at_once=ARCHIVES_MAX,
+            at_once_each=ARCHIVES_EACH_MAX,
+            waiting=ARCHIVES_WAITING_MAX,
+            wait_s=ARCHIVE_WAIT_S,
+            each="client",
+        )
+
+    def enabled(self, register: Register) -> bool:
+        return self._access.snapshot.repository(register.repository).archive_lfs
+
+    async def filled(
+        self,
+        register: Register,
+        tar: AsyncGenerator[bytes | Stored, None],
+        form: Form,
+        *,
+        by: Credential,
+        client: str,
+        level: int = LEVEL,
+    ) -> AsyncGenerator[bytes, None]:
+        """Streams the archive, and closes ``tar``. Raises ``NodeError``, also after the first piece."""
+
+        async def find(name: Digest) -> LargeFile | None:
+            return (await self._files.relatives.find(register, [name], by)).get(name)
+
+        writer = ZipWriter(level) if form == "zip" else TarWriter(level if form == "tar.gz" else None)
+        batch, batch_bytes = list[Member | bytes](), 0
+        async with aclosing(tar), self._limiter.turn(RepoId(client)), aclosing(self._parts(Reader(tar), find)) as parts:
+            async for part in parts:
+                batch.append(part)
+                batch_bytes += len(part.headers if isinstance(part, Member) else part)
+                if batch_bytes >= BATCH_BYTES:
+                    if piece := await asyncio.to_thread(writer.write, batch):
+                        yield piece
+                    batch, batch_bytes = [], 0
+            yield await asyncio.to_thread(lambda: writer.write(batch) + writer.finish())
+
+    async def _parts(
+        self, tar: "Reader", find: Callable[[Digest], Awaitable[LargeFile | None]]
+    ) -> AsyncGenerator[Member | bytes, None]:
+        """Yields each member, followed by the pieces of its content."""
+        while member := await _next_member(tar):
+            size = member.info.size
+            start = await tar.exactly(min(size, BATCH_BYTES))
+            name = file_named_by(start) if size in SIZES else None
+            if name and (file := await find(name)):
+                yield _resized(member, file.size_bytes)
+                async with aclosing(self._files.download(file, 0)) as pieces:
+                    async for piece in pieces:
+                        yield piece
+            else:
+                yield member
+                for at in range(0, size, BATCH_BYTES):
+                    yield await tar.exactly(min(size - at, BATCH_BYTES)) if at else start
+            await tar.exactly(-size % BLOCKSIZE)
+        await tar.drain()
+
+
+class Reader:
+    """Reads exact numbers of bytes from git's output."""
+
+    def __init__(self, pieces: AsyncIterator[bytes | Stored]) -> None:
+        self._pieces = pieces
+        self._held = bytearray()
+
+    async def exactly(self, size: int) -> bytes:
+        """Raises ``FetchFailed`` if the output ends first."""
+        while len(self._held) < size:
+            if (piece := await anext(self._pieces, None)) is None:
+                raise FetchFailed("the output of git archive ended early")
+            if isinstance(piece, Stored) and piece.file.closed:
+                raise TooSlow("the archive was read too slowly while other downloads were waiting; try again")
+            # A stored piece is in the page cache, so reading it does not block.
+            self._held += os.pread(piece.file.fileno(), piece.size, piece.at) if isinstance(piece, Stored) else piece
+        taken = bytes(self._held[:size])
+        del self._held[:size]
+        return taken
+
+    async def drain(self) -> None:
+        """Skips the remaining output, so that a failure of git is raised."""
+        async for _ in self._pieces:
+            pass
+
+
+async def _next_member(tar: Reader) -> Member | None:
+    """Reads the headers of one member, or returns ``None`` at the end. The global header is a member without content."""
+    headers, extended = b"", dict[str, str]()
+    while any(block := await tar.exactly(BLOCKSIZE)):
+        headers += block
+        try:
+            info = TarInfo.frombuf(block, "utf-8", "surrogateescape")
+        except HeaderError as error:
+            raise FetchFailed(f"git archive wrote an invalid header: {error}") from error
+        if info.type in (XHDTYPE, XGLTYPE):
+            if info.size > EXTENDED_BYTES_MAX:
+                raise FetchRefused("a path or a link in this commit is too long for an archive: clone the repository")
+            records = await tar.exactly(info.size + -info.size % BLOCKSIZE)
+            headers, extended, info.size = headers + records, _extended(records[: info.size]), 0
+            if info.type == XHDTYPE:
+                continue
+        info.name, info.linkname = extended.get("path", info.name), extended.get("linkpath", info.linkname)
+        info.size, info.pax_headers = int(extended.get("size", info.size)), extended
+        return Member(info, headers)
+    return None
+
+
+def _extended(records: bytes) -> dict[str, str]:
+    """Parses records of the form ``LENGTH KEY=VALUE``. See pax(1)."""
+    found = {}
+    while records:
+        length = int(records.partition(b" ")[0])
+        key, _, value = records[: length - 1].partition(b" ")[2].decode("utf-8", "surrogateescape").partition("=")
+        found[key], records = value, records[length:]
+    return found
+
+
+def _resized(member: Member, size: int) -> Member:
+    """Sets the member's size. From 8 GiB, the size is written in binary, as GNU tar does."""
+    header = bytearray(member.headers[-BLOCKSIZE:])
+    header[_SIZE_FIELD] = b"%011o\0" % size if size < 8**11 else b"\x80" + size.to_bytes(11)
+    header[_CHECKSUM_FIELD] = b" " * 8
+    header[_CHECKSUM_FIELD] = b"%07o\0" % sum(header)
+    member.info.size = size
+    return Member(member.info, member.headers[:-BLOCKSIZE] + header)

@@ -1,0 +1,80 @@
+"""Which of this node's repositories were forked from which.
+
+The change that creates a fork names its parent, so the tree is derived from the journal. It is brought up to date only when a
+client needs it, from the repositories that have changed since the last time.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
+
+from node.ports.errors import HistorySkipped, NodeError
+from node.ports.journal import Journal
+from node.protocol.model.ids import RepoId
+
+UPDATE_S = 2.0
+"""How long one request spends on the update. After a restart of a node with many repositories, later requests continue it."""
+PAGE = 64
+
+
+class ForkTree:
+    """The parents and forks of the repositories in one journal."""
+
+    def __init__(self, journal: Journal) -> None:
+        self._journal = journal
+        self._parents: dict[RepoId, RepoId] = {}
+        self._forks: dict[RepoId, set[RepoId]] = {}
+        self._skipped: dict[RepoId, None] = {}
+        """The repositories whose creation this node has yet to download (K10), in the order of their next attempts."""
+        self._incarnation = self._sequence = 0
+        self._updating = asyncio.Lock()
+
+    def relatives(self, repository: RepoId) -> Iterator[RepoId]:
+        """Yields the other repositories of the family, nearest first. Some of them may have been deleted."""
+        seen, queue = {repository}, [repository]
+        for current in queue:
+            parent = [self._parents[current]] if current in self._parents else []
+            for relative in (*parent, *sorted(self._forks.get(current, ()))):
+                if relative not in seen:
+                    seen.add(relative)
+                    queue.append(relative)
+                    yield relative
+
+    async def update(self) -> None:
+        with suppress(TimeoutError, NodeError):
+            async with asyncio.timeout(UPDATE_S), self._updating:
+                if self._incarnation != self._journal.identity.incarnation:  # a rejoin numbers the changes anew
+                    self._incarnation, self._sequence = self._journal.identity.incarnation, 0
+                for repository in list(islice(self._skipped, PAGE)):
+                    await self._read(repository)
+                while True:
+                    reached, changed = await self._journal.summaries(self._sequence, PAGE)
+                    for each in changed:
+                        await self._read(each.repository)
+                    self._sequence = reached
+                    if not changed:
+                        return
+
+    async def _read(self, repository: RepoId) -> None:
+        """Reads the repository's latest creation. A deleted repository has no parent, but still connects its own forks."""
+        just_before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"
+        parent, skipped = "", False
+        try:
+            for register in await self._journal.repositories(just_before, 1):
+                if register.repository == repository:
+                    for entry in await self._journal.history(repository, register.deleted_at_version, 1):
+                        parent = entry.change.requests[0].parent
+        except NodeError as error:  # one damaged repository must not hide the others
+            skipped = isinstance(error, HistorySkipped)
+        self._set_parent(repository, RepoId(parent))
+        self._skipped.pop(repository, None)
+        if skipped:
+            self._skipped[repository] = None
+
+    def _set_parent(self, repository: RepoId, parent: RepoId) -> None:
+        if former := self._parents.pop(repository, None):
+            self._forks[former].discard(repository)
+        if parent:
+            self._parents[repository] = parent
+            self._forks.setdefault(parent, set()).add(repository)

@@ -1,0 +1,158 @@
+"""Finds the large files that a repository's pointers name, but that were never uploaded to it (L4).
+
+The result is derived from the repository's packs and its list of files. It is therefore the same on every node and after a
+restart, and a push does no work for it. The packs are searched when a client first asks, and later only the new packs.
+Pointers in unreachable commits count until a sweep removes them, because ``repo restore-ref`` can bring those commits back.
+"""
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Collection
+from dataclasses import dataclass
+from hashlib import sha256
+
+import structlog
+
+from node.access.records import LFS_SETTINGS_LEVEL, LOST_FILES_MAX
+from node.common.tasks import Tasks
+from node.ports.errors import NodeError
+from node.ports.packing import Repacker
+from node.protocol.levels import too_low
+from node.protocol.model.ids import Digest, RepoId
+from node.protocol.model.register import Register
+from node.replica.parts import Storage
+from node.service.access.authorizer import Access
+from node.service.read.contents import RepositoryContents
+
+SEARCHES_MAX, SEARCHES_WAITING_MAX = 2, 64
+REPOSITORIES_MAX, NAMES_MAX = 20_000, 500_000
+"""How many search results are kept, and how many names of files and packs they may hold together."""
+NAMES_INLINE_MAX = 2000
+"""A larger result is compared with the repository's files in a thread."""
+PREFIX_LENGTH = 16
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class Missing:
+    """The large files that one repository lacks."""
+
+    complete: bool = True
+    """False if some packs have not been searched yet, so that more files may be missing."""
+    files: tuple[Digest, ...] = ()
+    """The missing files whose loss no admin has accepted, sorted."""
+    accepted: int = 0
+    """How many further files are missing."""
+    acceptance: tuple[str, ...] = ()
+    """The value of ``RepositoryRecord.lost_files`` that accepts the loss of all missing files."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Search:
+    """The result of searching some packs."""
+
+    packs: frozenset[Digest] = frozenset()
+    unlisted: frozenset[Digest] = frozenset()
+    """The files that these packs point to, and that the repository did not list at the time."""
+    since: tuple[int, ...] = ()
+    """Changes when the repository is deleted or swept. Nothing else removes pointers or files."""
+
+    def __len__(self) -> int:
+        return len(self.packs) + len(self.unlisted)
+
+
+class MissingFiles:
+    """Searches this node's repositories for pointers without files. ``close`` stops the searches."""
+
+    def __init__(self, storage: Storage, contents: RepositoryContents, access: Access) -> None:
+        self._storage = storage
+        self._contents = contents
+        self._access = access
+        self._results = OrderedDict[RepoId, _Search]()
+        self._names = 0
+        self._running: dict[RepoId, asyncio.Task[bool]] = {}
+        self._turns = asyncio.Semaphore(SEARCHES_MAX)
+        self._tasks = Tasks()
+
+    async def close(self) -> None:
+        await self._tasks.end()
+
+    @property
+    def obstacle(self) -> str:
+        """Why this cluster cannot record an accepted loss, or an empty string."""
+        if self._access.open:
+            return 'a cluster with access = "open" keeps no repository settings, so it cannot record an accepted loss'
+        level = self._storage.journal.levels.current.active
+        return too_low("accepting the loss", LFS_SETTINGS_LEVEL, level) if level < LFS_SETTINGS_LEVEL else ""
+
+    async def of(self, register: Register, wait_s: float) -> Missing:
+        """Waits up to ``wait_s`` for the search, which then continues in the background. The caller checks rights."""
+        if (repacker := self._storage.store.repacker) is None:
+            return Missing()
+        if register.marked_packs and register.dropped > register.marked:
+            return Missing(complete=False)  # a sweep has dropped files, and has yet to remove their pointers
+        for _ in range(2):  # a search that is already running may be for an earlier version
+            if self._is_searched(register) or (task := self._start(register, repacker)) is None:
+                break
+            if not (await asyncio.wait([task], timeout=wait_s))[0] or task.cancelled() or not task.result():
+                break
+        unlisted, complete = self._known(register).unlisted, self._is_searched(register)
+        lost = self._access.snapshot.repository(register.repository).lost_files
+        if len(unlisted) > NAMES_INLINE_MAX:
+            return await asyncio.to_thread(_missing, register, unlisted, lost, complete)
+        return _missing(register, unlisted, lost, complete)
+
+    def _known(self, register: Register) -> _Search:
+        """Returns the earlier result if it still applies, and otherwise an empty one."""
+        since = register.deleted_at_version, register.marked, bool(register.marked_packs)
+        known = self._results.get(register.repository)
+        return known if known is not None and known.since == since else _Search(since=since)
+
+    def _is_searched(self, register: Register) -> bool:
+        return _packs(register) <= self._known(register).packs
+
+    def _start(self, register: Register, repacker: Repacker) -> asyncio.Task[bool] | None:
+        repository = register.repository
+        if repository not in self._running and len(self._running) < SEARCHES_MAX + SEARCHES_WAITING_MAX:
+            self._running[repository] = self._tasks.spawn(self._search(register, repacker))
+        return self._running.get(repository)
+
+    async def _search(self, register: Register, repacker: Repacker) -> bool:
+        """Searches the packs that are new since the last search. Returns whether it succeeded."""
+        try:
+            async with self._turns:
+                known = self._known(register)
+                packs = [each.pack for each in register.packs.values() if each.pack.sha256 not in known.packs]
+                await self._contents.folder(register)
+                named = await repacker.named_in(register.name, packs)
+            unlisted = await asyncio.to_thread(
+                lambda: frozenset(name for name in named | known.unlisted if name not in register.files)
+            )
+        except NodeError as error:
+            log.info("pointers not searched", repository=register.repository, reason=str(error))
+            return False
+        finally:
+            del self._running[register.repository]
+        self._remember(register.repository, _Search(_packs(register), unlisted, known.since))
+        return True
+
+    def _remember(self, repository: RepoId, search: _Search) -> None:
+        self._names += len(search) - len(self._results.pop(repository, ()))
+        self._results[repository] = search
+        while len(self._results) > REPOSITORIES_MAX or (self._names > NAMES_MAX and len(self._results) > 1):
+            self._names -= len(self._results.popitem(last=False)[1])
+
+
+def _packs(register: Register) -> frozenset[Digest]:
+    return frozenset(each.pack.sha256 for each in register.packs.values())
+
+
+def _missing(register: Register, unlisted: Collection[Digest], lost: Collection[str], complete: bool) -> Missing:
+    """Applies the accepted losses. A record has room for ``LOST_FILES_MAX`` prefixes. More files are accepted by one checksum
+    of all their names, so any later change among them is reported again."""
+    names, accepted = sorted(name for name in unlisted if name not in register.files), set(lost)
+    checksum = sha256("".join(names).encode()).hexdigest()
+    files = () if checksum in accepted else tuple(name for name in names if name[:PREFIX_LENGTH] not in accepted)
+    acceptance = (checksum,) if len(names) > LOST_FILES_MAX else tuple(name[:PREFIX_LENGTH] for name in names)
+    return Missing(complete, files, len(names) - len(files), acceptance)

@@ -1,0 +1,69 @@
+"""Finds large files in a repository's relatives: its parent, its forks, and their forks (L3).
+
+A fork is stored on the same nodes as its parent. A relative that the caller may not read is never opened, so
+neither the answer nor its delay depends on that relative's files.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Collection
+from contextlib import aclosing, suppress
+from dataclasses import replace
+from itertools import islice
+
+from node.access.rules import Credential, Right, Ruling
+from node.peers.catalog import Catalog
+from node.ports.errors import NodeError
+from node.ports.journal import Journal
+from node.protocol.model.ids import Digest, RepoId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.service.access.authorizer import Access
+from node.service.lfs.fork_tree import ForkTree
+from node.service.read.reads import Consistency, Reads
+
+RELATIVES_MAX = 64
+"""How many readable relatives one request searches."""
+SEARCH_S = 10.0
+"""The time limit of one search. git-lfs gives up after 30 s of silence."""
+
+
+class Relatives:
+    """Reads the relatives of repositories on behalf of clients."""
+
+    def __init__(self, journal: Journal, catalog: Catalog, access: Access, reads: Reads) -> None:
+        self._catalog = catalog
+        self._access = access
+        self._reads = reads
+        self._tree = ForkTree(journal)
+
+    async def find(self, register: Register, names: Collection[Digest], by: Credential) -> dict[Digest, LargeFile]:
+        """Returns those of the files that the repository lists, or else a relative that ``by`` may read. The caller has
+        checked the right to read the repository itself. A relative that cannot be read now is skipped."""
+        found = {name: register.files[name].file for name in names if name in register.files}
+        if wanted := set(names) - found.keys():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(SEARCH_S), aclosing(self._readable(register, by)) as relatives:
+                    async for relative in relatives:
+                        found |= {name: relative.files[name].file for name in wanted if name in relative.files}
+                        if not (wanted := wanted - found.keys()):
+                            break
+        return found
+
+    async def _readable(self, register: Register, by: Credential) -> AsyncGenerator[Register, None]:
+        """Yields the relatives that ``by`` may read, nearest first."""
+        own = self._catalog.lists.home_id(register.repository)
+        by = replace(by, only=None)  # a ticket names the repository that was asked, and its holder's rights decide the rest
+
+        def may_read(repository: RepoId) -> bool:
+            return self._catalog.lists.is_live(repository) and (
+                self._access.open or self._access.judge(by, Right.FETCH, repository).answer is Ruling.ALLOWED
+            )
+
+        await self._tree.update()
+        for repository in islice(filter(may_read, self._tree.relatives(own)), RELATIVES_MAX):
+            try:
+                relative = await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)
+            except NodeError:
+                continue
+            yield relative

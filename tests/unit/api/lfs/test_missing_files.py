@@ -1,0 +1,131 @@
+"""Pointers whose files were never uploaded: the push's warning, the reports, and accepting the loss (L4)."""
+
+import asyncio
+import json
+import os
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from node.access.records import LOST_FILES_MAX, RecordRefused, RepositoryRecord, check_level
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.service.lfs.missing import MissingFiles, _missing
+from node.service.read.reads import Consistency
+from tests import ROOT
+from tests.support.asgi import ask
+from tests.support.cluster.harness import git
+from tests.support.in_process.runtime import OPERATOR, A, B, stream
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import terminal
+from tests.support.values.lfs import FILTER, file_of, pointer
+from tests.support.waiting import until
+
+WEB = "ada/web"
+NAME = RepositoryName.parse(WEB)
+
+
+async def upload(web, content: bytes) -> None:
+    register = await web.service.reads.read(NAME, Consistency.LINEARIZABLE)
+    await web.service.files.upload(register, file_of(content), stream(content), by=OPERATOR)
+
+
+async def test_every_node_derives_the_same_missing_files_until_an_upload_or_a_sweep(tmp_path: Path) -> None:
+    async with site(tmp_path, (A, B, "node-3"), access="open") as web:
+
+        async def reported() -> list[set[str]]:
+            """Asks two nodes, and a service that has no earlier results, as after a restart."""
+            restarted = MissingFiles(web.cluster[A].runtime.storage, web.service.contents, web.service.access)
+            found = []
+            for node, service in ((A, web.service.missing_files), (B, web.cluster[B].service.missing_files), (A, restarted)):
+                missing = await service.of(await web.cluster[node].service.reads.read(NAME, Consistency.LINEARIZABLE), 60)
+                assert missing.complete
+                found.append(set(missing.files))
+            return found
+
+        await web.create(WEB, {"a": pointer(b"a"), **{f"filler{n}": os.urandom(200) for n in range(70)}})
+        assert await reported() == [{file_of(b"a").sha256}] * 3
+        first = await web.commit(WEB, {"README": "hello"})
+        await web.commit(WEB, {"b": pointer(b"b")})
+        await upload(web, b"a")
+        assert await reported() == [{file_of(b"b").sha256}] * 3
+        git("update-ref", "refs/heads/main", first, cwd=web.client(WEB))
+        await web.push(WEB)
+        await web.service.writes.mark(NAME, by=OPERATOR, now=True)
+        replica = await web.cluster[A].replica(NAME)
+        await until(lambda: not replica.applied_register.marked_packs, every_s=0.02)
+        assert await reported() == [set()] * 3
+
+
+@pytest.mark.slow
+async def test_a_mirror_push_warns_and_is_reported_until_an_admin_accepts_the_loss(tmp_path: Path, capsys) -> None:
+    async with site(tmp_path) as web, terminal(web, capsys) as shell:
+        ada, bob = await web.account("ada"), await web.account("bob")
+        await web.create("ada/old", {"a": pointer(b"a"), "b": pointer(b"b")})
+        await web.create(WEB, grants={"bob": "write"})
+        pushed = await asyncio.to_thread(git, "push", "-q", "--mirror", shell.remote(WEB), cwd=web.client("ada/old"))
+        assert "and 1 more were not uploaded" in pushed.err
+        assert f"gitquorum lfs missing {WEB}" in pushed.err
+
+        listed = await shell.run(f"lfs missing {WEB}", code=1)
+        assert set(listed.out.split()) == {file_of(b"a").sha256, file_of(b"b").sha256}
+        assert WEB in (await shell.run("lfs missing", code=1)).out
+        assert f"2; see: gitquorum lfs missing {WEB}" in (await shell.run(f"repo show {WEB}")).out
+        assert "lacks 2 large files" in await ada.reads(f"/{WEB}")
+        first = (await shell.rest("GET", f"/repos/{WEB}/missing-files?limit=1")).body
+        second = (await shell.rest("GET", f"/repos/{WEB}/missing-files?limit=1&cursor={first['next']}")).body
+        assert (first["files"] + second["files"], second["next"]) == (listed.out.split(), None)
+        assert (await ask(web.apps[A], "GET", f"/repos/{WEB}/missing-files", headers={"Host": "localhost"})).status == 401
+
+        findings = json.loads((await shell.run("doctor --json", code=1)).out)
+        (command,) = next(each["commands"] for each in findings if each["detail"].startswith(f"{WEB} lacks 2 large files"))
+        assert "needs admin" in (await shell.run(command.removeprefix("gitquorum "), token=bob.token, code=1)).err
+        await shell.run(command.removeprefix("gitquorum "), token=ada.token)
+        assert "except 2 whose loss was accepted" in (await shell.run(f"lfs missing {WEB}")).out
+        assert "lacks" not in await ada.reads(f"/{WEB}")
+        await web.commit("ada/old", {"c": pointer(b"c")})
+        pushed = await asyncio.to_thread(git, "push", "-q", shell.remote(WEB), "main", cwd=web.client("ada/old"))
+        assert f"{file_of(b'c').sha256[:10]} was not uploaded" in pushed.err
+        assert (await shell.run(f"lfs missing {WEB}", code=1)).out.split() == [file_of(b"c").sha256]
+
+
+@pytest.mark.slow
+async def test_the_documented_recipe_moves_the_files_despite_a_committed_lfsconfig(tmp_path: Path, capsys) -> None:
+    if not shutil.which("git-lfs"):
+        pytest.skip("git-lfs is not installed")
+    async with site(tmp_path) as web, terminal(web, capsys) as shell:
+        await web.edit({"ada": {"kind": "user"}})
+        old, new = shell.remote("ada/old"), shell.remote(WEB)
+        settings = f"[lfs]\nurl = {old}/info/lfs\npushurl = {old}/info/lfs\n"
+        await web.create("ada/old", {".lfsconfig": settings, ".gitattributes": "a filter=lfs\n", "a": pointer(b"a")})
+        register = await web.service.reads.read(RepositoryName.parse("ada/old"), Consistency.LINEARIZABLE)
+        await web.service.files.upload(register, file_of(b"a"), stream(b"a"), by=OPERATOR)
+        await web.create(WEB)
+        manual = (ROOT / "docs" / "lfs.md").read_text()
+        recipe = re.search(r"```\n(git clone --mirror OLD .*?)\ngitquorum lfs missing", manual, re.DOTALL)[1]
+        folder = tmp_path
+        for step in re.split(r" && |\n", recipe.replace("OLD", old).replace("NEW", new)):
+            if step.startswith("cd "):
+                folder /= step.removeprefix("cd ")
+            else:
+                await asyncio.to_thread(git, *step.split()[1:], cwd=folder, **FILTER)
+        assert "has all its large files" in (await shell.run(f"lfs missing {WEB}")).out
+        assert len((await web.service.reads.read(NAME, Consistency.LINEARIZABLE)).files) == 1
+
+
+def test_a_loss_too_large_to_list_is_accepted_as_one_set() -> None:
+    register = Register(NAME.key, None)
+    names = [file_of(b"%d" % number).sha256 for number in range(LOST_FILES_MAX + 2)]
+    acceptance = _missing(register, names[1:], (), True).acceptance
+    assert len(acceptance) == 1
+    assert _missing(register, names[1:], acceptance, True).files == ()
+    assert names[0] in _missing(register, names, acceptance, True).files
+
+
+@pytest.mark.parametrize("record", [RepositoryRecord(archive_lfs=True), RepositoryRecord(lost_files=("0" * 16,))])
+def test_the_settings_for_large_files_need_level_3(record: RepositoryRecord) -> None:
+    check_level(record, 3)
+    with pytest.raises(RecordRefused, match="needs cluster level 3"):
+        check_level(record, 2)

@@ -1,0 +1,104 @@
+"""A fork and its parent use each other's large files, as far as the caller may read them (L3)."""
+
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from node.access.rules import Credential
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.names import RepositoryName
+from node.service.read.reads import Consistency
+from node.service.write.command import Command
+from tests.support.asgi import ask
+from tests.support.in_process.runtime import OPERATOR, A, stream
+from tests.support.in_process.site import WebSite, site
+from tests.support.values.git import blob, commit, pack_of, tree
+from tests.support.values.lfs import file_of, pointer
+
+PARENT, FORK, UNRELATED = "ada/web", "bob/web", "ada/other"
+
+
+class Family:
+    """ada owns the parent, and may read the fork. bob owns the fork, and may not read the parent. Each repository has a file
+    whose content is the repository's name."""
+
+    def __init__(self, web: WebSite, tokens: dict[str, str]) -> None:
+        self.web, self.tokens = web, tokens
+
+    async def ask(self, who: str, method: str, name: str, path: str, body: bytes = b""):
+        headers = {"Host": "localhost", "Authorization": f"Bearer {self.tokens.get(who, who)}"}
+        headers["Content-Type"] = "application/vnd.git-lfs+json"
+        return await ask(self.web.apps[A], method, f"/{name}.git/info/lfs/objects/{path}", body, headers)
+
+    async def batch(self, who: str, operation: str, name: str, content: str):
+        objects = [{"oid": file_of(content.encode()).sha256, "size": len(content)}]
+        answer = await self.ask(who, "POST", name, "batch", json.dumps({"operation": operation, "objects": objects}).encode())
+        return answer.json["objects"][0]
+
+    async def download(self, who: str, name: str, content: str):
+        return await self.ask(who, "GET", name, file_of(content.encode()).sha256)
+
+    async def push(self, who: str, name: str, content: str, *options: bytes):
+        root = tree((b"100644", b"a", file := blob(pointer(content.encode()))))
+        command, pack = Command("refs/heads/topic", ZERO_OID, (tip := commit(root)).oid), stream(pack_of(file, root, tip))
+        by = Credential.of(self.tokens[who])
+        return await self.web.service.pushes.push(RepositoryName.parse(name), [command], pack, by=by, options=options)
+
+    async def register(self, name: str):
+        return await self.web.service.reads.read(RepositoryName.parse(name), Consistency.LINEARIZABLE)
+
+
+@pytest.fixture
+async def family(tmp_path: Path) -> AsyncIterator[Family]:
+    async with site(tmp_path) as web:
+        made = Family(web, {who: (await web.account(who)).token for who in ("ada", "bob")})
+        await web.create(PARENT, {"README": "hello"})
+        await web.create(UNRELATED)
+        await web.service.forks.fork(RepositoryName.parse(PARENT), RepositoryName.parse(FORK), by=OPERATOR, key=None)
+        await web.edit({FORK: {"grants": {"ada": "write"}}})
+        for name in (PARENT, FORK, UNRELATED):
+            assert (await made.ask("ada", "PUT", name, file_of(name.encode()).sha256, name.encode())).status == 200
+        yield made
+
+
+async def test_a_download_falls_back_to_readable_relatives_in_both_directions(family: Family) -> None:
+    for name, holder in ((FORK, PARENT), (PARENT, FORK)):
+        action = (await family.batch("ada", "download", name, holder))["actions"]["download"]
+        ticket = action["header"]["Authorization"].removeprefix("Bearer ")
+        assert (await family.download(ticket, name, holder)).body == holder.encode()
+    assert (await family.download("ada", PARENT, UNRELATED)).status == 404
+
+
+async def test_a_new_repository_under_the_name_of_a_deleted_fork_is_no_relative(family: Family) -> None:
+    assert (await family.download("ada", FORK, PARENT)).status == 200
+    await family.web.service.names.delete(RepositoryName.parse(FORK), by=OPERATOR, key=None, permanent=True)
+    await family.web.create(FORK, public=True)
+    assert (await family.download("ada", FORK, PARENT)).status == 404
+
+
+async def test_the_file_of_a_private_relative_is_treated_like_a_file_that_no_repository_has(family: Family) -> None:
+    hidden, absent = [await family.batch("bob", "download", FORK, content) for content in (PARENT, "nowhere")]
+    assert hidden["error"] == absent["error"]
+    assert (await family.download("bob", FORK, PARENT)).status == 404
+    assert "upload" in (await family.batch("bob", "upload", FORK, PARENT))["actions"]
+    assert "was not uploaded" in (await family.push("bob", FORK, PARENT)).rejections[0][1]
+    assert len((await family.register(FORK)).files) == 1
+
+
+async def test_a_push_or_an_upload_request_adds_the_file_so_that_it_outlives_the_relative(family: Family) -> None:
+    assert "actions" not in await family.batch("ada", "upload", PARENT, FORK)
+    assert file_of(FORK.encode()).sha256 in (await family.register(PARENT)).files
+    assert (await family.push("ada", FORK, PARENT)).kind is OutcomeKind.COMMITTED
+    await family.web.service.names.delete(RepositoryName.parse(PARENT), by=OPERATOR, key=None, permanent=True)
+    assert (await family.download("bob", FORK, PARENT)).body == PARENT.encode()
+
+
+async def test_a_file_beyond_the_quota_is_not_added_and_its_pointer_is_reported(family: Family) -> None:
+    assert (await family.push("ada", FORK, PARENT, b"missing-files")).kind is OutcomeKind.COMMITTED
+    await family.web.edit({FORK: {"quota_bytes": 1}})
+    assert "quota" in (await family.batch("ada", "upload", FORK, PARENT))["error"]["message"]
+    missing = await family.web.service.missing_files.of(await family.register(FORK), 60)
+    assert missing.files == (file_of(PARENT.encode()).sha256,)
