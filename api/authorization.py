@@ -62,6 +62,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("POST", "/repos"): ANYBODY,  # the body names the owner, and the parent of a fork
     ("GET", _ONE): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/refs"): Needs(Right.FETCH, On.REPOSITORY),
+    ("GET", f"{_ONE}/missing-files"): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/history"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/reflog"): Needs(Right.READ, On.REPOSITORY),
     ("POST", f"{_ONE}/restore-ref"): Needs(Right.WRITE, On.REPOSITORY),

@@ -81,8 +81,11 @@ from node.service.cluster.peer_requests import PeerService
 from node.service.cluster.shared_keys import SharedKeyService
 from node.service.cluster.status import NodeStatus
 from node.service.disk import Disk
+from node.service.lfs.archives import LargeFileArchives
 from node.service.lfs.files import LargeFileService
 from node.service.lfs.locks import LockService
+from node.service.lfs.missing import MissingFiles
+from node.service.lfs.relatives import Relatives
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
 from node.service.read.directory import Directory
@@ -210,7 +213,9 @@ class Runtime:
         contents = RepositoryContents(env, storage, cluster, registry, read_repair, fetches)
         writes = Writes(env, storage, cluster, transactions, registry, records, disk, read_repair, reads, access)
         quotas = QuotaService(clock, storage, cluster, access)
-        pushes = Pushes(env, storage, catalog, registry, distributor, disk, read_repair, reads, writes, access, quotas)
+        relatives = Relatives(journal, catalog, access, reads)
+        lfs = LargeFileService(env, storage, cluster, files, relays, bucket, disk, writes, access, quotas, relatives)
+        pushes = Pushes(env, storage, catalog, registry, distributor, disk, read_repair, reads, writes, access, quotas, lfs)
         self._list_writer = writer = ListWriter(env, storage, cluster, access, reads, writes, pushes)
         issuers = [issuer.name for issuer in config.issuers]
         edits = AccessEdits(access, reads, writes, writer, issuers, sender.exchange, journal.levels)
@@ -236,7 +241,9 @@ class Runtime:
             pushes=pushes,
             outcomes=Outcomes(env, journal, cluster, registry, records, access, reads.limiter),
             quotas=quotas,
-            files=LargeFileService(env, storage, cluster, files, relays, bucket, disk, writes, access, quotas),
+            files=lfs,
+            missing_files=MissingFiles(storage, contents, access),
+            archives=LargeFileArchives(access, lfs),
             locks=LockService(env, reads, writes, access),
             names=names,
             forks=Forks(env, storage, catalog, registry, distributor, reads, writes, access, names, quotas),
@@ -361,6 +368,7 @@ class Runtime:
             stack.push_async_callback(self.membership.close)
             stack.push_async_callback(self.read_repair.close)
             stack.push_async_callback(self.service.bundles.close)
+            stack.push_async_callback(self.service.missing_files.close)
             stack.push_async_callback(self.service.fetches.shared.close)
             stack.push_async_callback(self.service.access.close)
             stack.push_async_callback(self.cluster.majority.close)

@@ -12,8 +12,10 @@ from node.service.admin.hooks import HookService
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
 from node.service.cluster.status import NodeStatus
+from node.service.lfs.archives import LargeFileArchives
 from node.service.lfs.files import LargeFileService
 from node.service.lfs.locks import LockService
+from node.service.lfs.missing import MissingFiles
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
 from node.service.read.directory import Directory
@@ -48,6 +50,8 @@ class Service:
     outcomes: Outcomes
     quotas: QuotaService
     files: LargeFileService
+    missing_files: MissingFiles
+    archives: LargeFileArchives
     locks: LockService
     names: NameService
     forks: Forks

@@ -19,6 +19,8 @@ from node.workers.links import fits
 
 PAGES_MAX = 100_000
 QUERY_LENGTH_MAX = 200
+MISSING_WAIT_S = 0.25
+"""How long the front page waits for the search for missing large files. A later visit shows a slower search's result."""
 
 
 async def front(req: PageRequest) -> Page | Response:
@@ -167,6 +169,7 @@ async def _with_bar(
         result=result,
         known=bool(rev.oid),
         front=front,
+        missing=len((await req.service.missing_files.of(req.register, MISSING_WAIT_S)).files) if front else 0,
         branches=branches(req.register),
     )
     page.html, page.title = bar + result.html, "" if front else result.title

@@ -52,6 +52,10 @@ KEYS_TAG = RefName("refs/tags/keys")
 RULES_MAX = 100
 """The maximum number of protected patterns per repository. Every node reads them with the record."""
 
+LOST_FILES_MAX = 500
+LFS_SETTINGS_LEVEL = 3
+"""From this cluster level, a repository's record may have ``archive_lfs`` and ``lost_files``."""
+
 SUBJECT_MAX = 1024
 """The maximum length of a subject, in characters. GitHub's subjects contain the repository, branch and environment names."""
 
@@ -139,6 +143,13 @@ class RepositoryRecord(_Strict, frozen=True):
     keys: Mapping[str, Key] = {}
     jobs: Mapping[str, Job] = {}
     quota_bytes: Quota | None = None
+    archive_lfs: bool = False
+    """Whether archives contain large files instead of their pointers."""
+    lost_files: Annotated[
+        tuple[Annotated[str, msgspec.Meta(pattern=r"\A(?:[0-9a-f]{16}|[0-9a-f]{64})\Z")], ...],
+        msgspec.Meta(max_length=LOST_FILES_MAX),
+    ] = ()
+    """The missing large files whose loss an admin has accepted (``service/lfs/missing.py``)."""
 
     def __post_init__(self) -> None:
         if len(self.about) > 160:
@@ -192,6 +203,9 @@ def check_level(record: Record | None, level: int) -> None:
     """Raises ``NameRefused`` or ``RecordRefused`` if nodes at this cluster level could not read the record."""
     if level < 2 and (feature := _feature_of_level_2(record)):
         raise RecordRefused(too_low(feature, 2, level))
+    if level < LFS_SETTINGS_LEVEL and isinstance(record, RepositoryRecord) and (record.archive_lfs or record.lost_files):
+        feature = "putting large files into archives" if record.archive_lfs else "accepting the loss of large files"
+        raise RecordRefused(too_low(feature, LFS_SETTINGS_LEVEL, level))
     for pattern in _ref_patterns_of(record) if level < WILDCARDS_LEVEL else ():
         if not is_plain(pattern):
             raise RecordRefused(too_low(f"the pattern {pattern!r}", WILDCARDS_LEVEL, level))

@@ -84,7 +84,10 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
     "Work with repositories": {
         "repo": _REPO,
         "lfs": _group(
-            "Administer Git LFS files and locks. For daily work, use git lfs.", unlock="lfs:unlock", prune="lfs:prune"
+            "Administer Git LFS files and locks. For daily work, use git lfs.",
+            unlock="lfs:unlock",
+            prune="lfs:prune",
+            missing="repo.missing_files:missing",
         ),
         "hook": _group(
             "Manage webhooks, which notify other services of repository changes.",

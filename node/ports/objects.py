@@ -72,8 +72,9 @@ class Quarantine(Protocol):
         """
         ...
 
-    async def pointers(self) -> Mapping[Oid, Digest]:
-        """Returns the large file that each LFS pointer in its packs refers to (L4). Call it only before ``promote``."""
+    async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
+        """Returns the large file that each LFS pointer in its packs refers to (L4). Call it only before ``promote``. Without
+        ``with_git``, it returns nothing for a pack that is too large to be read in memory."""
         ...
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:

@@ -59,6 +59,13 @@ def edit_command(
     archived: Annotated[
         bool | None, typer.Option("--archived/--no-archived", help="An archived repository rejects pushes.")
     ] = None,
+    archive_lfs: Annotated[
+        bool | None,
+        typer.Option(
+            "--archive-lfs/--no-archive-lfs",
+            help="Put large files instead of their pointers into tar and zip downloads. This changes their checksums.",
+        ),
+    ] = None,
     outpost: Annotated[
         str | None, typer.Option(metavar="REGION", help="Let that region accept pushes, or change its outpost's settings.")
     ] = None,
@@ -80,7 +87,7 @@ def edit_command(
     node: At = None,
 ) -> None:
     """Change a repository's settings. Omitted settings are unchanged."""
-    wanted = {"public": public, "about": about, "archived": archived}
+    wanted = {"public": public, "about": about, "archived": archived, "archive_lfs": archive_lfs}
     others = any(value is not None for value in (*wanted.values(), default_branch))
     outposts.check_options(outpost, no_outpost, tuned=bool(writes or policy), accept_loss=accept_loss, others=others)
     if outpost is not None:

@@ -14,7 +14,14 @@ _ENTRIES = {
     "links": "login at",
     "protect": "protection of",
 }
-_FLAGS = {"public": "public access", "archived": "archived flag", "about": "description", "quota_bytes": "quota"}
+_FLAGS = {
+    "public": "public access",
+    "archived": "archived flag",
+    "about": "description",
+    "quota_bytes": "quota",
+    "archive_lfs": "large files in archives",
+    "lost_files": "accepted loss of large files",
+}
 
 
 def omissions(

@@ -32,7 +32,7 @@ from node.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
-from node.protocol.model.ids import Oid, RefName, TxnId
+from node.protocol.model.ids import Digest, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import MARKED_MEANWHILE, Register
 from node.protocol.repack import size_of
@@ -47,7 +47,7 @@ from node.service.disk import Disk
 from node.service.read.reads import Reads
 from node.service.write.bad_refs import select
 from node.service.write.command import Command
-from node.service.write.lfs_pointers import OPTION, lacking_files
+from node.service.write.lfs_pointers import OPTION, Adopter, lacking_files, looks_like_a_move, refusal, warning
 from node.service.write.protection import Protector, Refusals
 from node.service.write.pusher import ClientPusher, Pusher
 from node.service.write.quotas import QuotaService
@@ -75,6 +75,9 @@ class PushRequest:
     stores: Oid | None = None
     access_version: int | Unset = UNSET
     """See ``Request.access_version``."""
+    by: Credential | None = None
+    """The client, whose rights decide which relatives may supply large files. It is ``None`` for the node's own pushes."""
+    say: Callable[[str], None] = lambda text: None
     source_bytes: int = 0
     """See ``ObjectStore.receive``."""
 
@@ -127,7 +130,9 @@ class Pushes:
         writes: Writes,
         access: Access,
         quotas: QuotaService,
+        files: Adopter,
     ) -> None:
+        self._files = files
         self._quotas = quotas
         self._access = access
         self.protector = Protector(env.config, registry, access)
@@ -176,7 +181,7 @@ class Pushes:
         if isinstance(name, Resolved) and name.outpost and self._storage.journal.levels.current.active >= ACCESS_VERSION_LEVEL:
             version = self._catalog.version  # there must be no await between the decision and this line
         request = PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores, version)
-        return await self.run(request, pusher, txn)
+        return await self.run(replace(request, by=by, say=say), pusher, txn)
 
     async def run(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
         """Runs a push whose ``pusher`` has been admitted once."""
@@ -290,16 +295,33 @@ class Pushes:
         for _ in range(MARKS_MAX):
             if push.unswept:
                 await self._complete(push, quarantine)
-            needs_files = push.has_files and OPTION not in push.request.options
-            if needs_files and (lacks := await lacking_files(self._registry, push.request.name, quarantine, push.revalidation)):
+            if (lacking := await self._lacking_files(push, quarantine)) and push.has_files:
+                lacks = refusal(lacking) + push.revalidation.lag_note
                 rejected = _rejected(push.txn, push.refusals | {update.ref: lacks for update in push.updates})
                 return rejected if push.updates else replace(rejected, reason=lacks)
             outcome = await self._submit(push, quarantine)
+            if lacking and outcome.kind in (OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN):
+                push.request.say(warning(lacking, push.request.name))
             if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE:
                 break
             push.unswept, push.txn = True, push.txn if push.forwarded else self._env.entropy.txn_id()
             push.watch = Stopwatch("judge", self._env.clock.now())
         return replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections)) if push.refusals else outcome
+
+    async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
+        """Returns the large files that the push points to, and that neither the repository nor a readable relative has (L4)."""
+        name, by = push.request.name, push.request.by
+        if OPTION in push.request.options or not (push.has_files or by):
+            return set()
+        adopt = partial(self._files.adopt, by=by) if by else None
+        try:
+            register = (await self._registry.get(name.key)).register
+            with_git = push.has_files or looks_like_a_move(register, push.updates, quarantine)
+            return await lacking_files(self._registry, name, quarantine, push.revalidation, adopt, with_git=with_git)
+        except NodeError:
+            if push.has_files:
+                raise
+            return set()  # only a warning is lost, and ``lfs/missing.py`` still reports the files
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
         """Adds the objects that the push needs but no ref reaches, because a sweep keeps only reachable objects (K3)."""

@@ -368,7 +368,7 @@ class FakeQuarantine:
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
         self._store.check("complete")
 
-    async def pointers(self) -> Mapping[Oid, Digest]:
+    async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
         """Returns the LFS pointers. A fake pack's whole content may be one pointer."""
         named = ((pack, file_named_by(inline.pack)) for pack, inline in self._pairs)
         return {Oid(pack.sha256[:40]): file for pack, file in named if file}

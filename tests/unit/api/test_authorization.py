@@ -91,6 +91,7 @@ TABLE = {
     ("POST", "/repos"): ANYBODY,
     ("GET", "/repos/{owner}/{repo}"): READERS,
     ("GET", "/repos/{owner}/{repo}/refs"): READERS,
+    ("GET", "/repos/{owner}/{repo}/missing-files"): READERS,
     ("GET", "/repos/{owner}/{repo}/history"): READERS,
     ("GET", "/repos/{owner}/{repo}/reflog"): READERS,
     ("POST", "/repos/{owner}/{repo}/restore-ref"): WRITERS,

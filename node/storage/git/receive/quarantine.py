@@ -246,12 +246,14 @@ class ReceivedObjects:
             return next(iter(self.inline), None)
         return Path(self._folder, "pack", self.packs[0].name) if self._folder else self._shared.stage.base(self.packs[0])
 
-    async def pointers(self) -> Mapping[Oid, Digest]:
+    async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
         shared, source = self._shared, self._source
         if source is None:
             return {}
         if isinstance(source, InlinePack) and (found := pointers.in_tiny(source.pack)) is not None:  # the work is bounded (G3)
             return found
+        if not with_git:
+            return {}
 
         def search(scratch: ScratchRepository) -> Mapping[Oid, Digest]:
             scratch.add_pack(source)

@@ -27,6 +27,7 @@ def test_the_document_lists_all_public_paths_and_no_internal_path() -> None:
     assert found == {
         ("GET", "/repos/{owner}/{repo}/search"),
         ("GET", "/repos/{owner}/{repo}/quota"),
+        ("GET", "/repos/{owner}/{repo}/missing-files"),
         ("GET", "/-/quotas/{owner}"),
         ("GET", "/health"),
         ("GET", "/-/ssh"),
