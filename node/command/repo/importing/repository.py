@@ -59,6 +59,8 @@ class Job:
     """This setting and the next two are applied last. ``None`` leaves a setting as it is."""
     public: bool | None = None
     archived: bool | None = None
+    only_related: bool = False
+    """Whether an update refuses a repository that has no commit in common with the source."""
     git_settings: Settings = ()
     """Settings for git and git-lfs when they read the source."""
     quiet: bool = False
@@ -126,6 +128,10 @@ class _Import:
         there = self._download(selection, here if live else {})
         if job.prune and live and not there:
             raise CommandError("the source has no refs, so --prune would delete everything; check the source")
+        if job.only_related and live and not self._is_related(there, here):
+            raise CommandError("it has no commit in common with the source; rename it, or update it without --all")
+        if job.public is False and self._created_version is None:
+            self._set({"public": False})  # before the source's private commits arrive
         if head is not None and head in there:
             self._local.run("symbolic-ref", "HEAD", head)  # git-lfs reads .lfsconfig there
         elif there:
@@ -186,6 +192,12 @@ class _Import:
             with suppress(CommandError):
                 cluster.fetch(self._folder.copy, unknown[:UNKNOWN_TIPS_MAX])
         return {recovered_ref(ref): oid for ref, oid in refs.items()}
+
+    def _is_related(self, there: Mapping[str, str], here: Mapping[str, str]) -> bool:
+        def roots(refs: Mapping[str, str]) -> set[str]:
+            return set(self._local.lines("rev-list", "--max-parents=0", "--stdin", given=self._local.present(refs.values())))
+
+        return not set(there.values()).isdisjoint(here.values()) or not roots(there).isdisjoint(roots(here))
 
     def _is_ancestor(self, old: str, new: str) -> bool:
         return self._local.succeeds("merge-base", "--is-ancestor", old, new)
