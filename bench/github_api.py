@@ -13,9 +13,9 @@ from pathlib import Path
 import psutil
 import urllib3
 
-from bench.gitea import gitea
 from node.command.client import request
 from node.command.local import processes
+from tests.support.cluster.gitea import gitea
 from tests.support.cluster.harness import git
 from tests.support.cluster.lab import lab, machine, peak_mib, tell
 from tests.support.github import file

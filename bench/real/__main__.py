@@ -17,12 +17,12 @@ from dataclasses import asdict
 from pathlib import Path
 from statistics import median
 
-from bench.gitea import gitea
 from bench.real import servers
 from bench.real.cases import PUSHES_EACH, Cases
 from bench.real.history import History
 from bench.real.meter import Cell
 from tests.support.cluster.backend import http_backend
+from tests.support.cluster.gitea import gitea
 from tests.support.cluster.lab import machine
 from tests.support.values.ssh import new_key
 

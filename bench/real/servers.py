@@ -10,11 +10,11 @@ from unittest.mock import patch
 
 import urllib3
 
-from bench.gitea import Gitea
 from node.command.client import request
 from node.command.local import processes
 from node.command.local.home import SSH_ABOVE
 from tests.support.cluster.backend import PASSWORD, Backend
+from tests.support.cluster.gitea import Gitea
 from tests.support.cluster.lab import Lab, lab
 from tests.support.cluster.stock_git import git
 from tests.support.waiting import wait

@@ -1,4 +1,4 @@
-"""Runs Gitea with SQLite and default settings, for comparisons. It refuses to run as root, so root starts it as ``nobody``."""
+"""Runs Gitea with SQLite, for comparisons and imports. It refuses to run as root, so root starts it as ``nobody``."""
 
 import os
 import shutil
@@ -22,6 +22,7 @@ BUILTIN_SSH_SERVER_USER = git
 SSH_LISTEN_HOST = 127.0.0.1
 SSH_PORT = {ssh_port}
 OFFLINE_MODE = true
+{more}
 [database]
 DB_TYPE = sqlite3
 [security]
@@ -42,10 +43,11 @@ class Gitea:
 
 
 @contextmanager
-def gitea(program: str) -> Iterator[Gitea]:
+def gitea(program: str, more: str = "") -> Iterator[Gitea]:
+    """``more`` continues the section ``[server]`` of the settings. All other settings have their defaults."""
     with tempfile.TemporaryDirectory() as folder:
         (port, ssh_port), ini = free_ports(2), Path(folder, "app.ini")
-        ini.write_text(INI.format(port=port, ssh_port=ssh_port))
+        ini.write_text(INI.format(port=port, ssh_port=ssh_port, more=more))
         user = "nobody" if os.getuid() == 0 else ""
         for path in (folder, ini) if user else ():
             shutil.chown(path, user)
