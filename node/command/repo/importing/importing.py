@@ -4,19 +4,34 @@ from typing import Annotated, Any
 
 import typer
 
-from node.command.options import NodeUrl, RepoName
+from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output
+from node.command.repo.importing.hosts.owner import import_all
 from node.command.repo.importing.report import listed
 from node.command.repo.importing.repository import Job, import_repository
 from node.command.repo.repositories import clone_url
 
+JOBS = 4
+
 
 def import_(
     url: NodeUrl,
-    source: Annotated[str, typer.Argument(help="URL or folder, as for git clone.", metavar="URL")],
-    name: RepoName,
+    source: Annotated[str, typer.Argument(help="URL or folder, as for git clone. With --all, an owner's URL.", metavar="URL")],
+    name: Annotated[
+        str | None, typer.Argument(help="owner/name. With --all, only an owner, which is optional.", metavar="OWNER/REPO")
+    ],
     output: Output,
     *,
+    all_: Annotated[
+        bool,
+        typer.Option(
+            "--all",
+            help="Import every repository of an owner on GitHub, Gitea or GitLab. Set GITQUORUM_SOURCE_TOKEN for private ones.",
+        ),
+    ] = False,
+    jobs: Annotated[
+        int | None, typer.Option(min=1, max=16, help=f"With --all: how many imports run at once. Default: {JOBS}.")
+    ] = None,
     update: Annotated[
         bool, typer.Option("--update", help="Bring an imported repository up to date. A ref that has diverged stays.")
     ] = False,
@@ -35,7 +50,13 @@ def import_(
     """
     if prune and not update:
         raise CommandError("--prune needs --update", Exit.USAGE)
+    if not all_ and (name is None or jobs is not None):
+        problem = "--jobs needs --all" if name else "name the new repository as OWNER/REPO, or add --all for an owner's URL"
+        raise CommandError(problem, Exit.USAGE)
+    name = name or ""
     job = Job(source, name, update=update, prune=prune, skip_invalid_refs=skip_invalid_refs, missing_files=missing_files)
+    if all_:
+        return import_all(url, job, output, jobs=jobs or JOBS)
     report = import_repository(url, job, output)
     advice = [f"clone it with: git clone {clone_url(url, name)}"] if report.created else []
     output.result(result := report.as_json(), "\n".join([report.summary(), *listed(report.left_out), *advice]))

@@ -1,0 +1,135 @@
+"""Lists the repositories of a user, an organization or a group on GitHub, Gitea (or Forgejo) and GitLab.
+
+A URL does not show which product runs there, or which part of its path is a prefix. Each possible API is therefore tried until
+one of them lists repositories. Clone URLs are built from the user's URL, because a server may advertise any other host.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from urllib.parse import quote, unquote, urlsplit
+
+import msgspec
+
+from node.command.output import CommandError, Exit, Output
+from node.command.remote.urls import node_url
+from node.command.repo.importing.hosts.api import TOKEN_VARIABLE, Response, SourceApi
+
+GITHUB, GITEA, GITLAB = "GitHub", "Gitea", "GitLab"
+SEGMENTS_MAX = 24
+"""GitLab allows 20 levels of subgroups."""
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """One interpretation of the user's URL."""
+
+    product: str
+    web: str
+    api: str
+    owner: str
+    """A subgroup of GitLab contains slashes."""
+
+    @property
+    def lists(self) -> tuple[str, str]:
+        """The URLs that list an organization's and a user's repositories. The oldest come first, so that pages do not shift."""
+        owner = quote(self.owner, safe="")
+        if self.product == GITLAB:
+            query = "per_page=100&order_by=id&sort=asc"
+            group = f"{self.api}/groups/{owner}/projects?{query}&include_subgroups=true&with_shared=false"
+            return group, f"{self.api}/users/{owner}/projects?{query}"
+        query = "limit=50" if self.product == GITEA else "per_page=100&sort=created&direction=asc"
+        return f"{self.api}/orgs/{owner}/repos?{query}", f"{self.api}/users/{owner}/repos?{query}"
+
+    def clone_url(self, repository: "Listed") -> str:
+        return f"{self.web}/{quote(repository.path)}.git"
+
+
+class Listed(msgspec.Struct, frozen=True):
+    """A repository in the list of any of the three APIs."""
+
+    full_name: str = ""
+    path_with_namespace: str = ""
+    description: str | None = None
+    archived: bool = False
+    private: bool | None = None
+    visibility: str | None = None
+    repository_access_level: str | None = None
+    """It is ``disabled`` for a GitLab project that has no repository."""
+
+    def __post_init__(self) -> None:
+        if "/" not in self.path:
+            raise ValueError("a repository's name lacks its owner")
+
+    @property
+    def path(self) -> str:
+        return self.path_with_namespace or self.full_name
+
+    @property
+    def may_be_public(self) -> bool:
+        """Even a repository that is listed as public may require a sign-in, because of its owner's or the server's settings."""
+        return not self.private and self.visibility in (None, "public")
+
+
+def hosts_for(source: str) -> list[Host]:
+    """Returns the APIs that may serve this owner's URL. Errors do not quote ``source``, which may contain a token."""
+    usage = CommandError("--all takes the web address of an owner, such as https://github.com/acme", Exit.USAGE)
+    try:
+        parts = urlsplit(node_url(source))
+    except CommandError:
+        raise usage from None
+    if "@" in source:
+        raise CommandError(f"{usage}, without a user name; put the token into {TOKEN_VARIABLE}", Exit.USAGE)
+    origin, path = f"{parts.scheme}://{parts.netloc}", [each for each in parts.path.split("/") if each]
+    if not 0 < len(path) <= SEGMENTS_MAX or source.startswith(("/", ".")):
+        raise usage
+    if (domain := parts.netloc.removeprefix("www.")) == "github.com" or domain.endswith(".ghe.com"):
+        if len(path) > 1 and path[0] != "orgs":
+            raise usage
+        return [Host(GITHUB, f"https://{domain}", f"https://api.{domain}", unquote(path[len(path) > 1]))]
+    hosts = []
+    for length in range(len(path)):
+        web, owner = "/".join([origin, *path[:length]]), unquote("/".join(path[length:]))
+        if "/" not in owner:
+            hosts += [Host(GITEA, web, f"{web}/api/v1", owner), Host(GITHUB, web, f"{web}/api/v3", owner)]
+        hosts.append(Host(GITLAB, web, f"{web}/api/v4", owner.removeprefix("groups/")))
+    return hosts
+
+
+def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[Listed]]:
+    """Returns the host that knows the owner, and all of the owner's repositories that the token can see."""
+    failures = []
+    for host in hosts:
+        organization, user = host.lists
+        # Only 404 leads to the user's list. After a refusal, GitHub would list just the organization's public repositories.
+        if is_user := (first := api.get(organization)).status == 404:
+            first = api.get(user)
+        if first.status != 200 or not first.body.lstrip().startswith(b"["):
+            failures.append(first)
+            continue
+        found = list(_listed(api, first))
+        if is_user and host.product == GITHUB and api.token:
+            found += _private_on_github(api, host, output)
+        own = {each.path: each for each in found if each.path.lower().startswith(f"{host.owner.lower()}/")}
+        return host, [own[path] for path in sorted(own)]
+    if refusal := next((each for each in failures if each.status in (401, 403)), None):
+        advice = f"check the token in {TOKEN_VARIABLE}" if api.token else f"put a token into {TOKEN_VARIABLE}"
+        raise CommandError(f"{refusal.url.partition('?')[0]} answers {refusal.reason}; {advice}")
+    problem = f"no GitHub, Gitea or GitLab at {hosts[0].web} lists the owner {hosts[0].owner}: {failures[0].reason}"
+    raise CommandError(f"{problem}; check the URL. A private owner requires a token in {TOKEN_VARIABLE}", Exit.NOT_FOUND)
+
+
+def _private_on_github(api: SourceApi, host: Host, output: Output) -> Iterator[Listed]:
+    """GitHub's list for a user has only public repositories. The private ones are in the list for the token's account."""
+    query = "per_page=100&sort=created&direction=asc&visibility=private&affiliation=owner,collaborator"
+    if (first := api.get(f"{host.api}/user/repos?{query}")).status == 403:  # the token of an app has no account
+        output.warning(f"only public repositories are imported, because the list of private ones answers {first.reason}")
+    else:
+        yield from _listed(api, first)
+
+
+def _listed(api: SourceApi, first: Response) -> Iterator[Listed]:
+    for page in api.pages(first):
+        try:
+            yield from msgspec.json.decode(page.body, type=list[Listed])
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise CommandError(f"{page.url} is not a list of repositories: {error}; nothing was imported") from error

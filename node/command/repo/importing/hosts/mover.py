@@ -1,0 +1,124 @@
+"""Imports one listed repository with its settings, and later compares it with its source.
+
+A repository becomes public only if an anonymous client can clone its source. An update never makes an existing repository
+public, because the repository may contain commits that the source lacks, or an admin may have made it private.
+"""
+
+import threading
+from dataclasses import replace
+
+from node.command.client import get, refuse
+from node.command.output import CommandError, Exit, Output
+from node.command.repo.importing.hosts.api import SourceApi
+from node.command.repo.importing.hosts.plan import Move
+from node.command.repo.importing.pieces import refs_of
+from node.command.repo.importing.repository import Job, import_repository
+from node.command.repo.importing.selection import select
+from node.command.repo.importing.source import Remote
+from node.command.repo.repositories import counted, path_of, repository_name
+from node.protocol.levels import LOWEST
+from node.protocol.model.outpost_refs import recovered_ref
+
+ABOUT_LENGTH_MAX = 160
+SHOWN_MAX = 3
+
+
+class Mover:
+    """Its methods run in several threads, each with a different move."""
+
+    def __init__(
+        self, url: str, wanted: Job, api: SourceApi, output: Output, stopping: threading.Event, *, with_settings: bool
+    ) -> None:
+        self._url, self._wanted, self._api = url, wanted, api
+        self._output, self._stopping, self._with_settings = output, stopping, with_settings
+
+    def run(self, move: Move) -> None:
+        found = get(self._url, path_of(repository_name(move.name)))
+        if not found.ok and found.status not in (404, 410):
+            raise refuse(found, "nothing was imported")
+        if found.ok and (present := found.body["repo_id"]).lower() != move.name.lower():
+            move.refuse(f"it is a former name of {present}")
+            return
+        job, was_public = replace(self._wanted, source=move.source, name=move.name), False
+        if self._with_settings:
+            was_public = found.ok and self._is_public(move)
+            public = self._visibility(move, exists=found.ok, was_public=was_public)
+            job = replace(job, about=_about(move), public=public, archived=move.listed.archived)
+        move.report = report = import_repository(self._url, job, _Named(self._output, move.name, self._stopping))
+        changed = report.written or report.deleted or report.uploaded or not found.ok
+        move.result = "unchanged" if not changed else "imported" if report.created else "updated"
+        move.notes += [*(f"left out: {line}" for line in report.left_out), *report.warnings]
+        if was_public and job.public is False:
+            move.notes.append("it is now private, because its source requires a sign-in")
+        if self._with_settings and job.public is None and not was_public:
+            move.notes.append(f"it stays private; to make it public like its source: gitquorum repo edit {move.name} --public")
+        if report.problem:
+            move.result, move.problem, move.code = "differs", report.problem, Exit.FAILED
+
+    def _is_public(self, move: Move) -> bool:
+        if not (roles := get(self._url, f"{path_of(repository_name(move.name))}/access")).ok:
+            raise refuse(roles, "it exists already, and its settings cannot be read")
+        return any(role["who"] == "everybody" for role in roles.body["access"])
+
+    def _visibility(self, move: Move, *, exists: bool, was_public: bool) -> bool | None:
+        """Returns whether the repository must be public, or ``None`` to leave its visibility as it is."""
+        if move.listed.may_be_public and self._api.allows_anonymous_clone(move.source):
+            return None if exists and self._wanted.update else True
+        if was_public and not self._wanted.update:
+            raise CommandError("it exists already and is public, unlike its source; --update would make it private")
+        return False
+
+    def compare(self, move: Move) -> None:
+        """Reads the refs of both sides again. The import has already checked which large files the cluster has."""
+        assert move.report is not None
+        if not (found := get(self._url, path_of(repository_name(move.name)))).ok:
+            raise refuse(found, "it cannot be compared")
+        listing = Remote(move.source, self._wanted.git_settings, quiet=True).listing()
+        selected = select(
+            listing, found.body.get("limits", {}).get("level", LOWEST), skip_invalid=self._wanted.skip_invalid_refs
+        )
+        there, here = {str(recovered_ref(ref)): oid for ref, oid in selected.refs.items()}, refs_of(self._url, move.name)
+        differing = sorted(ref for ref, oid in there.items() if here.get(ref) != oid)
+        only_here, files, missing = sorted(here.keys() - there.keys()), move.report.large_files, move.report.missing_files
+        move.comparison = {
+            "refs": {
+                "source": len(there),
+                "equal": len(there) - len(differing),
+                "differing": differing,
+                "only_here": only_here,
+            },
+            "large_files": {"source": files, "equal": files - len(missing), "missing": missing},
+        }
+        if only_here:
+            move.notes.append(f"the source lacks {_some(only_here)}")
+        if differing and not move.problem:
+            move.result, move.code = "differs", Exit.FAILED
+            move.problem = f"{_some(differing)} changed during the import; run the command with --update"
+
+
+def _about(move: Move) -> str | None:
+    about = " ".join((move.listed.description or "").split())
+    if len(about) > ABOUT_LENGTH_MAX:
+        move.notes.append(f"the description is cut to {ABOUT_LENGTH_MAX} characters")
+        return f"{about[: ABOUT_LENGTH_MAX - 1]}…"
+    return about or None
+
+
+def _some(refs: list[str]) -> str:
+    return f"{counted(len(refs), 'ref')} ({', '.join(refs[:SHOWN_MAX])}{', …' * (len(refs) > SHOWN_MAX)})"
+
+
+class _Named(Output):
+    """Begins each line with the repository's name. After Ctrl-C, it interrupts the import at its next progress line."""
+
+    def __init__(self, output: Output, name: str, stopping: threading.Event) -> None:
+        super().__init__()
+        self._output, self._prefix, self._stopping = output, f"{name}: ", stopping
+
+    def progress(self, line: str) -> None:
+        if self._stopping.is_set():
+            raise KeyboardInterrupt
+        self._output.progress(self._prefix + line.removeprefix(self._prefix))
+
+    def warning(self, line: str) -> None:
+        self._output.warning(self._prefix + line.removeprefix(self._prefix))

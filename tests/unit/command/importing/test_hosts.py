@@ -1,0 +1,202 @@
+"""The APIs of GitHub, Gitea and GitLab, as ``repo import --all`` reads them from mocks on loopback."""
+
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.command.local.git_credentials import environment
+from node.command.output import CommandError, Exit
+from node.command.repo.importing.hosts.api import TRIES, SourceApi
+from node.command.repo.importing.hosts.credentials import git_settings
+from node.command.repo.importing.hosts.listing import GITEA, GITHUB, GITLAB, Host, Listed, find, hosts_for
+from node.command.repo.importing.hosts.plan import plan
+from tests.support.cluster.harness import git
+from tests.support.fakes.canned_server import Server, answering
+from tests.support.fakes.command_cluster import Recorder
+
+GITHUB_QUERY = "per_page=100&sort=created&direction=asc"
+GITLAB_QUERY = "per_page=100&order_by=id&sort=asc"
+GITEA_LIST = "GET /api/v1/orgs/acme/repos?limit=50"
+NOON = {"Date": "Thu, 01 Jan 2026 12:00:00 GMT"}
+NOON_S = 1_767_268_800
+
+
+class Waits(threading.Event):
+    """Records each wait instead of sleeping."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.seconds: list[float | None] = []
+
+    def wait(self, timeout: float | None = None) -> bool:
+        self.seconds.append(timeout)
+        return self.is_set()
+
+
+@pytest.fixture
+def host() -> Iterator[Server]:
+    with answering(Server(otherwise=lambda _: (404, {"message": "Not Found"}, {}))) as server:
+        yield server
+
+
+def named(*paths: str, field: str = "full_name") -> list[dict[str, Any]]:
+    return [{field: path, "description": None} for path in paths]
+
+
+def listed(url: str, token: str = "secret") -> tuple[str, list[str]]:
+    found, repositories = find(SourceApi(token, Recorder(), Waits()), hosts_for(url), Recorder())
+    return found.product, [found.clone_url(each).removeprefix(found.web) for each in repositories]
+
+
+def test_a_github_organization_is_listed_page_by_page(host: Server) -> None:
+    link = f'<{host.url}/api/v3/organizations/7/repos?page=2>; rel="next", <{host.url}/x?page=2>; rel="last"'
+    host.answer(f"GET /api/v3/orgs/acme/repos?{GITHUB_QUERY}", 200, named("Acme/b", "Acme/a"), Link=link)
+    host.answer("GET /api/v3/orgs/acme/repos?page=2", 200, named("Acme/a", "Acme/c"), Link='</x?page=1>; rel="prev"')
+    assert listed(f"{host.url}/acme/") == (GITHUB, ["/Acme/a.git", "/Acme/b.git", "/Acme/c.git"])
+    assert {each.headers["Authorization"] for each in host.asked} == {"Bearer secret"}
+
+
+def test_private_repositories_of_a_github_user_come_from_the_list_of_the_tokens_account(host: Server) -> None:
+    host.answer(f"GET /api/v3/users/ada/repos?{GITHUB_QUERY}", 200, named("ada/open"))
+    private = f"GET /api/v3/user/repos?{GITHUB_QUERY}&visibility=private&affiliation=owner,collaborator"
+    host.answer(private, 200, named("ada/closed", "adam/shared"))
+    assert listed(f"{host.url}/ada") == (GITHUB, ["/ada/closed.git", "/ada/open.git"])
+    assert listed(f"{host.url}/ada", token="") == (GITHUB, ["/ada/open.git"])
+
+
+def test_a_refused_organization_is_an_error_even_if_its_public_repositories_can_be_listed(host: Server) -> None:
+    host.answer(f"GET /api/v3/orgs/acme/repos?{GITHUB_QUERY}", 403, {"message": "protected by SAML"})
+    host.answer(f"GET /api/v3/users/acme/repos?{GITHUB_QUERY}", 200, named("acme/open"))
+    with pytest.raises(CommandError, match=r"403 \(protected by SAML\); check the token"):
+        listed(f"{host.url}/acme")
+
+
+def test_gitea_below_a_path_is_listed_past_an_empty_page(host: Server) -> None:
+    host.answer("GET /git/api/v1/users/ada/repos?limit=50", 200, [], Link='</ignored?limit=50&page=2>; rel="next"')
+    host.answer("GET /git/api/v1/users/ada/repos?limit=50&page=2", 200, named("ada/web"))
+    assert listed(f"{host.url}/git/ada") == (GITEA, ["/ada/web.git"])
+
+
+@pytest.mark.parametrize(
+    ("path", "asked", "project"),
+    [
+        (
+            "acme/tools",
+            f"groups/acme%2Ftools/projects?{GITLAB_QUERY}&include_subgroups=true&with_shared=false",
+            "acme/tools/a/b",
+        ),
+        ("groups/acme", f"groups/acme/projects?{GITLAB_QUERY}&include_subgroups=true&with_shared=false", "acme/web"),
+        ("ada", f"users/ada/projects?{GITLAB_QUERY}", "ada/web"),
+    ],
+)
+def test_gitlab_lists_groups_subgroups_and_users(host: Server, path: str, asked: str, project: str) -> None:
+    host.answer(f"GET /api/v4/{asked}", 200, named(project, field="path_with_namespace"))
+    assert listed(f"{host.url}/{path}") == (GITLAB, [f"/{project}.git"])
+
+
+def test_links_and_redirects_do_not_take_the_token_to_another_server(host: Server) -> None:
+    with answering(Server(otherwise=lambda _: (200, [], {}))) as other:
+        host.answer(GITEA_LIST, 200, named("acme/a"), Link=f'<{other.url}/repos?page=2>; rel="next"')
+        host.answer("GET /api/v1/orgs/acme/repos?page=2", 302, {}, Location=f"{other.url}/repos")
+        with pytest.raises(CommandError, match=r"a redirect to .*nothing was imported"):
+            listed(f"{host.url}/acme")
+        assert other.asked == []
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "headers", "said"),
+    [
+        (200, [{"name": "web"}], {}, "not a list of repositories"),
+        (200, b'[{"full_name": "acme/a"', {}, "not a list of repositories"),
+        (200, [], {"Link": '</?limit=50>; rel="next"'}, "has not ended"),
+        (200, b"<html>Sign in</html>", {}, "no GitHub, Gitea or GitLab at .* lists the owner acme"),
+        (401, {"message": "bad token"}, {}, "bad token.*GITQUORUM_SOURCE_TOKEN"),
+    ],
+)
+def test_an_unusable_list_is_an_error(host: Server, status: int, body: Any, headers: dict[str, str], said: str) -> None:
+    host.answer(GITEA_LIST, status, body, **headers)
+    with pytest.raises(CommandError, match=said):
+        listed(f"{host.url}/acme")
+
+
+@pytest.mark.parametrize(
+    ("status", "message", "headers", "seconds"),
+    [
+        (403, "", {"x-ratelimit-remaining": "0", "x-ratelimit-reset": str(NOON_S + 900), **NOON}, [901, 901]),
+        (403, "You have exceeded a secondary rate limit", {"retry-after": "30"}, [30, 30]),
+        (403, "You have exceeded a secondary rate limit", {"x-ratelimit-remaining": "7"}, [60, 120]),
+        (429, "", {"RateLimit-Remaining": "0", "RateLimit-Reset": str(NOON_S + 20), **NOON}, [21, 21]),
+        (429, "", {"Retry-After": "Thu, 01 Jan 2026 12:00:09 GMT", **NOON}, [10, 10]),
+        (429, "", {}, [60, 120]),
+        (502, "", {}, [1, 2]),
+    ],
+)
+def test_a_request_is_repeated_after_the_time_that_the_server_demands(
+    host: Server, monkeypatch: pytest.MonkeyPatch, status: int, message: str, headers: dict[str, str], seconds: list[int]
+) -> None:
+    monkeypatch.setattr("http.server.BaseHTTPRequestHandler.date_time_string", lambda _: NOON["Date"])
+    host.otherwise = lambda _: (status, {"message": message}, headers) if len(host.asked) < 3 else (200, [], {})
+    assert SourceApi("", Recorder(), waits := Waits()).get(host.url).status == 200
+    assert waits.seconds == seconds
+
+
+@pytest.mark.parametrize(("after", "requests"), [("1", TRIES), ("86400", 1)])
+def test_a_rate_limit_that_does_not_end_soon_is_an_error(host: Server, after: str, requests: int) -> None:
+    host.answer("GET /", 429, {}, **{"Retry-After": after})
+    with pytest.raises(CommandError, match="try again later") as raised:
+        SourceApi("", Recorder(), Waits()).get(host.url)
+    assert (raised.value.code, len(host.asked)) == (Exit.UNAVAILABLE, requests)
+
+
+@pytest.mark.parametrize(
+    ("status", "kind", "allowed"),
+    [(200, "application/x-git-upload-pack-advertisement", True), (200, "text/html", False), (401, "text/plain", False)],
+)
+def test_only_gits_answer_to_a_request_without_the_token_proves_anonymous_access(
+    host: Server, status: int, kind: str, *, allowed: bool
+) -> None:
+    host.answer("GET /acme/a.git/info/refs?service=git-upload-pack", status, b"", **{"Content-Type": kind})
+    assert SourceApi("secret", Recorder(), Waits()).allows_anonymous_clone(f"{host.url}/acme/a.git") is allowed
+    assert "Authorization" not in host.asked[0].headers
+
+
+@pytest.mark.parametrize(
+    "url", ["https://github.com/acme", "github.com/acme/", "https://www.github.com/orgs/acme/repositories"]
+)
+def test_githubs_own_api_has_another_host_name(url: str) -> None:
+    assert hosts_for(url) == [Host(GITHUB, "https://github.com", "https://api.github.com", "acme")]
+
+
+@pytest.mark.parametrize(
+    "url", ["https://github.com", "https://github.com/acme/web", "git@github.com:acme", "https://x:secret@h/acme", "./acme", ""]
+)
+def test_a_url_that_names_no_owner_is_refused_without_being_repeated(url: str) -> None:
+    with pytest.raises(CommandError, match="web address of an owner") as raised:
+        hosts_for(url)
+    assert (raised.value.code, "secret" in str(raised.value)) == (Exit.USAGE, False)
+
+
+def test_invalid_and_colliding_names_are_refused_and_subgroups_are_flattened() -> None:
+    paths = ["acme/tools/lint", "acme/a/b", "acme/A-b", "acme/-x", f"acme/{'x' * 65}", "acme/yarn.lock"]
+    projects = [*(Listed(path) for path in paths), Listed("acme/issues", repository_access_level="disabled")]
+    moves = plan(Host(GITLAB, "https://h", "https://h/api/v4", "acme"), projects, "team")
+    assert [move.result for move in moves] == ["waiting", *["refused"] * 5, "skipped"]
+    assert moves[0].name == "team/tools-lint"
+    assert moves[1].problem == (
+        "acme/A-b would get the same name; choose another name with: gitquorum repo import https://h/acme/a/b.git team/NAME"
+    )
+
+
+def test_git_receives_the_token_only_for_the_sources_origin(tmp_path: Path) -> None:
+    settings = environment(git_settings(Host(GITEA, "https://127.0.0.1:1/git", "", "acme")), {})
+
+    def password_for(url: str) -> str:
+        asked, token = f"url={url}\n".encode(), "\ufeffs$c\\nr%s\r\n"
+        ran = git("credential", "fill", cwd=tmp_path, ok=False, stdin=asked, GITQUORUM_SOURCE_TOKEN=token, **settings)
+        return ran.out.partition("password=")[2]
+
+    assert password_for("https://127.0.0.1:1/git/acme/a.git") == "s$c\\nr%s\n"
+    assert password_for("https://127.0.0.1:2/git/acme/a.git") == password_for("http://127.0.0.1:1/git/acme/a.git") == ""
