@@ -39,6 +39,9 @@ class LocalRepository:
             return False
         return True
 
+    def packed_bytes(self) -> int:
+        return sum(path.stat().st_size for path in self.path.glob("objects/pack/*.pack"))
+
     def refs(self) -> dict[str, str]:
         lines = (line.partition(" ") for line in self.lines("for-each-ref", "--format=%(refname) %(objectname)"))
         return {ref: oid for ref, _, oid in lines}

@@ -62,6 +62,11 @@ class Sender:
         finally:
             scratch.unlink(missing_ok=True)
 
+    def mark(self) -> None:
+        """Marks the repository as incomplete before anything else is sent. The ref points to the empty tree."""
+        if not any(ref.startswith(self._prefix) for ref in self.refs):
+            self.write(self._temporary([self._local.run("mktree")]), None)
+
     def delete(self, refs: Iterable[str]) -> None:
         self._push(dict.fromkeys(refs, ZERO), None)
 

@@ -7,14 +7,16 @@
 5. The refs are written (``plan.py``), in pieces if necessary (``pieces.py``). Branches come last.
 6. The refs and large files in the cluster are read again, and compared with the source's.
 
+Unless the import is quick, the repository is marked as incomplete until step 5 ends, so that no client clones it empty.
 A new repository is deleted if the import is refused. After an interruption it keeps what has arrived, and the next run
 continues (``resumption.py``). A repository that existed before the run is never deleted.
 """
 
 import os
 import shutil
+import threading
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -41,6 +43,8 @@ from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 from node.protocol.model.names import CONFLICTS_PREFIX
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
 
+QUICK_S, QUICK_BYTES = 5.0, 16 * 1024**2
+"""An import that is read within this time, is no larger than this and has no large files, is a single push without a mark."""
 UNKNOWN_TIPS_MAX = 200
 """How many refs that only the cluster knows are fetched, so that their history is not sent again."""
 
@@ -71,6 +75,13 @@ class _FilesMissing(CommandError):
     """The source did not send some large files. A rerun needs only those."""
 
 
+class _Silent(Output):
+    """Keeps a background thread from writing into git's progress line."""
+
+    def progress(self, line: str) -> None:
+        pass
+
+
 def import_repository(url: str, job: Job, output: Output) -> Report:
     """Raises ``CommandError`` and ``NodeSilent``. Refs that have diverged are not an error, but a ``Report.problem``."""
     location = os.path.abspath(job.source) if os.path.exists(job.source) else job.source
@@ -86,7 +97,9 @@ class _Import:
         self._local = LocalRepository(folder.copy)
         self._created_version: int | None = None
         """The version at which this run created the repository."""
-        self._uploads = 0
+        self._changes = 0
+        """The number of marks and uploads that this run has committed."""
+        self._limits: Mapping[str, int] = {}
         self._sender: Sender | None = None
 
     def run(self) -> Report:
@@ -100,7 +113,8 @@ class _Import:
             raise refuse(found, self._name)
         if (present := found.body.get("repo_id", self._name)).lower() != self._repository.key:
             raise CommandError(f"{self._name} was renamed to {present}; use that name", Exit.NOT_FOUND)
-        selection = select(listing, found.body.get("limits", {}).get("level", LOWEST), skip_invalid=self._job.skip_invalid_refs)
+        self._limits = found.body.get("limits", {})
+        selection = select(listing, self._limits.get("level", LOWEST), skip_invalid=self._job.skip_invalid_refs)
         here = {} if self._created_version is not None else self._existing_refs(selection, head)
         self._folder.keep = was_kept
         with self._cleaning_up():
@@ -125,23 +139,26 @@ class _Import:
     def _transfer(self, selection: Selection, head: str | None, here: Mapping[str, str]) -> Report:
         job, left_out = self._job, selection.left_out
         live = bool(here) and not is_half("import", here)
-        there = self._download(selection, here if live else {})
-        if job.prune and live and not there:
-            raise CommandError("the source has no refs, so --prune would delete everything; check the source")
-        if job.only_related and live and not self._is_related(there, here):
-            raise CommandError("it has no commit in common with the source; rename it, or update it without --all")
-        if job.public is False and self._created_version is None:
-            self._set({"public": False})  # before the source's private commits arrive
-        if head is not None and head in there:
-            self._local.run("symbolic-ref", "HEAD", head)  # git-lfs reads .lfsconfig there
-        elif there:
-            head = None
-            left_out.append("HEAD: it names no imported branch, so the node chooses the default branch")
+        with nullcontext() if live else self._marked_if_slow():
+            there = self._download(selection, here if live else {})
+            if job.prune and live and not there:
+                raise CommandError("the source has no refs, so --prune would delete everything; check the source")
+            if job.only_related and live and not self._is_related(there, here):
+                raise CommandError("it has no commit in common with the source; rename it, or update it without --all")
+            if job.public is False and self._created_version is None:
+                self._set({"public": False})  # before the source's private commits arrive
+            if head is not None and head in there:
+                self._local.run("symbolic-ref", "HEAD", head)  # git-lfs reads .lfsconfig there
+            elif there:
+                head = None
+                left_out.append("HEAD: it names no imported branch, so the node chooses the default branch")
+            pointers, redirects = pointers_in(self._local, there.values()), redirects_in(self._local, there, head)
+            absent = absent_from(self._url, self._name, pointers)
+            files, reason = self._collect(absent, [each.url for each in redirects])
+        if not live and (files or self._local.packed_bytes() > QUICK_BYTES):
+            self._mark()
         self._sender = sender = Sender(self._url, self._name, self._folder.copy, self._output, purpose="import", live=live)
         steps = plan(there, sender.refs, prune=job.prune, is_imported=selection.accepts, is_ancestor=self._is_ancestor)
-        pointers, redirects = pointers_in(self._local, there.values()), redirects_in(self._local, there, head)
-        absent = absent_from(self._url, self._name, pointers)
-        files, reason = self._collect(absent, [each.url for each in redirects], sender.limits)
         sender.missing_files = len(files) < len(absent)
         moves_head = head is not None and get(self._url, self._path).body.get("head", head) != head
         with self._unarchived(needed=bool(steps or files or moves_head)):
@@ -174,6 +191,25 @@ class _Import:
             problem=divergence(self._name, differing) if differing else problem,
         )
 
+    @contextmanager
+    def _marked_if_slow(self) -> Iterator[None]:
+        (timer := threading.Timer(QUICK_S, self._mark)).start()
+        try:
+            yield
+        finally:
+            timer.cancel()
+            timer.join()
+
+    def _mark(self) -> None:
+        """If the mark is refused, for example by the operator's hook, the repository just stays empty until the refs arrive."""
+        empty = LocalRepository(self._folder.path / "mark.git")
+        with suppress(CommandError, NodeSilent):
+            empty.run("init", "--quiet", "--bare", "--template=")
+            sender = Sender(self._url, self._name, empty.path, _Silent(), purpose="import")
+            sender.mark()
+            self._changes += sender.changes
+        shutil.rmtree(empty.path, ignore_errors=True)
+
     def _download(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
         """Returns the source's refs by their names in the cluster. What the cluster has, ``here``, is read from the cluster,
         which is usually closer. If the cluster does not send it, the import only transfers more."""
@@ -202,13 +238,13 @@ class _Import:
     def _is_ancestor(self, old: str, new: str) -> bool:
         return self._local.succeeds("merge-base", "--is-ancestor", old, new)
 
-    def _collect(self, wanted: Sequence[Pointer], servers: list[str], limits: Mapping[str, int]) -> tuple[dict[str, Path], str]:
+    def _collect(self, wanted: Sequence[Pointer], servers: list[str]) -> tuple[dict[str, Path], str]:
         """Returns the large files that can be uploaded, and the reason why others cannot."""
         if wanted:
             self._output.progress(f"reading {counted(len(wanted), 'large file')}")
         files, reason = collect(self._source, self._folder, wanted, servers)
         for sha256, path in files.items():
-            if (size := path.stat().st_size) > (limit := limits.get("lfs_file_bytes_max", size)):
+            if (size := path.stat().st_size) > (limit := self._limits.get("lfs_file_bytes_max", size)):
                 raise CommandError(
                     f"large file {sha256} has {size:,} bytes, and the limit is {limit:,}; raise lfs_file_bytes_max on the nodes"
                 )
@@ -224,7 +260,7 @@ class _Import:
 
     def _count_upload(self, version: int) -> None:
         if self._created_version is not None:
-            self._uploads += version == self._created_version + self._uploads + 1  # a larger step is another client's write
+            self._changes += version == self._created_version + self._changes + 1  # a larger step is another client's write
 
     def _write(self, sender: Sender, steps: Plan, head: str | None, *, moves_head: bool) -> str:
         """Returns why the default branch could not follow the source's, or an empty string."""
@@ -291,7 +327,7 @@ class _Import:
 
     def _remove(self, *, interrupted: bool) -> bool:
         """Deletes the repository if this run created it, unless another client has written to it or a rerun can continue."""
-        written = self._uploads + (self._sender.changes if self._sender else 0)
+        written = self._changes + (self._sender.changes if self._sender else 0)
         if self._created_version is None or (interrupted and written):
             return False
         try:

@@ -53,22 +53,24 @@ class Splitter:
         self._bytes_max = pack_bytes_max
         self._piece_bytes = min(pack_bytes_max * 3 // 4, PIECE_BYTES_MAX)
         self._scratch = scratch
+        self._lacking: list[_Commit] = []
+        """The commits that ``whole`` has listed. ``pieces`` takes them over, because the walk is slow in a long history."""
 
     def whole(self, tips: set[str]) -> Path | None:
         """Returns one pack with all that the destination lacks of ``tips``, or ``None`` if that pack would be too large."""
-        if (
-            not self._held
-            and sum(path.stat().st_size for path in self._local.path.glob("objects/pack/*.pack")) > self._bytes_max
-        ):
-            return None
+        if self._local.packed_bytes() > self._bytes_max:  # an estimate is cheaper than writing a pack that is too large
+            self._lacking = self._commits(tips)
+            if sum(commit.size_bytes for commit in self._lacking) > self._bytes_max:
+                return None
         return self._pack(tips)
 
     def pieces(self, tips: set[str]) -> Iterator[Piece]:
-        """Yields the pieces in order. The caller must store each one before it takes the next.
+        """Yields the pieces in order, after ``whole`` has failed for the same tips.
 
-        The last piece has no tips: it holds the remaining tags, and is sent with the refs themselves.
+        The caller must store each piece before it takes the next. The last piece has no tips: it holds the remaining tags, and
+        is sent with the refs themselves.
         """
-        commits = self._commits(tips)
+        commits = self._lacking or self._commits(tips)
         self.total_bytes = sum(commit.size_bytes for commit in commits)
         for group in self._groups((commit, commit.size_bytes) for commit in commits):
             yield from self._of_commits(group)

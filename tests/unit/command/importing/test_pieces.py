@@ -46,6 +46,7 @@ def test_a_long_history_a_large_commit_and_a_tag_of_a_large_tree_arrive_whole(no
     path = history(node, "whole", [9000], [9000], [9000] * 4, [9000] * 3)
     node.git("tag", "-a", "-m", "a tree", "tree", "HEAD^{tree}", cwd=path)
     node.git("reset", "--hard", "HEAD~1", cwd=path)
+    node.git("repack", "-a", "-d", cwd=path)
     node.create("team/whole")
     refs = send(node, path, "team/whole")
     node.git("clone", "--mirror", node.url("team/whole"), "whole.git")

@@ -11,11 +11,13 @@ from node.command.repo.importing.importing import import_
 from node.command.repo.importing.pieces import refs_of
 from node.command.repo.importing.plan import Plan, plan
 from node.command.repo.importing.repository import Job, import_repository
+from node.command.repo.importing.resumption import is_half
 from node.command.repo.importing.workspace import workspace
 from node.command.repo.mirror import mirror
 from node.command.repo.names import rename
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
+from tests.support.waiting import wait
 
 MAIN, A, A_B = "refs/heads/main", "refs/heads/a", "refs/heads/a/b"
 
@@ -123,6 +125,19 @@ def test_an_interrupted_import_continues_from_its_download_even_if_the_source_ha
     node.server.commit(path, "after archiving")
     assert import_repository(node.url, Job(str(path), job.name, archived=True, update=True), Recorder()).written == 1
     assert node.do("GET", "/access")["records"][job.name].items() >= {"about": "The shop", "archived": True}.items()
+
+
+@pytest.mark.slow
+def test_a_repository_is_marked_as_incomplete_during_a_slow_download(node, monkeypatch):
+    def slow(*arguments):
+        wait(lambda: is_half("import", refs_of(node.url, "team/slow")), 30, "the repository is marked", 0.1)
+        return download(*arguments)
+
+    download = repository.download
+    monkeypatch.setattr(repository, "download", slow)
+    monkeypatch.setattr(repository, "QUICK_S", 0)
+    report = import_repository(node.url, Job(str(node.server.work("slow", commits=1)), "team/slow"), Recorder())
+    assert refs_of(node.url, "team/slow") == report.refs
 
 
 def test_two_imports_never_share_a_folder_and_prune_needs_update():
