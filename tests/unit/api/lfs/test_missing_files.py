@@ -103,7 +103,7 @@ async def test_the_documented_recipe_moves_the_files_despite_a_committed_lfsconf
         register = await web.service.reads.read(RepositoryName.parse("ada/old"), Consistency.LINEARIZABLE)
         await web.service.files.upload(register, file_of(b"a"), stream(b"a"), by=OPERATOR)
         await web.create(WEB)
-        manual = (ROOT / "docs" / "lfs.md").read_text()
+        manual = (ROOT / "docs" / "migrate.md").read_text()
         recipe = re.search(r"```\n(git clone --mirror OLD .*?)\ngitquorum lfs missing", manual, re.DOTALL)[1]
         folder = tmp_path
         for step in re.split(r" && |\n", recipe.replace("OLD", old).replace("NEW", new)):
