@@ -114,7 +114,7 @@ def test_a_hook_works_from_its_first_event_to_its_removal(people: People, tmp_pa
 
     told = [people.sees("bob", "/hooks"), cluster.cli("access", "log").out, *map(cluster.log, NODES)]
     told.append(cluster.cli("audit", "--repo", "bob/web", "--json").out)
-    assert f"hook:ci tells {people.target} of bob/*" in told[-1]
+    assert f"hook:ci notifies {people.target} of bob/*" in told[-1]
     assert "added a hook" in told[-1]
     assert not [text for text in told if "s3cr3t" in text or secret in text]
 

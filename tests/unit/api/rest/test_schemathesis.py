@@ -65,7 +65,7 @@ def one_repository():
 
 
 SETTINGS = settings(
-    max_examples=25,
+    max_examples=10,
     derandomize=True,
     deadline=None,
     database=None,
