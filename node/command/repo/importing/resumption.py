@@ -33,7 +33,10 @@ def check_resumable(
             f"{path_of(repository)}/history?limit={HISTORY_PAGE}",
             "the repository exists already, and cannot be read",
         )
-        created, *later = all_pages(url, path, "changes", "since", failed) or [{}]
+        changes = all_pages(url, path, "changes", "since", failed)
+        # A handover, or an erased repository of the same name, may precede the creation.
+        start = max((at for at, change in enumerate(changes) if change["kind"] == "create"), default=0)
+        created, *later = changes[start:] or [{}]
         updates = sum(request["update_count"] for change in later for request in change["requests"])
         if created.get("kind") == "create" and created["requests"][0]["head"] == head and updates == len(here):
             return
