@@ -15,7 +15,7 @@ from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 PAGE = 100
 LIST_MAX = 10_000
-UPLOAD_ADVICE = "in a clone that has them, run git lfs push --all origin (see docs/migrate.md if it has a .lfsconfig)"
+UPLOAD_ADVICE = "in a clone that has them, run git lfs push --all with this server's URL (with a .lfsconfig: docs/migrate.md)"
 FORK_S = 3600.0
 """The timeout of a fork. It is long because each node reads all packs once."""
 

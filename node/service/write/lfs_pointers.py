@@ -65,7 +65,7 @@ def refusal(files: Collection[Digest]) -> str:
 def warning(files: Collection[Digest], name: RepositoryName) -> str:
     return (
         f"warning: this push points to files in Git LFS, but {_subject(files)} not uploaded.\n"
-        "warning: fetch the files from the old server (git lfs fetch --all), and upload them (git lfs push --all REMOTE).\n"
+        "warning: fetch the files from the old server (git lfs fetch --all), and upload them (git lfs push --all NEW_URL).\n"
         f"warning: keep the old server until this command lists no file: gitquorum lfs missing {name}"
     )
 

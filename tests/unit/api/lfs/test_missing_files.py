@@ -19,8 +19,10 @@ from tests.support.asgi import ask
 from tests.support.cluster.harness import git
 from tests.support.in_process.runtime import OPERATOR, A, B, stream
 from tests.support.in_process.site import site
+from tests.support.in_process.ssh_listener import ssh_site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.lfs import FILTER, file_of, pointer
+from tests.support.values.ssh import need
 from tests.support.waiting import until
 
 WEB = "ada/web"
@@ -89,6 +91,15 @@ async def test_a_mirror_push_warns_and_is_reported_until_an_admin_accepts_the_lo
         pushed = await asyncio.to_thread(git, "push", "-q", shell.remote(WEB), "main", cwd=web.client("ada/old"))
         assert f"{file_of(b'c').sha256[:10]} was not uploaded" in pushed.err
         assert (await shell.run(f"lfs missing {WEB}", code=1)).out.split() == [file_of(b"c").sha256]
+
+
+@pytest.mark.slow
+async def test_a_push_over_ssh_warns_too(tmp_path: Path) -> None:
+    need("ssh")
+    async with ssh_site(tmp_path) as here:
+        await here.site.create("ada/old", {"a": pointer(b"a")})
+        pushed = await here.git("push", "-q", here.url, "main:moved", cwd=here.site.client("ada/old"))
+        assert f"gitquorum lfs missing {WEB}" in pushed.err
 
 
 @pytest.mark.slow
