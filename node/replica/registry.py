@@ -191,6 +191,8 @@ class Registry:
         def done(_: asyncio.Task[ReplicaHost]) -> None:
             if self._loading.get(repository) is loading:
                 del self._loading[repository]
+            if not loading.cancelled():
+                loading.exception()  # mark it as retrieved, because all callers may have left
 
         loading.add_done_callback(done)
         return loading
