@@ -15,7 +15,7 @@ from api.web import addresses, contents
 from tests.browser.chromium import tab
 from tests.browser.scene import HOSTILE, HOSTILE_BRANCH, LONG, SCRIPT, Scene
 
-pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
+pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("browser")]
 
 
 class RequestLogEntry(NamedTuple):

@@ -11,7 +11,7 @@ from tests.browser.chromium import tab
 from tests.browser.scene import Scene
 from tests.support.cluster.harness import git_environment, run
 
-pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
+pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("browser")]
 
 FILE = "/ada/web/files/main:src/pkt.py"
 

@@ -140,6 +140,7 @@ def site(tmp_path_factory):
             yield BundledCluster(cluster, folder, port)
 
 
+@pytest.mark.long
 def test_the_cache_serves_over_95_percent_of_the_bytes_of_fifty_clones(site, tmp_path):
     work = site.create("many", public=True, size=2_000_000)
     if real := os.environ.get("GITQUORUM_TEST_CLONED"):

@@ -26,6 +26,7 @@ def operator(cluster: Lab) -> Browser:
     return Browser(cluster, CredentialStore(cluster.home).sign_in_code(cluster.node(1).url))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_the_page_hides_private_names_and_shows_pushes_and_failed_nodes() -> None:
     with lab(access="tokens") as cluster:

@@ -20,6 +20,7 @@ from tests.support.waiting import wait
 PAGE = ROOT / "docs" / "scaling.md"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("haproxy"), reason="haproxy is not installed")
 def test_clients_of_the_load_balancer_do_not_notice_a_stopped_node(tmp_path, monkeypatch):

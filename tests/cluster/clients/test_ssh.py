@@ -83,6 +83,7 @@ def test_clones_over_http_and_ssh_are_identical(ssh: SshCluster, name: str, work
     assert len(seen) == 1
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_plink_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Work, tmp_path: Path) -> None:
     need("plink", "puttygen")
@@ -107,6 +108,7 @@ def test_libgit2_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Wor
     check(ssh, name, copy, tip)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_jgit_clones_fetches_and_pushes_with_a_deploy_key(ssh: SshCluster, name: str, work: Work, tmp_path: Path) -> None:
     """JGit supports only ECDSA and AES-CTR, and keeps its side of the channel open until it gets the report (S5)."""

@@ -71,6 +71,7 @@ def test_drill_verifies_acknowledged_pushes_and_leaves_the_cluster_unchanged(sta
     assert {node: each["digest"] for node, each in after.items()} == {node: each["digest"] for node, each in before.items()}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.xdist_group("drill")
 def test_a_drill_that_is_interrupted_undoes_its_fault(staging: Cluster) -> None:

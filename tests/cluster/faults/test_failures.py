@@ -162,6 +162,7 @@ def test_push_through_a_resumed_lagging_node_is_accepted(cluster: Cluster, work:
     cluster.agree(name)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @over("rabbitmq")
 def test_a_push_that_loses_its_quorum_midway_is_answered_in_time_and_settled(cluster: Cluster, work: Work) -> None:
@@ -290,6 +291,7 @@ def test_peers_commit_a_change_whose_coordinator_died_after_the_votes(cluster: C
     assert re.search(r"decided by node-[123] at ballot|found in history", str(told[1]["settled_by"])), told[1]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_push_in_doubt_after_both_voters_die_is_settled_when_they_return(rabbitmq: Cluster, work: Work) -> None:
     """Both peers accepted durably but never replied. The coordinator must not report an abort, and all three must agree."""
@@ -458,6 +460,7 @@ def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster
     assert direct.agree(name) == version, first
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_a_node_killed_right_after_acknowledging_a_push_has_it_on_disk_after_a_restart(rabbitmq: Cluster, work: Work) -> None:
     cluster = rabbitmq

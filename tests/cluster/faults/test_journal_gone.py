@@ -106,6 +106,7 @@ def struck(cluster: Cluster, pushes: Pushes, node: int, place: str, strike: Stri
     shutil.rmtree(what.with_name(f"{what.name}.aside"), ignore_errors=True)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_a_node_without_its_journal_stops_voting_and_rejoins_by_itself(work: Work, tmp_path: Path) -> None:

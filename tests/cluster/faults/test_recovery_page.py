@@ -141,6 +141,7 @@ def test_recovery_from_empty_volumes_and_from_backups(operator):
     operator.is_healthy(ref="rescued")
 
 
+@pytest.mark.long
 @pytest.mark.cluster
 @pytest.mark.slow
 def test_recovery_from_lost_voters(operator):

@@ -76,6 +76,7 @@ def test_a_wiped_node_rejoins_and_its_vote_counts_again(cluster: Cluster, work: 
     whole(cluster, name)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_an_older_copy_of_a_data_directory_is_noticed(direct: Cluster, work: Work, tmp_path: Path) -> None:
     name = direct.create()
@@ -116,6 +117,7 @@ def double(cluster: Cluster, folder: Path, copy: Path) -> Iterator[str]:
         log.close()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_only_one_process_survives_when_a_data_directory_is_cloned(direct: Cluster, work: Work, tmp_path: Path) -> None:
     name = direct.create()
@@ -140,6 +142,7 @@ def test_only_one_process_survives_when_a_data_directory_is_cloned(direct: Clust
     whole(direct, name)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_a_wiped_majority_refuses_pushes_until_an_operator_accepts_the_loss(direct: Cluster, work: Work) -> None:
     name = direct.create()

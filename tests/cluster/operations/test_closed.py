@@ -63,6 +63,7 @@ def test_the_folder_of_one_node_is_enough_to_act_as_operator(closed: Cluster) ->
     assert (refused.code, "is the folder of one node" in refused.err) == (Exit.USAGE, True)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_git_forgets_a_wrong_password_but_keeps_one_that_the_node_cannot_verify(closed: Cluster) -> None:
     store, url = closed.folder / "passwords", closed.url(1, "ada/web")

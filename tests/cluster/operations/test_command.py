@@ -61,6 +61,7 @@ def own(tmp_path: Path) -> Iterator[Cluster]:
     assert not cluster.processes()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_up_down_up_and_purge(own: Cluster, work: Work) -> None:
     assert "start one with: gitquorum up" in told(_cli(own, "status"), Exit.NOT_FOUND)

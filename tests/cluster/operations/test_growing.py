@@ -8,6 +8,7 @@ from tests.support.values.ssh import need
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
+@pytest.mark.long
 def test_a_cluster_grows_from_one_node_to_four_and_its_founder_leaves_while_clients_push(tmp_path):
     need("ssh", "git-lfs")
     scene = prove(tmp_path, ["--nodes=1", "--to=4", "--clients=2", "--repositories=2", "--pause=0.7"])

@@ -93,6 +93,7 @@ def test_nodes_on_three_machines_vote_catch_up_and_forward_over_tls(machines: Ma
         assert "committed on 1/1" in git("push", f"{url}/alice/single.git", f"HEAD:b{number}", cwd=work, **trusted).err
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_nodes_with_and_without_mutual_tls_work_together_unless_strict_mode_is_on(machines: Machines) -> None:
     machines.close()
@@ -103,6 +104,7 @@ def test_nodes_with_and_without_mutual_tls_work_together_unless_strict_mode_is_o
         assert request(machines.urls[number], "POST", "/repos", body={"repo_id": f"alice/r{number}"}).status == 201
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_a_node_with_an_untrusted_certificate_is_not_reported_as_down(
     machines: Machines, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -23,6 +23,7 @@ def scraped(cluster: Cluster, node: int, until: Callable[[Figures], bool]) -> Fi
     return wait(lambda: now if until(now := Figures.at(url)) else None, PATIENCE_S, "the metrics show it", 0.3)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_requests_neither_create_series_nor_appear_in_labels(direct: Cluster) -> None:
     """Client-chosen labels would leak names and create unbounded series (W3)."""
@@ -51,6 +52,7 @@ def test_requests_neither_create_series_nor_appear_in_labels(direct: Cluster) ->
     assert after("dropped_total", what="log lines") > before("dropped_total", what="log lines"), "W4"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_metrics_are_served_while_the_client_port_is_saturated_and_the_peers_are_down(direct: Cluster) -> None:
     """Metrics must stay available on a partitioned or overloaded node (W2)."""
@@ -72,6 +74,7 @@ def test_metrics_are_served_while_the_client_port_is_saturated_and_the_peers_are
     assert (now("peer_up"), now("ready", role="read"), now("ready", role="write")) == (0, 1, 0)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_all_three_nodes_log_the_transaction_id_of_a_push(direct: Cluster, work: Work) -> None:
     direct.start_with({"GITQUORUM_LOG_LEVEL": "debug"}, *NODES)

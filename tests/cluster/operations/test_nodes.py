@@ -22,6 +22,7 @@ from tests.support.waiting import wait
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 def test_a_local_cluster_grows_from_one_node_which_then_leaves(tmp_path, work):
     with closing(Cluster(tmp_path, "direct", base_port=free_port_range(3))) as cluster:
         cluster.cli("up", "--nodes", "1", "--broker", "direct", "--base-port", str(cluster.base_port))

@@ -69,6 +69,7 @@ def test_a_read_replica_serves_git_large_files_and_pages_while_it_is_cut_off(reg
                 assert b"Made in Boston" in answer.read()
 
 
+@pytest.mark.long
 def test_a_read_replica_serves_git_over_ssh_and_forwards_a_push_to_home(regions, tmp_path):
     need("ssh")
     keys = {"ada": {"keys": {"desk": {"key": new_key(tmp_path / "id")}}}}

@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 NODES = 5
 
 
+@pytest.mark.long
 def test_the_tutorial_prints_what_it_shows(tmp_path):
     base_port, found = free_port_range(NODES), steps((ROOT / "docs/regions-tutorial.md").read_text())
     assert "gitquorum up --regions us,eu --delay 80ms" in [step.command for step in found]

@@ -62,6 +62,7 @@ def test_a_pushed_password_is_in_no_file_after_a_sweep(tmp_path: Path, work: Wor
         assert "damage found" not in cluster.cli("verify", name).said
 
 
+@pytest.mark.long
 def test_a_node_that_rejoins_after_a_sweep_does_not_keep_the_password_in_its_journal(tmp_path: Path, work: Work) -> None:
     """The rejoining node copies the history, and its peers still serve the obsolete packs."""
     with closing(Cluster(tmp_path / "cluster", "direct")) as cluster:

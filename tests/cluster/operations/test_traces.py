@@ -47,6 +47,7 @@ def test_an_aborted_push_arrives_as_spans_with_a_link_to_its_client(direct: Clus
         assert [link.trace_id.hex() for link in root.links] == [CLIENTS_TRACE]
 
 
+@pytest.mark.long
 def test_pushes_continue_while_the_receiver_hangs_and_dropped_traces_are_counted(direct: Cluster) -> None:
     """A push that waited for the receiver would take longer than its client's timeout of 8 s."""
     with receiver() as jaeger:

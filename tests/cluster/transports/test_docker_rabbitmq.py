@@ -61,7 +61,7 @@ def test_a_killed_container_returns_with_its_ports_users_and_durable_messages(co
     container.kill()
     assert not container.running()
     assert not speaks_amqp("127.0.0.1", amqp)
-    with pytest.raises(CommandError, match="container ended"):
+    with pytest.raises(CommandError, match="container exited"):
         container.wait(amqp)
     container.start()
     container.wait(amqp)

@@ -35,6 +35,7 @@ def answers(port: int) -> bool:
         return connection.connect_ex(("127.0.0.1", port)) == 0
 
 
+@pytest.mark.long
 def test_a_later_process_finds_stops_and_restarts_the_broker_on_the_same_ports(server: PrivateRabbitmq) -> None:
     first = server.start(DEFINITIONS)
     assert PrivateRabbitmq(server.folder).endpoints() == first

@@ -127,6 +127,7 @@ async def test_history_is_learned_up_to_a_change_whose_packs_are_unavailable() -
         assert (await cluster[C].replica()).applied == 6
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @simulated
 async def test_a_node_far_behind_catches_up_while_pushes_continue() -> None:

@@ -7,6 +7,7 @@ import sys
 import pytest
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_despite_faults_a_receiver_learns_every_ref_and_nothing_about_secret_repositories() -> None:
     small = ["--pushes", "60", "--repositories", "6", "--kills", "1", "--away", "2", "--within", "60", "--json"]

@@ -81,6 +81,7 @@ def big_work(server: Server, size_bytes: int) -> Path:
     return work
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_a_100_mb_pack_is_pushed_and_cloned_in_constant_memory(foreign: tuple[Server, psutil.Process]) -> None:
     server, process = foreign

@@ -152,6 +152,7 @@ def test_a_node_is_found_although_its_pid_was_never_recorded(home):
     assert started
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_an_interrupted_first_up_is_finished_by_the_next_run(home):
     options = UpOptions(nodes=1, base_port=base_port(1), broker="direct", admin="ada")
