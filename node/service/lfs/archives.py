@@ -62,9 +62,13 @@ class LargeFileArchives:
         level: int = LEVEL,
     ) -> AsyncGenerator[bytes, None]:
         """Streams the archive, and closes ``tar``. Raises ``NodeError``, also after the first piece."""
+        relatives: list[Register] | None = None
 
         async def find(name: Digest) -> LargeFile | None:
-            return (await self._files.relatives.find(register, [name], by)).get(name)
+            nonlocal relatives
+            if name not in register.files and relatives is None:  # once, because reading a relative needs a majority
+                relatives = await self._files.relatives.all_readable(register, by)
+            return next((each.files[name].file for each in (register, *(relatives or ())) if name in each.files), None)
 
         writer = ZipWriter(level) if form == "zip" else TarWriter(level if form == "tar.gz" else None)
         batch, batch_bytes = list[Member | bytes](), 0

@@ -50,6 +50,15 @@ class Relatives:
                             break
         return found
 
+    async def all_readable(self, register: Register, by: Credential) -> list[Register]:
+        """Returns the relatives that ``find`` would search, for a caller that learns the names of the files one by one."""
+        found = list[Register]()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SEARCH_S), aclosing(self._readable(register, by)) as relatives:
+                async for relative in relatives:
+                    found.append(relative)
+        return found
+
     async def _readable(self, register: Register, by: Credential) -> AsyncGenerator[Register, None]:
         """Yields the relatives that ``by`` may read, nearest first."""
         own = self._catalog.lists.home_id(register.repository)

@@ -48,13 +48,14 @@ async def lacking_files(
     if any(file not in register.files for file in pointers.values()):
         await revalidation.moved()
         register = (await registry.get(name.key)).register
-    if adopt and (unlisted := {file for file in pointers.values() if file not in register.files}):
-        register = await adopt(register, unlisted)
     if not (lacking := {oid: file for oid, file in pointers.items() if file not in register.files}):
         return set()
     staying = [each.pack for each in register.packs.values() if each.version > register.marked]
     known = await quarantine.known(lacking, staying)
-    return {file for oid, file in lacking.items() if oid not in known}
+    files = {file for oid, file in lacking.items() if oid not in known}
+    if adopt and files:  # only new pointers count, because another client may have planted an old one that names a private file
+        register = await adopt(register, files)
+    return {file for file in files if file not in register.files}
 
 
 def refusal(files: Collection[Digest]) -> str:

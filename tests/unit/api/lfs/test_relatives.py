@@ -1,12 +1,15 @@
 """A fork and its parent use each other's large files, as far as the caller may read them (L3)."""
 
 import json
+import tarfile
 from collections.abc import AsyncIterator
+from io import BytesIO
 from pathlib import Path
 
 import pytest
 
 from node.access.rules import Credential
+from node.access.tokens import RANDOM_BYTES, new_secret, sha256_of
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
@@ -41,9 +44,9 @@ class Family:
     async def download(self, who: str, name: str, content: str):
         return await self.ask(who, "GET", name, file_of(content.encode()).sha256)
 
-    async def push(self, who: str, name: str, content: str, *options: bytes):
+    async def push(self, who: str, name: str, content: str, *options: bytes, ref: str = "refs/heads/topic"):
         root = tree((b"100644", b"a", file := blob(pointer(content.encode()))))
-        command, pack = Command("refs/heads/topic", ZERO_OID, (tip := commit(root)).oid), stream(pack_of(file, root, tip))
+        command, pack = Command(ref, ZERO_OID, (tip := commit(root)).oid), stream(pack_of(file, root, tip))
         by = Credential.of(self.tokens[who])
         return await self.web.service.pushes.push(RepositoryName.parse(name), [command], pack, by=by, options=options)
 
@@ -102,3 +105,33 @@ async def test_a_file_beyond_the_quota_is_not_added_and_its_pointer_is_reported(
     assert "quota" in (await family.batch("ada", "upload", FORK, PARENT))["error"]["message"]
     missing = await family.web.service.missing_files.of(await family.register(FORK), 60)
     assert missing.files == (file_of(PARENT.encode()).sha256,)
+
+
+async def test_a_token_of_the_fork_and_its_ticket_do_not_reach_the_private_parent(family: Family) -> None:
+    family.tokens["ci"] = secret = new_secret(bytes(RANDOM_BYTES))
+    await family.web.edit({FORK: {"tokens": {"ci": {"sha256": sha256_of(secret), "may": "write"}}}})
+    header = (await family.batch("ci", "upload", FORK, PARENT))["actions"]["upload"]["header"]
+    for who in ("ci", header["Authorization"].removeprefix("Bearer ")):
+        assert [(await family.download(who, FORK, holder)).status for holder in (FORK, PARENT)] == [200, 404]
+
+
+async def test_a_pointer_that_another_client_pushed_does_not_add_a_private_file(family: Family) -> None:
+    assert (await family.push("bob", FORK, PARENT, b"missing-files")).kind is OutcomeKind.COMMITTED
+    assert (await family.push("ada", FORK, PARENT, ref="refs/heads/other")).kind is OutcomeKind.COMMITTED
+    assert (await family.download("bob", FORK, PARENT)).status == 404
+
+
+async def test_an_archive_reads_each_relative_once(family: Family, monkeypatch: pytest.MonkeyPatch) -> None:
+    service, contents = family.web.service, [b"lost", PARENT.encode(), b"also lost"]
+    register, read, names = await family.register(FORK), service.reads.read, []
+    monkeypatch.setattr(service.reads, "read", lambda name, *rest: names.append(name.key) or read(name, *rest))
+    with tarfile.open(fileobj=(source := BytesIO()), mode="w") as archive:
+        for content in map(pointer, contents):
+            (member := tarfile.TarInfo("file")).size = len(content)
+            archive.addfile(member, BytesIO(content))
+    pieces = service.archives.filled(
+        register, stream(source.getvalue()), "tar", by=Credential.of(family.tokens["ada"]), client="ada"
+    )
+    with tarfile.open(fileobj=BytesIO(b"".join([piece async for piece in pieces]))) as archive:
+        assert [archive.extractfile(each).read() for each in archive] == [pointer(b"lost"), contents[1], pointer(b"also lost")]
+    assert names == [PARENT]
