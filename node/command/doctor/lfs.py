@@ -14,7 +14,7 @@ from node.command.repo.repositories import LIST_MAX, UPLOAD_ADVICE, counted, lis
 from node.command.transfers import Connection
 from node.config import Config
 
-SEARCH_S, REQUEST_S = 10.0, 5.0
+SEARCH_S, REQUEST_S = 3.0, 3.0
 """How long doctor asks for the missing files of all repositories, and of one. Nodes keep the results for the next run."""
 REPOSITORIES_SHOWN = 50
 
@@ -37,43 +37,45 @@ def large_files(statuses: Statuses) -> list[Check]:
 
 
 def never_uploaded(statuses: Statuses) -> list[Check]:
-    """Names the repositories whose commits point to large files that were never uploaded (L4)."""
-    if (url := next((node.url for node, state in statuses.items() if state["ready"]), None)) is None:
+    """Names the repositories whose commits point to large files that were never uploaded (L4). The search is skipped
+    while a node is not ready, so that it neither delays the advice on an outage nor adds load to the other nodes."""
+    url = next((node.url for node, state in statuses.items() if state["ready"]), None)
+    if url is None or not all(state["ready"] or state.get("seen_by") for state in statuses.values()):
         return []
     try:
         listed, more = list_repos(url, LIST_MAX)
     except (NodeSilent, CommandError):  # the other checks report a node that cannot answer
         return []
-    healthy = all(state["ready"] for state in statuses.values())
-    ask = partial(_missing_in, url, time.monotonic() + SEARCH_S, local=not healthy)
+    ask = partial(_missing_in, url, time.monotonic() + SEARCH_S)
     answers = at_once(ask, [each["repo_id"] for each in listed])
     lacking = [each for each in answers if each.get("count")]
     checks = [_never_uploaded(each) for each in lacking[:REPOSITORIES_SHOWN]]
     if hidden := len(lacking[REPOSITORIES_SHOWN:]):
         detail = f"{counted(hidden, 'more repository lacks', 'more repositories lack')} large files"
-        checks.append(Check("large files", checks[0].state, detail, "gitquorum lfs missing"))
-    if healthy and (more or not all(each["complete"] for each in answers)):
+        checks.append(Check("large files", "note", detail, "gitquorum lfs missing"))
+    if more or not all(each["complete"] for each in answers):
         checks.append(Check("large files", "note", "not every repository was searched for pointers", "gitquorum lfs missing"))
     return checks
 
 
-def _missing_in(url: str, deadline_at: float, name: str, *, local: bool) -> dict[str, Any]:
+def _missing_in(url: str, deadline_at: float, name: str) -> dict[str, Any]:
     """A 404 means that the repository was deleted meanwhile, or that the node runs 0.3.0 and cannot search."""
     with suppress(NodeSilent):
         if time.monotonic() < deadline_at:
-            answer = get(url, f"{path_of(repository_name(name))}/missing-files?limit=1", REQUEST_S, local=local)
+            answer = get(url, f"{path_of(repository_name(name))}/missing-files?limit=1", REQUEST_S)
             return dict(answer.body) if answer.ok else {"complete": answer.status == 404}
     return {"complete": False}
 
 
 def _never_uploaded(found: dict[str, Any]) -> Check:
-    """The finding is only a note if the cluster cannot record an accepted loss, because it could then never be resolved."""
+    """The finding is a note, because any client that may push can cause it. A repository that keeps its large files on another
+    server causes it again with each new file, so accepting the loss would not end a problem."""
     name = repository_name(found["repo_id"])
     detail = f"{name} lacks {counted(found['count'], 'large file')} that its commits point to"
     if found["obstacle"]:
         return Check("large files", "note", detail, f"{UPLOAD_ADVICE}; {found['obstacle']}")
     fix = f"{UPLOAD_ADVICE}; only if they are lost for good, accept the loss"
-    return Check("large files", "problem", detail, fix, (f"gitquorum lfs missing {name} --accept",))
+    return Check("large files", "note", detail, fix, (f"gitquorum lfs missing {name} --accept",))
 
 
 def bucket_works(statuses: Statuses) -> list[Check]:

@@ -81,8 +81,10 @@ async def test_a_mirror_push_warns_and_is_reported_until_an_admin_accepts_the_lo
         assert (first["files"] + second["files"], second["next"]) == (listed.out.split(), None)
         assert (await ask(web.apps[A], "GET", f"/repos/{WEB}/missing-files", headers={"Host": "localhost"})).status == 401
 
-        findings = json.loads((await shell.run("doctor --json", code=1)).out)
-        (command,) = next(each["commands"] for each in findings if each["detail"].startswith(f"{WEB} lacks 2 large files"))
+        findings = json.loads((await shell.run("doctor --json")).out)
+        finding = next(each for each in findings if each["detail"].startswith(f"{WEB} lacks 2 large files"))
+        assert finding["state"] == "note"
+        (command,) = finding["commands"]
         assert "needs admin" in (await shell.run(command.removeprefix("gitquorum "), token=bob.token, code=1)).err
         await shell.run(command.removeprefix("gitquorum "), token=ada.token)
         assert "except 2 whose loss was accepted" in (await shell.run(f"lfs missing {WEB}")).out
