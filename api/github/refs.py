@@ -13,6 +13,7 @@ from api.problems import problem
 from api.rest.repositories import REFS_INLINE_MAX
 from api.web.revisions import Rev
 from node.access.ref_patterns import lookup
+from node.common.offload import offloaded
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX, check_deletable_ref, check_writable_ref
 from node.protocol.model.outpost_refs import visible
@@ -35,8 +36,13 @@ class _Update(Struct):
 
 async def branches(req: ApiRequest) -> Response:
     protected, wanted = _protection(req), {"true": True, "false": False}.get(req.query("protected").lower())
-    names = await _page(req, req.paging(), lambda ref: ref.startswith("refs/heads/") and wanted in (None, protected(ref)))
-    return req.answer([_short(req, ref) | {"protected": protected(ref)} for ref in names])
+
+    def is_listed(ref: str) -> bool:
+        return ref.startswith("refs/heads/") and (wanted is None or wanted == protected(ref))
+
+    names = await _page(req, req.paging(), is_listed, is_slow=wanted is not None)
+    characters = "".join(names)  # the time to match patterns grows with the length of the names
+    return req.answer(await offloaded(characters, lambda: [_short(req, ref) | {"protected": protected(ref)} for ref in names]))
 
 
 async def branch(req: ApiRequest) -> Response:
@@ -131,11 +137,15 @@ def _protection(req: ApiRequest) -> Callable[[str], bool]:
     return lambda ref: bool(covered(ref))
 
 
-async def _page(req: ApiRequest, paging: Paging, wanted: Callable[[str], bool], *, newest_first: bool = False) -> list[RefName]:
+async def _page(
+    req: ApiRequest, paging: Paging, wanted: Callable[[str], bool], *, newest_first: bool = False, is_slow: bool = False
+) -> list[RefName]:
+    """``is_slow`` means that ``wanted`` matches patterns, which can take too long for the event loop even with few refs."""
+
     def select() -> list[RefName]:
         return sorted(filter(wanted, visible(req.register.refs)), key=_version if newest_first else None, reverse=newest_first)
 
-    names = await asyncio.to_thread(select) if len(req.register.refs) > REFS_INLINE_MAX else select()
+    names = await asyncio.to_thread(select) if is_slow or len(req.register.refs) > REFS_INLINE_MAX else select()
     req.link(paging, len(names))
     return names[paging.window]
 

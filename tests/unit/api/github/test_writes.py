@@ -103,7 +103,7 @@ async def test_protection_tokens_quotas_and_pre_receive_apply(tmp_path):
     program.chmod(0o755)
     async with site(tmp_path, pre_receive=program) as here:
         await here.edit({"acme": {"kind": "user"}})
-        tip = await here.create(WEB, {"a": "1"}, protect={"refs/heads/bot/safe": {"push": ["admin"]}})
+        tip = await here.create(WEB, {"a": "1"}, protect={"refs/heads/*/safe": {"push": ["admin"]}, "refs/heads/*pic": {}})
         await here.commit(WEB, {"b": "1"}, branch="topic", onto=tip)
         token = await here.service.edits.create_token(
             OPERATOR, TokenRequest(WEB, "ci", "write", 1, False, refs=("refs/heads/bot/*",))
@@ -115,6 +115,10 @@ async def test_protection_tokens_quotas_and_pre_receive_apply(tmp_path):
         assert (row["who"], row["what"], row["change"]) == ("acme/web/ci", f"object {blob}", "stored without a ref")
         await api.create("refs", ref="refs/heads/bot/1", sha=tip)
         await api("PUT", "contents/x", file(branch="bot/1"), 201)
+        protected = {"bot/1": False, "main": True, "topic": True}
+        for query, names in (("", protected), ("?protected=true", ("main", "topic")), ("?protected=false", ("bot/1",))):
+            listed = await api.get(f"branches{query}")
+            assert {each["name"]: each["protected"] for each in listed} == {name: protected[name] for name in names}
         before = await version(here)
         (entry,) = await here.service.inspector.history(NAME, before - 1, 1)
         assert entry.change.requests[0].actor == "acme/web/ci"
