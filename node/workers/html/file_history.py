@@ -8,10 +8,10 @@ that commit, with the earlier name.
 from dataclasses import dataclass, field
 
 from node.workers.charsets import text_of
-from node.workers.git import Git
+from node.workers.git import Git, TooMuch
 
 RESERVE_S = 1.0
-"""The part of the page's time that the search for a rename leaves for the other work."""
+"""The part of the page's time that the search for earlier names leaves for the other work."""
 
 
 @dataclass(slots=True)
@@ -21,14 +21,20 @@ class History:
     renames: dict[str, tuple[str, str]] = field(default_factory=dict)
     """The earlier and the later path, for each commit that renamed the file."""
     hurried: bool = False
-    """Whether there was no time to check if the file had an earlier name."""
+    """Whether there was no time to follow the file to an earlier name."""
 
 
 def history_of(git: Git, commit: str, path: str, count: int) -> History:
     """Returns the newest ``count`` commits of the file. Raises ``TooMuch``."""
     history = History()
     while (left := count - len(history.oids)) > 0:
-        oids, additions = _log(git, path, left, commit)
+        try:
+            oids, additions = _log(git, path, left, commit, reserve_s=RESERVE_S if history.oids else 0.0)
+        except TooMuch:
+            if not history.oids:
+                raise
+            history.hurried = True  # the commits under the later names are still worth showing
+            break
         for added, parent in additions:
             if earlier := _earlier_path(git, history, parent, added, path):
                 history.renames[added] = earlier, path
@@ -42,9 +48,12 @@ def history_of(git: Git, commit: str, path: str, count: int) -> History:
     return history
 
 
-def _log(git: Git, path: str, count: int, *revisions: str) -> tuple[list[str], list[tuple[str, str]]]:
+def _log(git: Git, path: str, count: int, *revisions: str, reserve_s: float = 0.0) -> tuple[list[str], list[tuple[str, str]]]:
     """Returns the commits of a path, and each commit that added the path together with its parent. Git quotes odd paths."""
-    output = git.output("log", f"-n{count}", "--format=%H %P", "--name-status", "--no-renames", *revisions, "--", path)
+    words = ("log", f"-n{count}", "--format=%H %P", "--name-status", "--no-renames", *revisions, "--", path)
+    output, complete = git.limited_output(*words, for_s=git.left_s - reserve_s)
+    if not complete:
+        raise TooMuch
     oids: list[str] = []
     parents: list[str] = []
     additions: dict[str, str] = {}

@@ -60,7 +60,7 @@ async def test_tags_show_their_whole_message_and_objects_without_an_email_show_t
     old = write_object(here, "commit", f"tree {tree}\nauthor {who}\ncommitter {who}\n\n{'long ' * 90}end\n", "refs/heads/old")
     message = "First\n\n<b>rotate</b> the keys\n-----BEGIN PGP SIGNATURE-----\nabc\n"
     tag = write_object(here, "tag", f"object {old}\ntype commit\ntag v1\ntagger {who}\n\n{message}", "refs/tags/v1")
-    write_object(here, "tag", f"object {tag}\ntype tag\ntag outer\n\nAround\n", "refs/tags/outer")
+    write_object(here, "tag", f"object {tag}\ntype tag\ntag outer\n\nAround\u202e\n", "refs/tags/outer")
     write_object(here, "tag", f"object {tree}\ntype tree\ntag tree\n\nOnly files\n", "refs/tags/tree")
     await here.push(WEB)
     you = here.stranger()
@@ -68,7 +68,7 @@ async def test_tags_show_their_whole_message_and_objects_without_an_email_show_t
     for rev in ("v1", tag, tag[:8], "outer"):
         shown = await you.reads(f"/{WEB}/commit/{rev}")
         assert "Tag v1 Old Timer, 9 September 2001 First <b>rotate</b> the keysSignature (not verified)" in shown
-    assert "Around" in shown
+    assert "Around\\u202e" in shown
     assert "Only files" in await you.reads(f"/{WEB}/commit/tree")
     shown = await you.reads(f"/{WEB}/commit/old")
     assert "Tag" not in shown
@@ -94,3 +94,6 @@ async def test_the_history_of_a_file_continues_across_renames_and_pages(here: We
     assert re.search("c3 .* Renamed from ä b to a c2 .* Renamed from a to ä b c0", pages[1])
     monkeypatch.setattr(file_history, "RESERVE_S", 100.0)
     assert file_history.history_of(Git(str(here.client(WEB))), tip, "a", 100).hurried
+    monkeypatch.setattr(file_history, "_earlier_path", lambda *_: "ä b")  # the time runs out only after the rename is found
+    history = file_history.history_of(Git(str(here.client(WEB))), tip, "a", 100)
+    assert (len(history.oids), history.hurried) == (52, True)
