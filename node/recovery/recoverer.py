@@ -284,6 +284,9 @@ class RecoveryService:
 
 
 def _empty_report(stored: Stored) -> RecoveryReport:
+    newer = [each.node for each in stored.copies if each.set_aside and each.version > stored.version]
+    if stored.source and stored.rolled_back:
+        newer.append(stored.rolled_back)
     return RecoveryReport(
         state="planned",
         old_id=stored.id,
@@ -297,5 +300,5 @@ def _empty_report(stored: Stored) -> RecoveryReport:
         reference=stored.reference,
         kept_in="",
         old_copies=tuple(sorted(each.node for each in stored.copies)),
-        unusable_copies=tuple(each.node for each in stored.copies if each.set_aside and each.version > stored.version),
+        unusable_copies=tuple(newer),
     )

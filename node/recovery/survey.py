@@ -181,7 +181,7 @@ class Survey:
     def rejoin_command(self, node: NodeId) -> str:
         """Returns the command with which a rolled-back voter continues from its old copies."""
         others = {*self._cluster.nodes.members} - self._cluster.peers.heartbeats.unanswering - {node}
-        return f"gitquorum rejoin --node {node} --from {','.join(sorted(others)) or 'none'} --accept-loss"
+        return f"gitquorum rejoin --node {node} --from {','.join(sorted(others)) or 'none'} --accept-loss --yes"
 
     async def _advised(self, repository: RepoId) -> Stored:
         return await self._with_commands(await self.examine(repository))

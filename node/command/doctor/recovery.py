@@ -100,7 +100,9 @@ def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
 
 
 def _recover(cluster: Availability, detail: str) -> Check:
-    commands = dict.fromkeys(f"{line} --node {cluster.working[0]}" for each in cluster.stranded for line in each.commands)
+    lines = dict.fromkeys(line for each in cluster.stranded for line in each.commands)
+    # A rejoin already names its node, and a second --node would make another node rejoin.
+    commands = (line if " --node " in line else f"{line} --node {cluster.working[0]}" for line in lines)
     fix = f"bring back the missing voters; if they are switched off for good, continue from the newest copies, and {AGAIN}"
     return Check("repositories", "problem", detail, fix, tuple(commands), _losses(cluster, cluster.stranded))
 

@@ -76,7 +76,7 @@ def recover_all(url: str, source: str | None, into: Path | None, output: Output,
             for each in best.values()
             if each.copy.state == "trash" and each.copy.position.version
         ]
-    output.result(result | {"problems": problems}, _text(result))
+    output.result(result | {"problems": problems}, _text(result, problems))
     if problems:
         raise CommandError("\n".join(problems))
 
@@ -190,7 +190,7 @@ def _save(
     }, problems
 
 
-def _text(result: Mapping[str, Any]) -> Group:
+def _text(result: Mapping[str, Any], problems: Collection[str]) -> Group:
     named = [(reference(each["id"], each["repo_id"], each["state"]), each) for each in result["repositories"]]
     rows = [(name, each["version"] or "none", each["node_id"] if each["version"] else "") for name, each in named]
     age = f"; the copies are at least {result['behind_s']:,.0f} s old" if result["behind_s"] else ""
@@ -205,6 +205,8 @@ def _text(result: Mapping[str, Any]) -> Group:
     elif result["folder"]:
         lines.append(f"next: set up a cluster with another name, and run: gitquorum restore {result['folder']}")
         lines.append(f"then repeat any change of rights after the version of {REGISTER} above")
+    elif problems:
+        lines.append("next: solve the problems below, and run this command again")
     elif result["lost_nodes"]:
         lines.append("next: drain each lost node, and remove it with: gitquorum node remove NODE")
     return Group(table(("repository", "kept version", "from"), rows), "", *lines)

@@ -2,13 +2,14 @@
 
 import asyncio
 from contextlib import asynccontextmanager
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
 from node.access.records import REGISTER
 from node.catalog.node_edits import NodeChangeRefused
 from node.catalog.recovery_edits import may_succeed, successor_id
+from node.command.doctor import recovery as doctor_recovery
 from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.recovery import successor, survey
@@ -159,6 +160,34 @@ async def test_the_suggested_commands_drain_dead_nodes_first_and_a_voter_without
         await recover_all_and_remove(cluster, A)
         await restored(cluster[B])
         assert await client.main(key) == 1
+
+
+@simulated
+async def test_a_newer_copy_on_a_rolled_back_disk_is_named_and_the_last_such_copy_is_not_given_up():
+    async with stored_on_abc() as (cluster, _, key):
+        await cluster[C].crash()
+        committed(await Client(cluster, A).push(key, 2, 1))
+        await cluster.settle(1)
+        await cluster[B].crash()
+        old_disk = cluster[B].copy_disk()
+        await cluster[A].crash()
+        cluster[B].wipe()
+        await cluster[C].start()
+        await cluster[B].start()
+        await restored(cluster[B], parse(key))
+        await lose_disk(cluster[B], old_disk)
+        await restored(cluster[B], parse(key))
+        await cluster.drain(A, D)
+        await cluster.settle(3)
+        assert (await recover(cluster, key, accept_loss=False)).unusable_copies == (B,)
+
+        await cluster[C].crash()
+        await cluster.settle(3)
+        rejoin = "gitquorum rejoin --node node-2 --from node-4,node-5 --accept-loss --yes"
+        with pytest.raises(RecoveryRefused, match=rejoin):
+            await recover(cluster, key, D)
+        seen = Mock(stranded=await stranded(cluster), working=[D], intact=lambda _: [])
+        assert doctor_recovery._recover(seen, "").commands == (rejoin,)
 
 
 @simulated
