@@ -31,12 +31,6 @@ class Objects(LocalRepository):
         """Like ``run``, with the repository as git's working directory."""
         return self.run("-C", str(self.path), *arguments, given=lines)
 
-    def empty_commit(self) -> str:
-        """Writes a commit without files, which is the same every time."""
-        tree, person = self.run("hash-object", "-w", "-t", "tree", "--stdin"), "gitquorum <> 0 +0000"
-        lines = f"tree {tree}", f"author {person}", f"committer {person}", "", "Restore in progress"
-        return self.run("hash-object", "-w", "-t", "commit", "--stdin", given=lines)
-
 
 @contextmanager
 def objects_of(folder: Folder, register: Register) -> Iterator[Objects]:

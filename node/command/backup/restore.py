@@ -25,7 +25,7 @@ from node.catalog.repository_edits import SEGMENT_MAX
 from node.command.access.records import repository_key
 from node.command.backup.folder import Backup, Damaged, Folder, file_of, reading
 from node.command.backup.identity import Identity
-from node.command.backup.objects import Objects, objects_of
+from node.command.backup.objects import objects_of
 from node.command.backup.outposts import merged
 from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
@@ -40,7 +40,6 @@ from node.command.repo.importing.pieces import Sender
 from node.command.repo.importing.report import listed
 from node.command.repo.repositories import counted, repository_name
 from node.command.writes import settled
-from node.protocol.levels import LOWEST
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import RepoId
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
@@ -148,12 +147,6 @@ def _temporary(refs: Iterable[str], saved: Register) -> list[str]:
     return [ref for ref in refs if ref.startswith(own) and ref not in saved.refs]
 
 
-def _mark_incomplete(sender: Sender, objects: Objects) -> None:
-    usual, lowest = INCOMPLETE_PREFIXES
-    oid = objects.empty_commit()
-    sender.write({f"{usual if sender.limits.get('level', LOWEST) > LOWEST else lowest}restore/{oid}": oid}, None)
-
-
 class Run:
     """One restore in progress."""
 
@@ -252,7 +245,7 @@ class Run:
             sender = Sender(self._source.url, wanted.name, objects.path, self._output, purpose="restore")
             sender.missing_files = True  # the large files follow the refs
             if refs and size >= LARGE_BYTES:
-                _mark_incomplete(sender, objects)
+                sender.mark()
             sender.write({ref: oid for ref, oid in refs.items() if ref not in sender.refs}, wanted.head, unfinished=bool(files))
         whole = {str(sha256): self._folder.path / file for sha256, file in files.items() if self._is_intact(name, file)}
         upload_all(self._source.url, wanted.name, whole, self._output)

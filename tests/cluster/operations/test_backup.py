@@ -12,7 +12,6 @@ from unittest.mock import patch
 
 import pytest
 
-from node.command.backup import restore as restoring
 from node.command.backup.backup import backup
 from node.command.backup.folder import Folder, file_of, files_of
 from node.command.backup.proof import saved_value
@@ -23,7 +22,7 @@ from node.command.client import acting_with, request
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
 from node.command.output import CommandError, Exit
-from node.command.repo.importing import ref_batches
+from node.command.repo.importing import pieces, ref_batches
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.register import Register
@@ -178,17 +177,18 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
         with pytest.raises(CommandError, match="that this cluster never had"):
             backup(site.url, path, 1, output)
 
-        def interrupted(*arguments: Any) -> Iterator[None]:
-            yield from ref_batches.written(*arguments)
-            raise KeyboardInterrupt
+        def interrupted(*arguments: Any, **options: Any) -> Iterator[None]:
+            yield from ref_batches.written(*arguments, **options)
+            if len(arguments[2]) == 2:  # the mark of an incomplete repository comes first, in a push of its own
+                raise KeyboardInterrupt
 
         with monkeypatch.context() as changed:
             changed.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
-            changed.setattr(restoring, "written", interrupted)
+            changed.setattr(pieces, "written", interrupted)
             with pytest.raises(KeyboardInterrupt):
                 restore(site.url, path, output, only=["acme/web"])
-            assert len(site.refs("acme/Web")) == 2
-            changed.setattr(restoring, "written", ref_batches.written)
+            assert len(pieces.refs_of(site.url, "acme/Web")) == 3
+            changed.setattr(pieces, "written", ref_batches.written)
             assert restore(site.url, path, output, only=["acme/web"])["restored"] == ["acme/web"]
         done = site.cluster.cli("restore", str(path), "--json", timeout_s=120).json()
         assert (done["restored"], done["existing"]) == (["acme/empty", *BUSY, "bob/own"], ["acme/web"])

@@ -10,7 +10,7 @@ from typing import Any, Literal
 from urllib.parse import quote
 
 from node.command.client import get, refuse
-from node.command.output import Output
+from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.local import LocalRepository
 from node.command.repo.importing.push import MEGABYTE, ZERO
 from node.command.repo.importing.ref_batches import may_be_split, portions, written
@@ -46,26 +46,37 @@ class Sender:
         usual, lowest = PIECES_PREFIXES if live else INCOMPLETE_PREFIXES
         self._prefix = f"{usual if self.limits.get('level', LOWEST) > LOWEST else lowest}{purpose}/"
         self._own_prefixes = tuple(f"{prefix}{purpose}/" for prefix in TEMPORARY_PREFIXES)
-        self._live = live
+        self._needs_mark = not live
 
     def write(self, refs: Mapping[str, str], head: str | None, *, unfinished: bool = False) -> None:
         """Creates or moves refs. With ``unfinished``, the repository stays incomplete even if one push suffices."""
         if not (changed := {ref: oid for ref, oid in refs.items() if self.refs.get(ref) != oid}):
             return
+        if self._needs_mark and (unfinished or may_be_split(changed)):  # even one batch is split if the nodes are slow
+            self.mark()
+            changed = {ref: oid for ref, oid in changed.items() if self.refs.get(ref) != oid}  # a backup may hold the same mark
         tips, scratch = set(changed.values()), self._local.path / "piece.pack"
         splitter = Splitter(self._local, self.refs.values(), self.limits.get("pack_bytes_max", PACK_BYTES_MAX), scratch)
         try:
             pack = splitter.whole(tips) or self._send_pieces(splitter, tips)
-            # The marker comes first, because even one batch is split if the nodes are slow.
-            marker = self._temporary([min(tips)]) if not self._live and (unfinished or may_be_split(changed)) else {}
-            self._push(marker | changed, pack, head)
+            self._push(changed, pack, head)
         finally:
             scratch.unlink(missing_ok=True)
 
     def mark(self) -> None:
-        """Marks the repository as incomplete before anything else is sent. The ref points to the empty tree."""
-        if not any(ref.startswith(self._prefix) for ref in self.refs):
+        """Marks the repository as incomplete before anything else is sent. The ref points to the empty tree.
+
+        The operator's hook, or the caller's role, may forbid the mark but allow all other refs. So a refusal is only a warning.
+        """
+        needed, self._needs_mark = self._needs_mark, False
+        if not needed or any(ref.startswith(self._prefix) for ref in self.refs):
+            return
+        try:
             self.write(self._temporary([self._local.run("mktree")]), None)
+        except CommandError as error:
+            if error.code is not Exit.FAILED:
+                raise
+            self._output.warning(f"{self._name} is not marked as incomplete, so clients can clone a part of it: {error}")
 
     def delete(self, refs: Iterable[str]) -> None:
         self._push(dict.fromkeys(refs, ZERO), None)

@@ -81,6 +81,9 @@ class _Silent(Output):
     def progress(self, line: str) -> None:
         pass
 
+    def warning(self, line: str) -> None:
+        pass
+
 
 def import_repository(url: str, job: Job, output: Output) -> Report:
     """Raises ``CommandError`` and ``NodeSilent``. Refs that have diverged are not an error, but a ``Report.problem``."""
@@ -117,7 +120,7 @@ class _Import:
         selection = select(listing, self._limits.get("level", LOWEST), skip_invalid=self._job.skip_invalid_refs)
         here = {} if self._created_version is not None else self._existing_refs(selection, head)
         self._folder.keep = was_kept
-        with self._cleaning_up():
+        with self._cleaning_up(was_empty=not here):
             return self._transfer(selection, head, here)
 
     def _create(self, head: str | None) -> None:
@@ -297,7 +300,7 @@ class _Import:
             change(self._url, {self._repository.key: wanted}, failed, check_with=f"gitquorum repo access {self._name}")
 
     @contextmanager
-    def _cleaning_up(self) -> Iterator[None]:
+    def _cleaning_up(self, *, was_empty: bool) -> Iterator[None]:
         """After a failure, keeps what a rerun can use, and says what is left."""
         try:
             yield
@@ -312,6 +315,8 @@ class _Import:
             elif code is Exit.UNAVAILABLE or isinstance(error, _FilesMissing):
                 self._folder.keep = True
             removed = self._remove(interrupted=code is Exit.UNAVAILABLE)
+            if was_empty and not removed and code is not Exit.UNAVAILABLE:
+                self._unmark()
             left = f"{self._name} was left as it is, see: {self._check_with}"
             left = "run the command again to continue" if code is Exit.UNAVAILABLE else left
             what = "updated" if self._job.update and self._created_version is None else "imported"
@@ -324,6 +329,13 @@ class _Import:
         finally:
             if self._folder.keep and not self._job.update and self._folder.copy.exists():
                 self._output.warning(f"the download stays in {self._folder.path} for the next run")
+
+    def _unmark(self) -> None:
+        """Lets clients use a repository that a refused import must not delete, unless refs of the source have arrived."""
+        with suppress(CommandError, NodeSilent):
+            sender = Sender(self._url, self._name, self._folder.copy, _Silent(), purpose="import")
+            if self._sender is None or all(ref.startswith(TEMPORARY_PREFIXES) for ref in sender.refs):
+                sender.finish()
 
     def _remove(self, *, interrupted: bool) -> bool:
         """Deletes the repository if this run created it, unless another client has written to it or a rerun can continue."""

@@ -77,7 +77,7 @@ def test_an_interrupted_restore_in_pieces_cannot_be_cloned_and_continues(node, m
     node.git("clone", node.remote(BIG), str(tmp_path / "whole"))
 
 
-def test_a_writer_cannot_mark_a_repository_as_incomplete(node):
+def test_only_an_admin_marks_and_unmarks_a_repository_as_incomplete(node):
     token = node.do("POST", "/tokens", {"for": "bob", "name": "t", "may": "write"})["token"]
     node.git("push", node.remote(BIG, token), "main", cwd=node.work)
     pushed = node.git(
@@ -85,6 +85,11 @@ def test_a_writer_cannot_mark_a_repository_as_incomplete(node):
     )
     assert (pushed.code, "admin" in pushed.err) == (1, True)
     assert "incomplete" not in node.git("ls-remote", node.remote(BIG)).out
+
+    node.git("push", node.remote(BIG), "main:refs/gitquorum/incomplete/restore/x", cwd=node.work)
+    assert node.git("ls-remote", node.remote(BIG), ok=False).code == 128
+    node.git("push", "--prune", node.remote(BIG), "refs/gitquorum/incomplete/*:refs/gitquorum/incomplete/*", cwd=node.work)
+    assert "refs/heads/main" in node.git("ls-remote", node.remote(BIG)).out
 
 
 def test_a_backup_lists_the_files_that_were_never_uploaded_on_any_ref(node, monkeypatch):

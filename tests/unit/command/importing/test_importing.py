@@ -61,9 +61,7 @@ def test_refs_above_the_request_limit_are_imported_in_several_changes(node: Serv
     monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
     import_(address(node), str(path), "team/many", Recorder())
     assert len(node.refs("team/many")) == 5
-    assert get(address(node), "/repos/team/many").body["version"] == 5, (
-        "the last change deletes the mark of an incomplete import"
-    )
+    assert get(address(node), "/repos/team/many").body["version"] == 6, "two changes write and delete the mark"
     history = get(address(node), "/repos/team/many/history").body["changes"]
     written = [update["ref"] for change in history for each in change["requests"] for update in each["updates"]]
     assert written[-3:-1] == ["refs/heads/develop", "refs/heads/topic"]
@@ -89,7 +87,7 @@ def test_a_failure_between_two_changes_leaves_no_repository(node: Server, monkey
 
     def push(*arguments: Any, **options: Any) -> None:
         pushes.append(arguments)
-        if len(pushes) == 2:
+        if len(pushes) == 3:  # the first push is the mark
             raise CommandError("a ref is refused")
         pushed(*arguments, **options)
 
@@ -188,7 +186,7 @@ def test_an_unknown_outcome_is_awaited_and_an_aborted_batch_is_retried_in_halves
     monkeypatch.setattr(ref_batches, "push", push)
     monkeypatch.setattr(ref_batches, "SPLIT_MIN", 1)
     import_(address(node), str(path), "team/patient", Recorder())
-    assert pushes == [(6, True), (3, True), (3, False), (1, False)]
+    assert pushes == [(1, True), (5, True), (2, True), (3, False), (1, False)]
     assert node.refs("team/patient") == node.refs("team/first")
 
 

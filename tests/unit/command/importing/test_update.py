@@ -140,6 +140,35 @@ def test_a_repository_is_marked_as_incomplete_during_a_slow_download(node, monke
     assert refs_of(node.url, "team/slow") == report.refs
 
 
+@pytest.mark.slow
+def test_a_failed_update_leaves_no_mark_on_a_repository_that_was_empty(node, monkeypatch):
+    def failing(*arguments):
+        wait(lambda: is_half("import", refs_of(node.url, "team/empty")), 30, "the repository is marked", 0.1)
+        raise CommandError("git clone failed")
+
+    monkeypatch.setattr(repository, "download", failing)
+    monkeypatch.setattr(repository, "QUICK_S", 0)
+    node.do("POST", "/repos", {"repo_id": "team/empty"})
+    with pytest.raises(CommandError, match="git clone failed; team/empty was left as it is"):
+        import_repository(node.url, Job(str(node.server.work("failing", commits=1)), "team/empty", update=True), Recorder())
+    assert node.git("ls-remote", node.remote("team/empty")).out == ""
+
+
+@pytest.mark.slow
+def test_a_hook_that_refuses_the_mark_or_all_deletions_does_not_stop_an_import(tmp_path, monkeypatch):
+    hook, refused = tmp_path / "hook", tmp_path / "refused"
+    hook.write_text(f"#!/bin/sh\n! grep -E -f {refused}\n")
+    hook.chmod(0o700)
+    monkeypatch.setattr(ref_batches, "SPLIT_MIN", 1)
+    with operated(tmp_path / "node", pre_receive=hook) as node:
+        path = node.server.work(commits=1)
+        for name, pattern, warnings in (("team/unmarked", "refs/gitquorum/", 1), ("team/marked", " 0+ refs/", 0)):
+            refused.write_text(f"{pattern}\n")
+            report = import_repository(node.url, Job(str(path), name), output := Recorder())
+            assert refs_of(node.url, name) == report.refs
+            assert sum("is not marked as incomplete" in line for line in output.said) == warnings
+
+
 def test_two_imports_never_share_a_folder_and_prune_needs_update():
     with (
         workspace("source", "team/web", lasting=True),
