@@ -49,7 +49,10 @@ LINGER_S = 600.0
 LINGER_BYTES = 1024**4
 """In effect only ``LINGER_S`` ends the draining. A push far above ``pack_bytes_max`` would otherwise never see the reason."""
 
-USE_IMPORT = "send it in pieces with: gitquorum repo import --update PATH OWNER/REPO"
+USE_IMPORT = (
+    "send it in pieces with: gitquorum repo import --update PATH OWNER/REPO, "
+    "which copies all refs of PATH and its default branch, so use a clone without private branches or stashes"
+)
 
 _NOTHING_TO_WRITE = Outcome(OutcomeKind.COMMITTED, TxnId(""), sent=False)
 """The outcome if the repository already has every pushed value. No transaction is needed then."""
