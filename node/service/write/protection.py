@@ -17,6 +17,7 @@ from node.ports.errors import AccessRefused
 from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
+from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import conflict_ref, is_kept
 from node.replica.registry import Registry
@@ -90,7 +91,9 @@ class Protector:
         if isinstance(name, Resolved) and name.outpost and name.outpost.policy == "manual":
             judged.refusals.update(await self._held(name.outpost, updates))
         left = [update for update in updates if update.ref not in judged.refusals]
-        if self._program and left and (reason := await self._by_program(name, who, say, left, quarantine, revalidation)):
+        if all(update.deletes and update.ref.startswith(TEMPORARY_PREFIXES) for update in left):
+            return judged  # a program that forbids all deletions would keep an imported or restored repository incomplete
+        if self._program and (reason := await self._by_program(name, who, say, left, quarantine, revalidation)):
             judged.refusals.update(dict.fromkeys((update.ref for update in left), reason))
         return judged
 
