@@ -40,7 +40,7 @@ async def test_content_that_git_cannot_display_is_not_a_node_error(tmp_path: Pat
         wanted = {
             "files/digits:": {200},
             "commit/long?file=1": {404 if refuses_long else 422},
-            "archive/long.zip": {404 if refuses_long else 422},
+            "archive/long.zip": {404} if refuses_long else {200, 422},  # git may send the first entry before it fails
             "archive/attribute.tar.gz": {422},
             "refs": {200},
             "commit/main": {200},
