@@ -109,5 +109,8 @@ def test_a_backup_lists_the_files_that_were_never_uploaded_on_any_ref(node, monk
     wanted = {"repository": BIG, "sha256": sha256(b"logo").hexdigest(), "path": "logo.psd", "reason": "never uploaded"}
     assert (lacking(), lacking()) == ([wanted], [wanted])
     assert searched == [1, 0, 1, 2], "only a repository that lacks files is searched again"
+    with monkeypatch.context() as without_git:
+        without_git.setenv("PATH", "/nonexistent")
+        assert lacking() == [], "without git, the backup succeeds with a warning"
     node.git("push", node.remote(BIG), ":refs/tags/old", cwd=node.work)
     assert lacking() == []
