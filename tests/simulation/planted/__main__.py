@@ -7,7 +7,7 @@ import sys
 from functools import partial
 
 from tests.simulation.planted.catalogue import CATALOGUE
-from tests.simulation.planted.search import BOUND, SEEDS, SEEDS_FILE, Result, named, search
+from tests.simulation.planted.search import BOUND, SEEDS, SEEDS_FILE, Result, search_with
 
 
 def main() -> int:
@@ -23,7 +23,7 @@ def main() -> int:
     names = options.only or [mutation.name for mutation in CATALOGUE]
     survivors = []
     with multiprocessing.get_context("spawn").Pool(options.workers) as pool:
-        for result in pool.imap_unordered(partial(_search, options), names):
+        for result in pool.imap_unordered(partial(search_with, options), names):
             sys.stdout.write(_line(result))
             sys.stdout.flush()
             if result.survived:
@@ -33,11 +33,6 @@ def main() -> int:
                 SEEDS_FILE.write_text(json.dumps(SEEDS, indent=2, sort_keys=True) + "\n")
     sys.stdout.write(f"{len(names) - len(survivors)} of {len(names)} found; survivors: {survivors or 'none'}\n")
     return 1 if survivors else 0
-
-
-def _search(options: argparse.Namespace, name: str) -> Result:
-    first = SEEDS.get(name, options.first) if options.record else options.first
-    return search(named(name), options.bound, first=first, seconds_max=options.seconds, directed=not options.random_only)
 
 
 def _line(result: Result) -> str:

@@ -4,6 +4,7 @@ Seeds run in order, and the first one that breaks an invariant ends the search. 
 only that profile is used (``Mutation.profile``).
 """
 
+import argparse
 import json
 import time
 from dataclasses import dataclass
@@ -71,3 +72,9 @@ def named(name: str) -> Mutation:
 def run_schedule(mutation: Mutation, seed: int) -> None:
     """Runs a schedule from the mutation's profiles. It does not plant the mutation."""
     Schedule(seed, profiles=tuple(profile for profile in PROFILES if mutation.profile in ("", profile.name))).run()
+
+
+def search_with(options: argparse.Namespace, name: str) -> Result:
+    """Searches with the options of the command line. Worker processes cannot import a function from ``__main__``."""
+    first = SEEDS.get(name, options.first) if options.record else options.first
+    return search(named(name), options.bound, first=first, seconds_max=options.seconds, directed=not options.random_only)
