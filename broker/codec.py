@@ -132,7 +132,7 @@ class Codec:
         levels: LevelState | None = None,
         wall_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
     ) -> None:
-        """``members``, if given, are the only senders whose signature is checked at all. Without ``levels``, the codec works
+        """If ``members`` is given, other senders are refused without a signature check. Without ``levels``, the codec works
         at the highest level."""
         self.cluster = cluster
         self.me = me
@@ -154,7 +154,7 @@ class Codec:
         """Sign one message to ``to``.
 
         Raises:
-            EnvelopeRefused: the message exceeds its kind's size limit, or contains invalid Unicode. It is not counted.
+            EnvelopeRefused: the message exceeds its kind's size limit, or contains invalid Unicode. ``refused`` is unchanged.
         """
         return self._seal(to, [(tagged, self._item(tagged))])
 

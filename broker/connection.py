@@ -35,7 +35,7 @@ PROBE_S = 5.0
 """Interval between probes. Heartbeats come from the connection's own process in the broker, so they continue while a channel or
 a queue hangs, for example on a frozen member of a RabbitMQ cluster. A probe times out after ``CALL_TIMEOUT_S``."""
 DELIVERY_BYTES_MAX = 512 * 1024**2
-"""RabbitMQ's maximum message size. A delivery above pika's limit makes it disconnect, and is redelivered, not dead-lettered."""
+"""RabbitMQ's maximum message size. A message above pika's limit would cause a disconnect, and be redelivered each time."""
 BACKOFF_FIRST_S = 0.1
 BACKOFF_LAST_S = 2.0
 """The longest pause between attempts, chosen so that writes resume within 5 s of a broker's return."""
@@ -229,7 +229,7 @@ class Link:
 
     @property
     def address(self) -> str:
-        """The connected broker. While the link is down, the broker that ``problem`` refers to, not the one being tried next."""
+        """The address of the connected broker. While the link is down, it is the broker that ``problem`` refers to."""
         return self._address
 
     @property
@@ -300,7 +300,7 @@ class Link:
         return 0.0 if since is None else loop.time() - since
 
     async def _watch(self, session: Session) -> str:
-        """Waits until the session is lost, and returns why. A blocked connection is not probed, as the broker ignores it."""
+        """Waits until the session is lost, and returns why. Skips probes while blocked, as the broker would not answer them."""
         while True:
             await asyncio.wait({session.lost}, timeout=PROBE_S)
             if session.lost.done():
@@ -334,7 +334,7 @@ def address_of(url: str) -> str:
 def _parameters(url: str, name: str) -> pika.URLParameters:
     parameters = pika.URLParameters(url)
     parameters.heartbeat = HEARTBEAT_S
-    # Never time out: an alarm blocks all brokers of a cluster, and a new connection would look healthy until it publishes.
+    # Stay on a blocked connection: an alarm blocks every broker, and a new connection would look healthy until it publishes.
     parameters.blocked_connection_timeout = None
     parameters.max_inbound_message_body_size = DELIVERY_BYTES_MAX
     parameters.connection_attempts = 1

@@ -26,7 +26,7 @@ UNACKNOWLEDGED_MAX = PREFETCH // 4
 _log = logging.getLogger(__name__)
 
 Deliver = Callable[[str | None, bytes], bool]
-"""Receives the publisher's broker user and the body, and returns whether it accepts the message. Others are dead-lettered."""
+"""Takes the publisher's broker user and the body. Returns whether the message is accepted; a rejected one is dead-lettered."""
 
 
 class Consumer:
@@ -132,7 +132,7 @@ class Consumer:
         except LinkLost as error:
             if "PRECONDITION_FAILED" not in str(error):
                 raise
-            # The queue was declared with a different length setting. Its content is only for inspection.
+            # The existing queue has a different length limit. Recreating it is safe, because it holds only copies.
             _log.info("making %s again with new bounds", INSPECT_QUEUE)
             await _delete(session, INSPECT_QUEUE)
             await declare(session, await session.channel(spare=True), part, spare=True)
@@ -171,8 +171,8 @@ def _close_spare(channel: Any) -> None:
 async def _make_missing(session: Session, act: Callable[[Any, Any, bool], None], what: str) -> None:
     """Declares an exchange or queue only if it is missing. It uses spare channels, because "not found" closes the channel.
 
-    RabbitMQ 4.2.6 and 4.3.0 refuse even the check to a user without ``configure``. Such a user could not declare it either,
-    and the binding that follows fails if the exchange or queue is missing."""
+    RabbitMQ 4.2.6 and 4.3.0 refuse the existence check to a user without ``configure``. Such a user could not declare anything
+    either, so the refusal is ignored. If the exchange or queue is missing, the binding that follows fails."""
     try:
         channel = await session.channel(spare=True)
         await session.call(lambda done: act(channel, done, True), what=f"looking for {what}", channel=channel)

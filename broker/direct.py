@@ -35,7 +35,7 @@ BULK_CONNECTIONS_PER_PEER = 16
 FILE_CONNECTIONS_PER_PEER = 48
 """Large files have their own pool: an upload lasts as long as its client takes, and must not delay any push."""
 TURN_S = 60.0
-"""How long a download waits for one of the peer's connections, if all of them are transferring packs."""
+"""How long a download waits for a free connection to the peer, if all connections are transferring packs."""
 CHUNK_BYTES = 256 * 1024
 HOLD_S = 1.0
 """How long a response is held open to carry messages in the other direction, usually the reply."""
@@ -215,7 +215,7 @@ class HttpPeers:
 
     async def _response(self, sealed: Sealed, stall_s: float) -> aiohttp.ClientResponse:
         """Starts a download, and retries if it times out too early. aiohttp 3.14 may leave a read timer running on an idle
-        connection, which fails the next download at once; that connection is then closed."""
+        connection. The timer fails the next download at once, and the connection is then closed."""
         clock = asyncio.get_running_loop().time
         due_at = clock() + stall_s
         for _ in range(FILE_CONNECTIONS_PER_PEER):
@@ -265,7 +265,7 @@ class DirectTransport:
         self._turned = asyncio.Event()
         self._sending: set[asyncio.Task[None]] = set()
         self._held: dict[NodeId, deque[asyncio.Future[bytes]]] = defaultdict(deque)
-        """The bodies of responses that wait for messages to that peer, oldest first."""
+        """For each peer, the futures of the responses that are held open for outgoing messages, oldest first."""
 
     def __repr__(self) -> str:
         return f"<DirectTransport {self._codec.me}: {self.detail}>"

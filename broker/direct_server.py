@@ -101,7 +101,7 @@ class DirectServer:
         return DirectAnswer(HTTPStatus.OK, answer, "application/octet-stream")
 
     async def _answer_all(self, opened: Opened) -> bytes:
-        """Answers a batch of queries, omitting failed or slow ones (M3). The peer resends each one alone to get its error."""
+        """Answers a batch of queries, omitting failed or slow ones (M3). The peer resends each omitted query separately."""
         answers = {
             tagged.id: asyncio.create_task(self._respondent.on_question(opened.sender, cast(Query, tagged.message)))
             for tagged in opened.messages
@@ -126,7 +126,7 @@ class DirectServer:
         return DirectAnswer(HTTPStatus.OK, chunks, "application/octet-stream")
 
     def _seal(self, opened: Opened, reply: DirectReply) -> DirectAnswer:
-        """Signs the reply. A history page that is too large is halved until it fits; the peer continues from its end."""
+        """Signs the reply. An oversized history page is halved until it fits, and the peer then requests the rest."""
         while True:
             try:
                 sealed = self._codec.seal(opened.sender, TaggedMessage(opened.messages[0].id, reply))
@@ -136,7 +136,7 @@ class DirectServer:
                     continue
                 _log.error("%s to %s not sent: %s", type(reply).__name__, opened.sender, refusal)
                 asked = BY_MESSAGE[type(opened.messages[0].message)].word
-                _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)  # an earlier release's log event
+                _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)  # as earlier releases logged it
                 return problem(HTTPStatus.INTERNAL_SERVER_ERROR, f"the answer cannot be sent: {refusal}")
             return DirectAnswer(HTTPStatus.OK, sealed.data)
 

@@ -1,8 +1,8 @@
 """A minimal HTTP/1.1 client that sends ``POST`` requests to one peer over keep-alive connections.
 
 Every linearizable read makes such an exchange, and with aiohttp a REST read is more than 5 % slower (``bench/peer_client.py``).
-So this module has only what a small exchange needs. aiohttp handles streams (``direct.py``), and llhttp parses (httptools,
-which uvicorn uses too). Reference: RFC 9112.
+So this module implements only what a small exchange needs. Streams use aiohttp (``direct.py``). Responses are parsed by
+httptools (llhttp), which uvicorn uses too. Reference: RFC 9112.
 
 A connection carries one exchange at a time. After an interrupted exchange it is never used again, whatever the reason: the rest
 of the old answer would be mistaken for the next answer.
@@ -26,7 +26,7 @@ IDLE_S = 12.0
 PIECE_BYTES = 256 * 1024
 """Larger requests are written in pieces of this size, as fast as the peer reads them."""
 OVERHEAD_BYTES_MAX = 64 * 1024
-"""The allowance for status line, headers, chunk sizes and trailers, on top of twice the body's size limit."""
+"""A response may be twice the body's size limit, plus this allowance for status line, headers, chunk sizes and trailers."""
 REFUSAL_BYTES_MAX = 4096
 """How many bytes of a response are read if its status is not 200."""
 _HAPPY_EYEBALLS_S = 0.25
@@ -40,7 +40,7 @@ class Unreachable(Exception):
 
 
 class Dropped(Exception):
-    """The connection closed before the response was complete. ``silent`` is true if none of it had arrived."""
+    """The connection closed before the response was complete. ``silent`` is true if no byte of the response had arrived."""
 
     def __init__(self, reason: str, *, silent: bool) -> None:
         super().__init__(reason)
@@ -105,7 +105,7 @@ class HttpPeer:
     # ------------------------------------------------------------ connections
 
     def _kept(self) -> "_Connection | None":
-        """Returns the most recently used idle connection, so that surplus ones expire."""
+        """Returns the most recently used idle connection, so that surplus connections stay idle and expire."""
         now = asyncio.get_running_loop().time()
         while self._idle:
             connection = self._idle.pop()
@@ -198,7 +198,7 @@ class _Connection(asyncio.Protocol):
         self._transport.abort()
 
     async def _send(self, head: bytes, body: bytes) -> None:
-        """Sends a large request in chunks. Stops once there is a response, as a peer may reject a request before its end."""
+        """Sends a large request in chunks. Stops once a response arrives, because a peer may reject a partly sent request."""
         assert self._answer is not None
         self._transport.write(head)
         for start in range(0, len(body), PIECE_BYTES):

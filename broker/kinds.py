@@ -41,7 +41,7 @@ class Kind:
     answers: tuple[str, ...] = ()
     """The ``word`` of each kind that may answer this one. It is empty for replies and for commits."""
     from_newest_epoch: bool = False
-    """Whether the message reports a repository's state, and so is accepted only from its sender's newest epoch (R4). Heartbeats
+    """If true, the message reports a repository's state, and is accepted only from its sender's newest epoch (R4). Heartbeats
     and rejoin messages are used to compare epochs, so they are accepted from any epoch."""
 
     @cached_property

@@ -1,8 +1,8 @@
-"""The sending half: a connection that only publishes, so that an alarm that blocks publishers does not stop deliveries.
+"""The sending half. It has its own connection, so that deliveries continue while a broker alarm blocks publishers.
 
 It does not use publisher confirms. The peer's vote serves as the confirmation, and a broker's confirm says nothing about the
 peer (a classic queue lost 2,978 of 2,978 unconfirmed messages to a ``kill -9``; a publish to a missing queue is confirmed). For
-the same reason messages are not persistent. It uses ``mandatory`` instead: an unroutable message is returned at once.
+the same reason messages are not persistent. The ``mandatory`` flag is set, so an unroutable message is returned at once.
 
 An envelope with one message has that message's kind as AMQP ``type`` and in its routing key. An envelope with several messages
 counts their kinds in its headers (M6).
@@ -33,7 +33,7 @@ VERSIONED = ("position", "base", "committed")
 NAMED_MAX = 10
 """The limit on how many repositories the headers of one envelope list."""
 UNSENT_BYTES_MAX = 64 * 1024 * 1024
-"""The limit on buffered output. A paused or unreachable broker reads nothing for seconds before its connection is dropped."""
+"""The limit on buffered output, which piles up in the seconds before a paused or unreachable broker is disconnected."""
 
 
 class Publisher:

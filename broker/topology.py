@@ -12,7 +12,7 @@ for a RabbitMQ cluster, where queues should outlive a broker. Users and vhost ha
 exhaust the broker.
 
 ``gitquorum.inspect`` receives a copy of the traffic through its own bindings, one per receiver, declared together with that
-receiver's queues. A single binding ``#`` would be simpler. But then every message would have a queue, and ``mandatory`` could
+receiver's queues. A single binding ``#`` would be simpler. But then every message would be routable, and ``mandatory`` could
 never report a receiver that has no queue.
 
 A node declares its own queues at every reconnect, and its user may configure only these, so it cannot delete other nodes'
@@ -52,7 +52,7 @@ QueueType = Literal["classic", "quorum"]
 QUORUM_MEMBERS = 3
 """Replicas of a quorum queue. RabbitMQ 3.10 defaults to five, 4.x to three."""
 DELIVERIES_MAX = 20
-"""How many times an unacknowledged message is redelivered before it is dead-lettered, in case it always crashes its node."""
+"""How many times an unacknowledged message is redelivered before it is dead-lettered. The message may be crashing its node."""
 INSPECTIONS_MAX = 1_000_000
 """The delivery limit of the queues that people inspect. It is high, because every inspection requeues all messages."""
 
@@ -76,7 +76,7 @@ class Exchange:
 
 @dataclass(frozen=True, slots=True)
 class Queue:
-    """A durable queue. It only notifies nodes, and is never the source of truth."""
+    """A durable queue. It only carries notifications to nodes, and is never the source of truth."""
 
     name: str
     arguments: Mapping[str, Any]
@@ -180,7 +180,7 @@ def permissions(node: NodeId) -> Permissions:
 
     To declare a queue with a dead-letter exchange, a user needs write on the exchange. To bind a queue, it needs write on the
     queue, and read on the exchange and on the topic. So a node cannot bind its queue to another node's messages or dead
-    letters. A user that may configure something may also delete it. Of the shared parts, this affects only the inspect queue.
+    letters. Permission to configure includes deleting, but the inspect queue is the only shared part that a node may configure.
 
     A node must be able to redeclare and rebind whatever was deleted. So it could still give its own queues other arguments,
     including a dead-letter key in another node's name, and use its own id in bindings of the shared queues and exchanges.
@@ -285,7 +285,7 @@ def _bounds(length: int, size_bytes: int, age_ms: int) -> dict[str, Any]:
 
 
 def _kind(queue_type: QueueType, deliveries_max: int, *, dead_letters: bool = False) -> dict[str, Any]:
-    """Returns the arguments for this kind of queue that RabbitMQ 3.10 and 4.x both support, but with different defaults."""
+    """Returns explicit arguments for this queue type. RabbitMQ 3.10 and 4.x both support them, but their defaults differ."""
     dead_lettering = {"x-dead-letter-exchange": DEAD_EXCHANGE} if dead_letters else {}
     if queue_type == "classic":
         return {"x-queue-type": "classic", **dead_lettering}
@@ -302,7 +302,7 @@ def _kind(queue_type: QueueType, deliveries_max: int, *, dead_letters: bool = Fa
 
 
 def _policy() -> dict[str, Any]:
-    """A second limit, for queues that are added by hand. RabbitMQ applies the lower of this and the queue's own limit."""
+    """A policy that also limits queues added by hand. If a queue has its own limit, RabbitMQ applies the lower of the two."""
     return {
         "vhost": VHOST,
         "name": "gitquorum-bounds",

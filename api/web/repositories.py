@@ -48,7 +48,7 @@ async def index(req: PageRequest) -> Page | Response:
 async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -> list[Changed]:
     """Returns the first ``count`` readable matches. Pages are numbered: a cursor would leak activity in hidden repositories.
 
-    Permission is checked first, because the time that ``fits`` takes could leak the contents of hidden names."""
+    Permission is checked first, because the running time of ``fits`` could leak the names of hidden repositories."""
     found: list[Changed] = []
     async with aclosing(req.service.contents.latest()) as rows:
         async for row in rows:

@@ -23,7 +23,7 @@ _menus = BoundedDict[tuple[RepoId, Position], list[str]](64)
 
 @dataclass(frozen=True, slots=True)
 class Rev:
-    """A resolved revision. ``oid`` may be abbreviated, and is empty if the repository has nothing of that name."""
+    """A resolved revision. ``oid`` may be abbreviated. It is empty if the revision was not found."""
 
     word: str
     oid: str
@@ -56,7 +56,7 @@ def rev_and_path(register: Register, text: str) -> tuple[Rev, str]:
 
 
 def guess(register: Register, text: str) -> tuple[Rev, str]:
-    """Parses the revision and path from other servers' URLs, such as ``main/src/pkt.py``. The kind of revision is optional."""
+    """Parses the revision and path from other servers' URLs, such as ``main/src/pkt.py``. A ``tag/`` prefix is optional."""
     if found := qualified(register, text):
         return found
     places = [(rev_of(register, word), path) for word, path in _splits(text)]

@@ -1,6 +1,6 @@
 """A repository's settings page. Each form patches only its own setting, so concurrent changes to other settings are kept.
 
-Any change that can remove a protection requires the token again. So does a new default branch, as the ``HEAD`` rule follows it.
+Changes that can remove a protection ask for the token again. That includes a new default branch, which moves the ``HEAD`` rule.
 """
 
 import asyncio
@@ -112,8 +112,8 @@ def _trash_days(req: PageRequest) -> int:
 
 
 async def _protect(req: PageRequest, fields: Fields) -> Page | None:
-    """Sets a protection rule. Empty lists cannot widen access. A rule that lists names requires the token again, because it may
-    replace a rule, even one that was just added."""
+    """Sets a protection rule. A rule that lists names asks for the token again, because it may replace a stricter rule, even
+    one that was just added. A rule with empty lists needs no token, because it cannot widen access."""
     typed = fields.get("pattern", "").strip()
     lists = {how: names for how in ("push", "force") if (names := fields.get(how, "").lower().replace(",", " ").split())}
     try:

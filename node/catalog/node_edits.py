@@ -54,7 +54,7 @@ def invite(nodes: NodeList, node: NodeId, invitation: Invitation, now_s: int) ->
 
 
 def activate(nodes: NodeList, node: NodeId) -> NodeList:
-    """Marks a node in the state ``joining`` or ``gone`` as active, once the other nodes have reached it."""
+    """Marks a ``joining`` or ``gone`` node as active. It is called once the other nodes have reached that node."""
     if node not in nodes.having("joining", "gone"):
         return nodes
     return replace(_in_state(nodes, node, "active"), invitations=_without(nodes.invitations, node))
@@ -62,7 +62,7 @@ def activate(nodes: NodeList, node: NodeId) -> NodeList:
 
 def mark_gone(nodes: NodeList, node: NodeId) -> NodeList:
     """Marks a node as gone, if other nodes of its region can take its copies. Only one node per region can be gone at a time,
-    so that a failed network switch does not fill the remaining disks."""
+    so that a network switch failure does not trigger enough copying to fill the remaining disks."""
     region = nodes.region_of(node)
     active, needed = nodes.within(region, "active"), nodes.replicas if region == nodes.home else max(1, nodes.read_replicas)
     if node not in active or nodes.within(region, "gone") or needed is None or len(active) <= needed:
@@ -94,7 +94,7 @@ def stop_draining(nodes: NodeList, node: NodeId) -> NodeList:
 
 
 def remove(nodes: NodeList, node: NodeId) -> NodeList:
-    """Removes a node. The caller has checked that it is not a voter. A node that never became active leaves no record."""
+    """Removes a node, which the caller has checked is not a voter. A node that never became active is dropped from the list."""
     if node in nodes.invitations or node in nodes.having("joining"):
         return replace(nodes, nodes=_without(nodes.nodes, node), invitations=_without(nodes.invitations, node))
     if node in nodes.having("removed"):

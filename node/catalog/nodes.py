@@ -74,7 +74,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def supersedes(self, other: "NodeList") -> bool:
         """Whether this is a later list of the same cluster (I5).
 
-        The higher version wins, unless that list lacks a member: a rolled-back founder may have increased its version since.
+        The higher version wins unless that list lacks a member, since a founder may have been rolled back and then edited it.
         """
         return not other.has_admitted_more(self) and (self.version > other.version or self.has_admitted_more(other))
 

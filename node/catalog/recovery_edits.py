@@ -69,7 +69,7 @@ def succeeded(lists: Lists, old_id: RepoId, new_id: RepoId, names: Iterable[str]
 
 
 def detached(lists: Lists, outpost: RepoId, new_id: RepoId, name: str) -> Tags:
-    """Abandons an outpost, and makes its successor a private repository with this unused name."""
+    """Abandons an outpost, and turns its successor into a private repository called ``name``. The name must be unused."""
     tags = abandoned(lists, [outpost])
     own = replace(_listing(lists, new_id), name=name, state="live", follows="")
     return tags | listed(lists.updated(tags), new_id, own) | {tag_of(name.lower()): None}

@@ -107,7 +107,7 @@ class Listing(_Strict, frozen=True):
     home: str = ""
     """The region whose nodes vote on the repository, if that is not the cluster's home region."""
     follows: str = ""
-    """The id of the predecessor: the repository to which this repository's first name used to resolve."""
+    """The id of the predecessor, which is the repository that previously had the name that this one was created with."""
     last: Transition | None = None
     pending: bool = False
     """Whether the label for ``last`` may be missing. Until it is written, the previous name stays reserved (N5)."""
@@ -238,8 +238,8 @@ class Lists:
         return listing.state == "live" if listing else not self.complete or repository == REGISTER.key
 
     def subject(self, repository: str) -> RepoId:
-        """Returns the name whose rights apply to an id (N4). For a deleted repository only the owner's rights apply, because
-        its name may be reused."""
+        """Returns the name under which an id's rights are looked up (N4). For a deleted repository, only the owner's rights
+        apply, because the repository's name may be reused."""
         listing = self.entries.get(repository, NO_ENTRY).listing
         if listing and listing.outpost_of:
             return self.subject(listing.outpost_of)
@@ -266,7 +266,7 @@ def requested_name(name: RepositoryName) -> RepositoryName:
 
 
 def folder_of(name: RepositoryName) -> str:
-    """The ``Register.name`` of a new repository. It is the id, with the name's capitalization if the two otherwise match."""
+    """The ``Register.name`` of a new repository: the name if it differs from the id only in case, and otherwise the id."""
     return str(name) if str(name).lower() == name.key else name.key
 
 

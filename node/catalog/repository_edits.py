@@ -131,7 +131,7 @@ def listed(lists: Lists, repository: RepoId, listing: Listing) -> Tags:
 
 
 def touched(lists: Lists, name: str) -> Tags:
-    """Rewrites the entry when settings change, so that the change conflicts with a concurrent rename or deletion (N4)."""
+    """Rewrites a name's entry, so that a change of settings conflicts with a concurrent rename or deletion (N4)."""
     repository = lists.holder(name)
     return {entry_tag(repository): msgspec.json.encode(_next(lists, repository))} if repository else {}
 

@@ -222,5 +222,5 @@ def refuse(answer: NodeAnswer, what: str) -> CommandError:
     if answer.status == 401:
         said = f"{said} {WHERE_TOKENS_ARE}"
     elif answer.status == 404 and answer.body.get("title", said) != said:
-        said = f"{answer.body['title']}. {said}"  # the reason alone may only give advice, without the cause
+        said = f"{answer.body['title']}. {said}"  # the reason may be only advice, so add the title, which gives the cause
     return CommandError(f"{what}: {said}", code)

@@ -13,7 +13,7 @@ LIKELY_MEANT = {
     "restore": "gitquorum restore FOLDER",
     "help": "gitquorum backup --help",
 }
-"""Words that users may mistake for subcommands of ``backup``. Taken as a folder name, such a word would start a full backup."""
+"""Words that users may mistake for subcommands of ``backup``. If treated as folder names, they would start a full backup."""
 
 
 class _BackupGroup(LazyGroup):

@@ -41,7 +41,7 @@ class CredentialStore:
         self._peers: dict[str, str | None] = {}
 
     def add_peer(self, url: str, entry: str | None) -> None:
-        """Registers a node that another node has listed. Requests to ``url`` use the token for ``entry``, if that is given."""
+        """Registers a node that another node has listed. If ``entry`` is a URL, its token is also used for ``url``."""
         self._peers[url] = entry
 
     def secret(self, url: str) -> str:
@@ -74,7 +74,7 @@ class CredentialStore:
             return self._own[url]
 
     def operator(self, to: str = "") -> str:
-        """Returns a secret that only the node ``to`` accepts, signed with the first readable node key, if there is any."""
+        """Returns a secret that only the node ``to`` accepts. It is signed with the first readable node key, if any."""
         with self._lock:
             made_at, secret = self._signed.get(to, (float("-inf"), ""))
             if time.monotonic() - made_at > RENEWED_AFTER_S:

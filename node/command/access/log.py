@@ -63,7 +63,7 @@ def _settings(record: Record) -> dict[str, Any]:
     """Flattens a record into settings by name. Each entry for a holder or a ref is a separate setting."""
     found: dict[str, Any] = {}
     for name, value in record.items():
-        if name == "tokens":  # without its hash, a token can be an empty dict, and look like a protection rule
+        if name == "tokens":  # a token without its hash can be an empty dict, which would look like a protection rule
             found |= {f"token {each}": {"may": "write", **token} for each, token in value.items()}
         elif isinstance(value, dict):
             found |= {f"{ONE_OF.get(name, name)} {each}": setting for each, setting in value.items()}

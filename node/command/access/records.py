@@ -126,8 +126,8 @@ def change(url: str, patch: dict[str, Any], failed: str, *, check_with: str) -> 
 
 
 def check_kind(url: str, name: str, kind: str) -> None:
-    """Raises ``CommandError`` if a user is mistaken for a group, or vice versa. An unlisted record passes the check, so
-    that an unreadable record can still be removed."""
+    """Raises ``CommandError`` if a user is mistaken for a group, or vice versa. A name that the node does not list passes,
+    so that an unreadable record can still be removed."""
     found = records(url).get(name, {}).get("kind", kind)
     if found not in (kind, "removed"):
         raise CommandError(f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND)

@@ -117,7 +117,7 @@ def _without(record: Record, removed: AbstractSet[str]) -> Record:
 
 
 def steps_of(patch: Record, before: dict[str, Record]) -> list[Record]:
-    """Splits a patch into requests. If there are several, revocations go first, and accounts precede records that name them."""
+    """Splits a patch into requests. If several are needed, revocations go first, and accounts precede references to them."""
     steps = list(portions(dict(sorted(patch.items(), key=lambda item: _order(*item))), before))
     if len(steps) == 1:
         return steps

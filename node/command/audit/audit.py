@@ -215,7 +215,7 @@ def _of_record(change: RecordChange) -> Line:
     """Describes a record change in words, and also includes the records in machine-readable form. Secrets are omitted."""
     before, after = (None if record is None else for_logs(record, hashes=True) for record in (change.before, change.after))
     common = _line(change.at_ms, change.actor, change.node, REGISTER.key, change.version)
-    said = "" if change.problem else "; ".join(words(before, after))  # the hash reveals that a token has a new secret
+    said = "" if change.problem else "; ".join(words(before, after))  # comparing hashes detects a token's new secret
     before, after = (None if record is None else for_logs(record) for record in (change.before, change.after))
     return {**common, "what": change.name, "change": said, "problem": change.problem, "before": before, "after": after}
 

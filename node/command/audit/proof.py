@@ -6,7 +6,7 @@ requires the keys of a quorum. The journal's own checksums are ignored, because 
 Trust starts at the configured members. The proven history of ``gitquorum/access`` adds the keys of later nodes and the first
 voters of each repository, and each proven handover names the next voters (P12).
 
-The checks cannot detect that the newest changes were removed along with their repository's row. Other nodes still have them.
+The checks cannot detect a forger who removes the newest changes and also their repository's row. Other nodes still have them.
 """
 
 import sqlite3
@@ -46,7 +46,7 @@ class Proofs:
     """Checks certificates with the public keys of a configuration, retired ones included."""
 
     def __init__(self, config: Config, earlier: Iterable[Sequence[str]] = ()) -> None:
-        """``earlier`` lists former member sets. Trusting any other voters would let one node claim to be a quorum."""
+        """``earlier`` lists former member sets. No other voter set is trusted, or one node could claim to be a quorum."""
         sets = [config.voters, *(VoterSet.of(map(NodeId, names)) for names in earlier)]
         self.lists = Lists()
         self._founders = sets
@@ -121,7 +121,7 @@ class Proofs:
         """Proves a change that has no certificate, using the certificate of a later change that builds on it."""
         position, later = change.position, change
         for version in count(position.version + 1):
-            if handover := later.handover:  # new voters may vouch for this only if their majority is at least as large
+            if handover := later.handover:  # the new voters can prove the change only if their majority is no smaller
                 if (
                     handover.old not in believed
                     or handover.objection(handover.old)

@@ -1,15 +1,15 @@
 """``gitquorum backup``: saves a snapshot of each repository, along with the packs and large files that the folder lacks.
 
 Each repository is captured at its own point in time. The access records are read before and after the repositories. If a
-repository's record changed in between, the repository is read again, so that old refs never get a later repository's rights.
+repository's record changed in between, the repository is read again. So refs are never saved with a newer repository's rights.
 
 Repositories are saved by id, with the names that they had in the last read of the access records. The trash is left out.
 An outpost is read before its home, so a push that is forwarded home in the meantime is in at least one of the two snapshots.
 
 If a repository cannot be read, the others are still saved. The backup lists it as missed, and the command fails.
 
-Every large file that a backup lacks is listed. The command fails if the cluster should have had the file. It only warns if the
-file was never uploaded, because the backup then holds all that the cluster does.
+Every large file that a backup lacks is listed. The command fails if the cluster has lost the file. It only warns if the
+file was never uploaded, because the backup is then as complete as the cluster.
 """
 
 import shutil
@@ -107,7 +107,7 @@ class Run:
     def __init__(self, source: Source, folder: Folder, before: dict[RepoId, Saved], output: Output) -> None:
         self.packs = self.files = self.size_bytes = 0
         self.incomplete: dict[RepoId, Mapping[Digest, str | None]] = {}
-        """The large files that a saved repository lists, but that no node could send. Their paths are not searched for."""
+        """The large files that a saved repository lists, but that no node could send. Their paths are not looked up."""
         self.never_uploaded: dict[RepoId, Mapping[Digest, str | None]] = {}
         """The large files that a saved repository points to but does not list, each with one of its paths."""
         self.unsearched: set[RepoId] = set()
@@ -230,7 +230,7 @@ class Run:
             files = reached_files(self._folder, register, pointers)
         except CommandError as error:
             self._output.warning(f"{name} is saved, but may lack large files: {error}")
-            if shutil.which("git"):  # a backup has never needed git, so its absence is no failure
+            if shutil.which("git"):  # git is optional for backups, so a missing git is not a failure
                 self.unsearched.add(name)
             return False
         if files:
@@ -270,8 +270,8 @@ class Run:
         return lacking
 
     def _other_cluster(self, name: RepoId) -> CommandError:
-        """Returns the error that refuses a cluster which has lost its disks (an intact one would remember a deletion). Without
-        this refusal, ``--keep`` could remove the last copy."""
+        """Returns the error for a cluster that has lost its disks (an intact cluster would remember deleting the repository).
+        If such a cluster were backed up to this folder, ``--keep`` could remove the repository's last copy."""
         path = self._folder.path
         return CommandError(
             f"{path} has a version of {name} that this cluster never had. A restored cluster, or another one, needs a new "

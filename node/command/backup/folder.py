@@ -61,7 +61,7 @@ class Saved:
     snapshot: str
     """The SHA-256 of the snapshot file."""
     pointers_listed: bool = False
-    """Whether every pointer in the packs is known to name a listed large file. The next backup then searches only new packs."""
+    """True if all pointers in the packs are known to refer to listed large files. The next backup then skips these packs."""
 
 
 @dataclass(frozen=True, slots=True)

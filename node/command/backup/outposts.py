@@ -1,7 +1,7 @@
 """Restores conflict refs, and the pushes that a repository's outposts had not yet sent home.
 
-A restore writes as an ordinary client, which may not write either kind of ref. So both are restored below ``refs/recovered/``,
-for a person to merge. The outposts themselves are not restored.
+A restore pushes as an ordinary client, which may not write conflict refs or an outpost's refs. So both go below
+``refs/recovered/``, for a person to merge. The outposts themselves are not restored.
 """
 
 from collections.abc import Mapping
@@ -15,8 +15,8 @@ from node.protocol.model.register import Register
 
 
 def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
-    """Adds the unsent refs of ``outposts``, which is keyed by region. If the receipts differ, home's snapshot may be the older
-    one, so every ref that differs is added."""
+    """Adds the unsent refs of ``outposts``, which is keyed by region. If home and an outpost have different receipts, home's
+    snapshot may be the older one, so every outpost ref that differs from home's is added."""
     refs: dict[RefName, Ref | None] = {ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES)}
     refs |= {recovered_ref(ref): home.refs[ref] for ref in refs if ref.startswith(CONFLICTS_PREFIX)}
     packs, files = home.packs, home.files

@@ -1,4 +1,4 @@
-"""Finds the large files that a saved repository points to but does not list, so that no backup can hold them.
+"""Finds the large files that a saved repository has pointers to but does not list. A backup cannot include such files.
 
 A repository has such pointers after ``git push --mirror`` without ``git lfs push --all``. The search needs no git-lfs.
 """
@@ -17,7 +17,7 @@ BLOBS_AT_ONCE = 10_000
 
 
 def unlisted_pointers(folder: Folder, register: Register, packs: Collection[PackRef]) -> dict[str, Digest]:
-    """Maps each pointer in ``packs`` whose file is not listed to that file, even if no ref reaches the pointer.
+    """Returns a map from pointer to large file, for the unlisted files in ``packs``. It includes unreachable pointers.
 
     Raises:
         CommandError: git cannot read the packs.
@@ -36,7 +36,7 @@ def unlisted_pointers(folder: Folder, register: Register, packs: Collection[Pack
 
 
 def reached_files(folder: Folder, register: Register, pointers: dict[str, Digest]) -> dict[Digest, str]:
-    """Maps the file of each pointer in the history of any ref to one of its paths. Raises ``CommandError``."""
+    """Returns one path for each large file whose pointer is reachable from a ref. Raises ``CommandError``."""
     tips = {ref.oid for ref in register.refs.values()}
     if not (pointers and tips):
         return {}

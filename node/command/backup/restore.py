@@ -50,7 +50,7 @@ from node.service.read.incomplete import unfinished_command
 
 SUGGESTED_SUFFIX = "-restored"
 LARGE_BYTES = 16 * 1024**2
-"""A repository of this size takes so long to pack and send that it is marked as incomplete before its first piece."""
+"""A repository of this size takes long to pack and send, so it is marked as incomplete before the first piece is sent."""
 
 
 def restore(
@@ -142,7 +142,7 @@ def _named(changes: Iterable[Change]) -> set[str]:
 
 
 def _temporary(refs: Iterable[str], saved: Register) -> list[str]:
-    """The refs that this restore has added for its own use. A repository that was saved incomplete must stay incomplete."""
+    """The temporary refs that this restore has added. Saved refs are excluded, so an incomplete repository stays incomplete."""
     own = tuple(f"{prefix}restore/" for prefix in INCOMPLETE_PREFIXES)
     return [ref for ref in refs if ref.startswith(own) and ref not in saved.refs]
 

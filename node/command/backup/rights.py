@@ -2,7 +2,7 @@
 
 - **The cluster that was backed up** keeps its records, which are newer. It never reassigns a name to another person.
 - **A new cluster** gets the saved records. It has no repositories of its own, and at most one account: an admin, who is kept.
-- **Any other cluster** keeps its records too. A repository is not restored if one of its accounts or groups would own it.
+- **Any other cluster** keeps its records too. A repository is skipped if an account or group of that cluster would own it.
 
 Branch protection is restored on all three (``protection.py``).
 """
@@ -35,7 +35,7 @@ class Rights:
     def __init__(
         self, source: Source, folder: Folder, backup: Backup, *, trust_names: bool = False, moved: tuple[str, str] | None = None
     ) -> None:
-        """``moved`` is the saved name and the new name, if a single repository is restored under another name."""
+        """If a single repository is restored under another name, ``moved`` holds its saved name and its new name."""
         self._trust_names = trust_names
         self._source = source
         self._unsure = set(map(backup.key_of, backup.unsure))
@@ -75,7 +75,7 @@ class Rights:
         return self._same
 
     def stranger(self, repository: str) -> str:
-        """Returns the local account or group that would own the repository but may not be its original owner, if any."""
+        """Returns the account or group that would own the repository here, if it might not be the original owner."""
         owner = repository.partition("/")[0]
         record = self._present.get(owner)
         harmless = self._same or self._is_new or record is None or record.get("admin") or record["kind"] == "removed"
@@ -154,7 +154,7 @@ def _saved(folder: Folder, backup: Backup) -> dict[str, Record]:
 
 
 def _is_same(source: Source, backup: Backup) -> bool:
-    """Whether the cluster's records descend from the saved records. Its name and keys prove nothing: they survive disk loss."""
+    """Whether the cluster's records descend from the saved ones. Name and keys are no proof, because they survive disk loss."""
     saved, found = backup.repositories.get(REGISTER.key), source.snapshot(REGISTER.key)
     if saved is None or found is None or found[0].position.version < (version := saved.position.version):
         return False

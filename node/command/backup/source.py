@@ -60,7 +60,7 @@ class Source:
         return int(msgspec.json.decode(self._get("", "cannot read the cluster level", self._all)).get("level", LOWEST))
 
     def repositories(self) -> set[RepoId]:
-        """Returns all ids, even deleted ones. Without a list it queries a majority, as one node may have missed a creation."""
+        """Returns all ids, even deleted ones. Without a repository list, it asks a majority, as one node may lack an id."""
         found: set[RepoId] = set()
         needed, refusals = len(self.signers.keys) // 2 + 1, dict[str, str]()
         for member in self.signers.keys:

@@ -81,7 +81,7 @@ class Availability:
 
     @cached_property
     def stranded(self) -> list[Stored]:
-        """The repositories that have too few working voters. A voter that has only missed a heartbeat still counts."""
+        """The repositories that have too few working voters. A voter that has only missed a heartbeat counts as working."""
         found: list[Stored] = []
         if self.working:
             with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list stranded repositories

@@ -45,7 +45,7 @@ def _has_a_screen() -> bool:
 
 
 def _leading_to(home: Home, address: str) -> str:
-    """Writes a private file that redirects to ``address``. On the browser's command line, other users could see the secret."""
+    """Writes a private file that redirects to ``address``, so that the secret does not appear on the browser's command line."""
     file = home.folder / "open.html"
     write_private_text(file, f'<!doctype html><meta http-equiv="refresh" content="0; url={escape(address)}">\n')
     return file.as_uri()

@@ -201,7 +201,7 @@ def set_home(
 
 
 def warn_of_small_region(listed: Listed, drained: str, output: Output) -> None:
-    """Warns if a region becomes smaller than its number of replicas. Only in the home region is such a drain refused."""
+    """Warns if a drain leaves a region with fewer nodes than replicas. In the home region, such a drain is refused instead."""
     region = next(each["region"] for each in listed["nodes"] if each["node_id"] == drained)
     members = [each for each in listed["nodes"] if each["region"] == region]
     left = len([each for each in members if each["state"] == "active"])

@@ -89,7 +89,7 @@ def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
 
 
 def _corrected(state: dict[str, Any]) -> dict[str, Any]:
-    """Corrects an old node's report: it claims "finalized" at its own highest level, even if others support a higher level."""
+    """Corrects an old node's report. At its highest level, that node reports "finalized" even if others can go higher."""
     level = max(member["supported_level"] or LOWEST for member in state["members"])
     if state["state"] != "finalized" or level <= state["supported_level"]:
         return state

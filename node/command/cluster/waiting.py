@@ -10,7 +10,7 @@ from node.command.output import CommandError, Exit, Output
 
 POLL_S = 0.1
 NEWS_TIMEOUT_S = 30.0
-"""The wait fails if the node reports no new reason for this long. A rejoining node's reason counts the repositories left."""
+"""The wait fails if the node's not-ready reason stays the same this long. A rejoining node's reason shows its progress."""
 WAIT_S_MAX = 600.0
 PROGRESS_S = 15.0
 """How often a long wait prints its reason."""
@@ -28,7 +28,7 @@ def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] 
             ready = get(node.url, "/readyz", timeout_s=3.0)
             if ready.ok or ready.body.get("type") == "/problems/access-unknown":  # the other nodes may start later
                 return
-            if (reason := f": {ready.reason}") not in reasons:  # a node that keeps failing cycles through its reasons
+            if (reason := f": {ready.reason}") not in reasons:  # repeats are not progress: a failing node cycles through them
                 reasons.add(reason)
                 news_at = time.monotonic()
         except NodeSilent:

@@ -180,7 +180,7 @@ class _Project:
                 raise CommandError(f"{path} is a symbolic link; replace it with a regular file or folder")
 
     def _check_env(self) -> None:
-        """Refuses empty or wrong values. Compose would tell the user to run this command, which never changes a value."""
+        """Refuses empty or wrong values in ``.env``. Compose's own advice, to rerun this command, would not correct them."""
         there = self._settings()
         uid, secrets_in = there.get("GITQUORUM_UID"), there.get("GITQUORUM_SECRETS")
         if uid is not None and not re.fullmatch(r"[0-9]{1,10}", uid):
@@ -355,7 +355,7 @@ def rabbitmq_conf(kind: Kind) -> Iterator[str]:
 
 
 def _not_permitted(path: Path) -> str:
-    """Returns a permission error that names the owner, because root has often created the folder."""
+    """Returns a permission error that names the folder's owner, because a common cause is that root created the folder."""
     existing = next((each for each in (path, *path.parents) if _owner(each) is not None), path)
     owner = "root" if _owner(existing) == 0 else f"user {_owner(existing)}"
     return (

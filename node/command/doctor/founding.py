@@ -18,7 +18,7 @@ _Reports = dict[str, Mapping[str, Any]]
 
 
 def one_cluster(statuses: Statuses) -> list[Check]:
-    """Compares cluster IDs. A problem here explains why nodes cannot connect or rejoin, so it precedes all other advice."""
+    """Compares cluster IDs. A mismatch explains why nodes cannot connect or rejoin, so it is reported before other advice."""
     reports = {node.id: state["health"] for node, state in statuses.items() if "cluster_id" in (state["health"] or {})}
     ids = {peer: other for report in reports.values() for peer, other in report["other_clusters"].items()}
     ids |= {node: report["cluster_id"] for node, report in reports.items() if report["cluster_id"]}

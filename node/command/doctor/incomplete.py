@@ -10,12 +10,12 @@ from node.command.output import CommandError
 from node.command.repo.repositories import LIST_MAX, list_repos, path_of, repository_name
 
 SEARCH_S, REQUEST_S = 5.0, 2.0
-"""How long doctor asks about all repositories, and about one."""
+"""The time limits for checking all repositories, and for a single request."""
 REPOSITORIES_SHOWN = 50
 
 
 def repositories_complete(statuses: Statuses) -> list[Check]:
-    """The findings are notes, because the command may still be running. The other checks report nodes that are not ready."""
+    """Findings are only notes, as the restore or import may still be running. Other checks report nodes that are not ready."""
     if not statuses or not all(state["ready"] for state in statuses.values()):
         return []
     url = next(iter(statuses)).url

@@ -15,7 +15,7 @@ from node.command.transfers import Connection
 from node.config import Config
 
 SEARCH_S, REQUEST_S = 3.0, 3.0
-"""How long doctor asks for the missing files of all repositories, and of one. Nodes keep the results for the next run."""
+"""The time limits for the whole search for missing files, and for one request. Nodes cache the results for the next run."""
 REPOSITORIES_SHOWN = 50
 
 
@@ -68,8 +68,8 @@ def _missing_in(url: str, deadline_at: float, name: str) -> dict[str, Any]:
 
 
 def _never_uploaded(found: dict[str, Any]) -> Check:
-    """The finding is a note, because any client that may push can cause it. A repository that keeps its large files on another
-    server causes it again with each new file, so accepting the loss would not end a problem."""
+    """Reports a note rather than a problem, because any client that may push can cause it. If a repository keeps its large
+    files on another server, each new file causes it again, so accepting the loss would not clear it for long."""
     name = repository_name(found["repo_id"])
     detail = f"{name} lacks {counted(found['count'], 'large file')} that its commits point to"
     if found["obstacle"]:

@@ -32,7 +32,7 @@ def peers_connected(statuses: Statuses) -> list[Check]:
 
 
 def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
-    """Detects that this machine's node was removed. Its own list may not show the removal, because no peer contacts it."""
+    """Detects that this machine's node was removed. The node may not know of its removal, because no peer contacts it."""
     own = next((node for node in statuses if node.folder == home.folder), None)
     peers = [node for node, state in statuses.items() if node != own and state["serving"]]
     if own is None or not peers or any("node_id" in (statuses[node]["health"] or {}) for node in peers):

@@ -49,7 +49,7 @@ def _listed(node: ClusterNode) -> list[Shown]:
 
 
 def _weight(view: Shown) -> tuple[int, ...]:
-    """Ranks the nodes' views by how much they report, because a node that has received no report would hide a problem."""
+    """Ranks a node's view of an outpost by how much it contains, because an uninformed node's view would hide a problem."""
     return view["reachable"], bool(view["problem"]), view["unsent_refs"], view["conflicts"]
 
 
@@ -77,7 +77,7 @@ def _findings(outpost: Shown, state: str, nodes: Sequence[ClusterNode]) -> list[
 
 
 def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[ClusterNode]) -> Check:
-    """Advises raising the limit in the whole region, where any node may be the reconciler. Only release 0.3.0 reports this."""
+    """Advises raising the limit on all nodes of the region, as any of them may reconcile. Only release 0.3.0 needs this."""
     fix = f"set pack_bytes_max = {needed_bytes} on the nodes of {region}, and restart them; it can be lowered again afterwards"
     if any(node.address for node in nodes):
         return _check("problem", detail, fix)

@@ -101,7 +101,7 @@ def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
 
 def _recover(cluster: Availability, detail: str) -> Check:
     lines = dict.fromkeys(line for each in cluster.stranded for line in each.commands)
-    # A rejoin already names its node, and a second --node would make another node rejoin.
+    # A rejoin command already has --node. Adding a second --node would make the wrong node rejoin.
     commands = (line if " --node " in line else f"{line} --node {cluster.working[0]}" for line in lines)
     fix = f"bring back the missing voters; if they are switched off for good, continue from the newest copies, and {AGAIN}"
     return Check("repositories", "problem", detail, fix, tuple(commands), _losses(cluster, cluster.stranded))
@@ -149,7 +149,7 @@ def _indispensable(cluster: Availability, lost: Sequence[str]) -> list[str]:
 
 
 def _too_few(cluster: Availability, leaving: Sequence[str]) -> list[str]:
-    """Returns the ``leaving`` nodes that the home region needs to keep its number of replicas."""
+    """Returns those ``leaving`` nodes without which the home region would have fewer nodes than replicas."""
     assert cluster.listed is not None, "it has members"
     home = [name for name in cluster.having("active") if cluster.members[name]["region"] == cluster.listed["home"]]
     needed = ACTIVE_MIN if cluster.listed["replicas"] == "all" else cluster.listed["replicas"]
@@ -194,7 +194,7 @@ def _stranded(cluster: Availability) -> str:
 
 
 def _lost_history(cluster: Availability) -> list[Check]:
-    """Reports lost history. All members answer, so history that no voter can download is not on any disk."""
+    """Reports lost history. All members are up, so if no voter can download some history, it no longer exists on any disk."""
     lacking: dict[str, dict[str, Copy]] = {}
     for name in cluster.lacking_history:
         with suppress(CommandError, NodeSilent):
@@ -230,7 +230,7 @@ def _is_archived(url: str, name: str) -> bool:
 
 
 def _losses(cluster: Availability, repositories: Sequence[Stored]) -> tuple[Loss, ...]:
-    """A repository loses nothing if every majority of its voters includes an intact voter, as when one of two is lost."""
+    """A repository loses nothing if every majority of its voters includes an intact one, e.g. if one of two voters is lost."""
     return tuple(
         Loss(each.id, f"{each.name}@{each.region}" if each.region else each.reference, each.version)
         for each in repositories

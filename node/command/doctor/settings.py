@@ -51,7 +51,7 @@ def copies_of_messages(cluster: Cluster) -> list[Check]:
 
 
 def cached_rights(cluster: Cluster) -> list[Check]:
-    """Notes a long ``access_max_age_s``: a region that keeps working while cut off also keeps serving revoked users."""
+    """Notes a long ``access_max_age_s``, which lets a cut-off region keep serving users whose access was revoked."""
     checks = []
     for node in cluster.nodes:
         with suppress(ValueError, OSError):

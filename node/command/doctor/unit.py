@@ -1,4 +1,4 @@
-"""Checks the systemd unit of this folder's node. The 0.3.0 manual installed it as a link into the service's own folder."""
+"""Checks the node's systemd unit. The 0.3.0 manual advised installing the unit as a link into the service's own folder."""
 
 import re
 import shlex

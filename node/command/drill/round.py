@@ -1,6 +1,6 @@
 """One round of a drill: injects a fault while pushes run, ends the fault, and measures how long everything took.
 
-Two lanes push continuously. The first uses the broken node, so its clients lose answers and it measures pushes in doubt. The
+Two lanes push continuously. The first uses the broken node, so it loses answers and thereby produces the pushes in doubt. The
 second rotates through the other nodes, like a load balancer that has noticed the fault. *Availability* is the share of the
 second lane's pushes that are acknowledged, from the start of the fault until the node has caught up.
 """
@@ -53,7 +53,7 @@ class Round:
     unknown: int = 0
     refused: int = 0
     failures: list[str] = field(default_factory=list)
-    """The nodes' error messages for the first few unacknowledged pushes through the other nodes."""
+    """The error messages of the first few pushes that went through the healthy nodes and were not acknowledged."""
     through_it: dict[str, int] = field(default_factory=dict)
     """The pushes through the broken node, by outcome. The fields above do not include them."""
     first_push_s: float | None = None
@@ -193,7 +193,7 @@ def _judge(seen: Round, limits: DrillLimits, ended_at: float, equal: bool) -> Se
     if not equal:
         problems.append(f"the replicas are not equal {EQUAL_TIMEOUT_S:g} s after the last push")
     for doubt in seen.doubts:
-        # Only the paused or isolated node knows of its in-flight pushes, so their time in doubt counts from its return.
+        # Only the paused or isolated node knows of its in-flight pushes, so their time in doubt starts when the fault ends.
         alone = doubt.pushed.node == seen.node and seen.kind != "kill"
         since = max(doubt.pushed.ended_at, ended_at) if alone else doubt.pushed.ended_at
         if doubt.settled_at is None:

@@ -27,7 +27,7 @@ def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
         CommandError: USAGE if the name is invalid, or the first account already has another name.
     """
     url = cluster.nodes[0].url
-    if cluster.account and get(url, "/access?limit=1").body.get("records") != {}:  # no records means that all disks were lost
+    if cluster.account and get(url, "/access?limit=1").body.get("records") != {}:  # there are no records if all disks were lost
         if wanted not in (None, cluster.account):
             raise CommandError(
                 f"you are {cluster.account} here; to add {wanted}: gitquorum user add {wanted} --admin", Exit.USAGE

@@ -2,8 +2,8 @@
 
 The order of preference is the given URL, the machine's ``rabbitmq-server`` (run privately), a Docker engine, and finally the
 direct transport, without a broker. ``--broker`` is remembered until it is given again. ``auto`` chooses again at every ``up``
-of a cluster that is down. If a broker that was found automatically does not start, the next one is tried, with a warning. If it
-was requested by name, the command fails, unless the cluster has used that broker before. The nodes then start without it.
+of a cluster that is down. If a broker that was found automatically does not start, the next one is tried, with a warning. If a
+broker requested by name does not start, the command fails. But if the cluster has used it before, the nodes start without it.
 
 With a URL, all nodes use that URL: RabbitMQ refuses a message whose ``user_id`` is not the connection's user, so the nodes
 share the URL's user, and only the signature identifies a sender. The user needs configure, write and read access to the vhost:
@@ -125,7 +125,7 @@ def restart(broker: ClusterBroker, output: Output) -> bool:
 
 
 def stop_unrecorded(home: Home, cluster: Cluster) -> None:
-    """Stops a broker that was started by an ``up`` command which was killed before it could record the broker."""
+    """Stops a broker that is not recorded, because the ``up`` command that started it was killed."""
     if cluster.broker.kind in ("local", "docker") or not home.broker_folder.is_dir():
         return
     if any(home.broker_folder.iterdir()):
@@ -135,7 +135,7 @@ def stop_unrecorded(home: Home, cluster: Cluster) -> None:
 
 
 def wait_connected(cluster: Cluster, output: Output) -> None:
-    """Waits for the nodes to connect. They are ready even without a broker, so a wrong password or vhost would go unnoticed."""
+    """Waits for the nodes to connect. Nodes are ready even without a broker, so a bad password or vhost could go unnoticed."""
     give_up_at = time.monotonic() + CONNECT_TIMEOUT_S
     while True:
         seen = at_once(_broker_health, cluster.nodes)
@@ -172,7 +172,7 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
     from node.command.local.init import set_transport
 
     if choice.kind == "url" and urlsplit(choice.wanted).username in {node.id for node in cluster.nodes}:
-        # A node that logs in under its own name expects user_id to name each message's sender, so it would reject its peers.
+        # A node that logs in under its own name expects user_id to equal each message's sender, and would reject its peers.
         raise CommandError("all nodes share the URL's user: it must not have the name of a node", Exit.USAGE)
     words = passwords(home, cluster) if choice.kind in ("local", "docker") else {}
     for node in cluster.nodes:

@@ -89,7 +89,7 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
 def _remove(home: Home) -> None:
     home.mark_unfinished()
     old_link = home.folder / "link.removed"
-    if (place := link.files_of(home)).config.is_file():  # rename first: a later run needs that file to recognize the folder
+    if (place := link.files_of(home)).config.is_file():  # rename first, as a partly deleted folder is unrecognizable
         shutil.rmtree(old_link, ignore_errors=True)
         place.folder.rename(old_link)
     for folder in [old_link, *home.node_folders, home.broker_folder]:

@@ -3,7 +3,7 @@
 Git's own ``credential-store`` reads and writes the file. The settings are passed in the environment (``GIT_CONFIG_COUNT``), so
 no configuration file changes. The environment holds no secret. There are two settings for each node's URL:
 
-- an empty helper. It keeps the user's other helpers from saving this token, or from offering an old one;
+- an empty helper, which disables the user's other helpers, so that they neither save this token nor offer an old one;
 - ``store`` with this file. It applies only to that URL, so passwords for other sites never end up in the file.
 """
 
@@ -51,8 +51,8 @@ def store(home: Home, cluster: Cluster, secret: str) -> None:
 
 
 def secrets(home: Home) -> list[str]:
-    """Returns the token that git would use for each node, or an empty string if it is another user's. Git removes a rejected
-    token, and stores whatever the user types instead."""
+    """Returns the token that git would use for each node, or an empty string if the token is another user's. That can happen
+    because git removes a rejected token, and stores whatever the user types instead."""
     if not home.credentials.is_file():
         return [""]
     cluster = home.load()

@@ -79,7 +79,7 @@ def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str)
 
 
 def is_new(node: ClusterNode) -> bool:
-    """Whether the node may still have to join. Release 0.3.0 saved ``members`` as a version 0 list, which proves nothing."""
+    """Whether the node may still have to join. A version 0 list is ignored, as release 0.3.0 copied it from ``members``."""
     try:
         if not read_toml(node.config).get("existing_cluster"):
             return False

@@ -205,13 +205,13 @@ class Home:
             return False
 
     def check_found(self) -> None:
-        """Checks a folder that was found automatically. A cloned repository could contain a folder that steals tokens or starts
-        programs, but git cannot give that folder a private mode.
+        """Checks that a folder that was found automatically has a private mode. A cloned repository could contain a folder that
+        steals tokens or starts programs, but git cannot give that folder a private mode.
 
         Raises:
             CommandError: it is not certain that this folder is the user's own.
         """
-        if not os.path.isdir(self.folder):  # also if this user cannot enter the current directory, as after sudo -u
+        if not os.path.isdir(self.folder):  # also true if this user cannot enter the current directory, as after sudo -u
             return
         if self.folder.stat().st_mode & 0o077:
             raise CommandError(
@@ -309,7 +309,7 @@ class Home:
 
     @contextmanager
     def locked(self, wait_s: float = LOCK_WAIT_S, *, make: bool = False) -> Iterator[None]:
-        """Lets only one command at a time change a cluster. The lock ends with the process. ``make`` creates the folder.
+        """Lets only one command at a time change a cluster. The lock is released on exit. ``make`` creates the folder.
 
         Raises:
             CommandError: NOT_FOUND if there is no folder; USAGE if it is a single node's; UNAVAILABLE if another command does

@@ -21,7 +21,7 @@ from node.common.text.files import read_text, read_toml
 from node.crypto.keys import write_private
 
 NODES_MAX = 15
-"""The limit exceeds any sensible voter set. Each node is a process on this machine."""
+"""This is more nodes than any sensible voter set needs. Each node is a process on this machine."""
 
 PORT = 3001
 
@@ -79,7 +79,7 @@ def init(
 
 
 def check_name(name: str) -> None:
-    """Raises ``CommandError`` if it is not a valid cluster name."""
+    """Raises ``CommandError`` if ``name`` is not a valid cluster name."""
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", name):
         raise CommandError("a cluster's name is 1 to 64 letters, digits, '.', '_' or '-'", Exit.USAGE)
 
@@ -141,7 +141,7 @@ def node_toml(place: ClusterNode, cluster: Cluster, keys: dict[str, str], access
 
 
 def set_transport(path: Path, amqp_url: str | None) -> None:
-    """Points one ``node.toml`` at a broker, or (``None``) at the direct transport. All other lines stay as they are."""
+    """Points one ``node.toml`` at a broker, or at the direct transport if ``amqp_url`` is ``None``. Keeps all other lines."""
     read_toml(path)  # reports a syntax error with the name of the file
     lines = [line for line in read_text(path).splitlines() if not re.match(r"amqp_url\s*=", line)]
     wanted = ['transport = "direct"'] if amqp_url is None else ['transport = "amqp"', f"amqp_url = {toml_string(amqp_url)}"]

@@ -106,7 +106,7 @@ def start(node: ClusterNode, command: Sequence[str] | None = None, environ: Mapp
             env=node_environment(os.environ if environ is None else environ),
             start_new_session=True,
         )
-    # The node is meant to outlive this command. This stops Popen from warning about that when it is garbage-collected.
+    # The node is meant to outlive this command. Suppress the warning that Popen gives when it is garbage-collected.
     child.returncode = 0
     # The child has not been reaped, so its pid exists, at least as a zombie.
     process = psutil.Process(child.pid)
@@ -154,7 +154,7 @@ def wait_gone(processes: Sequence[psutil.Process], timeout_s: float) -> list[psu
 
 
 def _is_gone(process: psutil.Process) -> bool:
-    """Whether the process has fully exited. A killed process turns zombie before its last thread frees ports and locks."""
+    """Whether the process has fully exited. A killed process can be a zombie while a thread still holds its ports and locks."""
     try:
         return not process.is_running() or (process.status() == psutil.STATUS_ZOMBIE and process.num_threads() <= 1)
     except psutil.NoSuchProcess:

@@ -6,8 +6,8 @@ this folder as its HOME, so a foreign process with the same pid is never touched
 and kept, so that a killed broker comes back at the address that its clients know. This module treats the definitions as opaque
 (see ``broker/topology.py``).
 
-The wrapper in /usr/sbin must not be used: it runs ``su rabbitmq`` as root, and refuses other users. The script that it wraps
-is told that it runs under systemd. It then replaces itself with the Erlang machine (``exec``), so the pid is the broker's own.
+The wrapper in /usr/sbin must not be used: it runs ``su rabbitmq`` as root, and refuses other users. The wrapped script is run
+as if under systemd, so that it replaces itself with the Erlang machine (``exec``) and the pid is the broker's own.
 """
 
 import json
@@ -43,7 +43,7 @@ _PROGRAMS = ("beam.smp", "epmd", "erl_child_setup", "inet_gethost", "erlexec", "
 _PROTOCOL_HEADER = b"AMQP\x00\x00\x09\x01"
 
 _children: list[subprocess.Popen[bytes]] = []
-"""The children of this process. They may outlive it, but it must reap those that exit while it runs."""
+"""The children of this process. They may outlive this process, but any that exit earlier must be reaped."""
 
 
 class RabbitmqRefused(Exception):

@@ -1,7 +1,7 @@
 """The regions of a local cluster: the options that describe them, and the addresses at which they reach each other.
 
 Region number N reaches a node of another region at ``127.0.2.N`` and the node's own port, where the link listens. So the link
-needs no ports of its own, and the address tells it where a connection comes from. The broker is in the first region.
+needs no ports of its own, and the address identifies the source region of a connection. The broker is in the first region.
 """
 
 import re
@@ -68,6 +68,6 @@ def url_from(cluster: Cluster, source: str, node: ClusterNode) -> str:
 
 
 def broker_address(cluster: Cluster, source: str) -> tuple[str, int]:
-    """Returns the broker's address as seen from a later region. It reuses node-1's SSH port, since the link carries no SSH."""
+    """Returns the broker's address as seen from another region. It reuses node-1's SSH port, since the link carries no SSH."""
     first = cluster.nodes[0]
     return link_host(cluster, source), first.port - int(first.id.removeprefix("node-")) + 1 + SSH_ABOVE

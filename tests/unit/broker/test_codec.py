@@ -152,7 +152,7 @@ def test_only_heartbeats_are_accepted_from_an_older_journal_epoch() -> None:
 
 
 def test_an_envelope_carries_the_journal_epoch_at_the_time_of_sealing() -> None:
-    """Any promise in a message has been written before the envelope is sealed, so the write count includes it (M5)."""
+    """A promise is written to the journal before its message is sealed, so the epoch's write count includes that write (M5)."""
     sender = codec(ONE)
     for writes in (2, 3):
         sender.origins._epochs.epoch = JournalEpoch(1, "journal", 1, "start", writes)  # type: ignore[attr-defined]

@@ -64,7 +64,7 @@ class Opened:
 
 
 async def test_a_connection_that_breaks_during_a_call_is_reopened(monkeypatch: pytest.MonkeyPatch) -> None:
-    """pika raises its own error type if the broker is lost while queues are declared. That must not end the link's task."""
+    """pika raises its own error type if the broker is lost while queues are declared. The link's task must survive it."""
     tries = 0
 
     async def breaks_once(session: Session) -> None:

@@ -22,7 +22,7 @@ def sealed(sender, *messages):
 
 
 @pytest.mark.parametrize("levels", [(INITIAL, FINAL), (FINAL, INITIAL)])
-def test_only_heartbeats_pass_between_levels(levels):
+def test_nodes_at_different_levels_exchange_only_heartbeats(levels):
     sender, receiver = pair(*levels)
     assert receiver.open(sealed(sender, Ping())).messages
     with pytest.raises(EnvelopeRefused, match="node-1 is at cluster level"):
@@ -30,7 +30,7 @@ def test_only_heartbeats_pass_between_levels(levels):
     assert receiver.refused == {"wrong version": 1}
 
 
-def test_a_prepared_node_sends_the_old_version_until_it_has_accepted_the_new_one():
+def test_a_prepared_node_sends_the_old_envelope_version_until_it_receives_the_new_version():
     sender, receiver = pair(FINAL, Levels(HIGHEST, HIGHEST))
     assert json.loads(sealed(receiver, claim()))["v"] == 3
     receiver.open(sealed(sender, claim()))

@@ -188,7 +188,7 @@ async def test_a_dropped_connection_reports_whether_any_bytes_arrived(sent: byte
     assert dropped.value.silent == silent
 
 
-async def test_one_dead_connection_discards_all_other_idle_connections() -> None:
+async def test_finding_a_dead_connection_closes_all_idle_connections() -> None:
     """After a peer loses power, a retry would otherwise pick the next dead connection."""
     server = Server(OK, OK, OK, b"", OK, wait_s=0.02)
     async with peer_of(server) as peer:

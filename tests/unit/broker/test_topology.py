@@ -184,7 +184,7 @@ def test_passwords_are_salted_hashes_that_verify() -> None:
     assert not any(secret in str(emitted()) for secret in PASSWORDS.values())
 
 
-def test_only_the_operator_may_read_the_inspect_queue_and_it_cannot_change_anything() -> None:
+def test_only_the_operator_may_read_the_inspect_queue_and_the_operator_is_read_only() -> None:
     (entry,) = (p for p in emitted()["permissions"] if p["user"] == OPERATOR)
     assert re.search(entry["read"], INSPECT_QUEUE)
     assert not re.search(entry["read"], inbox(MEMBERS[0]))

@@ -135,7 +135,7 @@ async def test_a_browser_is_told_to_drop_a_session_whose_token_was_revoked(world
     assert (await reader.get("/acme/hidden")).status == 200
 
 
-async def test_a_revoked_permission_applies_immediately_to_cached_pages(world: SiteWithViewers) -> None:
+async def test_revoking_a_permission_immediately_hides_cached_pages(world: SiteWithViewers) -> None:
     reader = world.viewers["reader"]
     tags = {path: (await reader.get(path)).headers["etag"] for path in ("/acme/hidden/log", "/acme/hidden/raw/main:README.md")}
     assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [304, 304]
@@ -143,7 +143,7 @@ async def test_a_revoked_permission_applies_immediately_to_cached_pages(world: S
     assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [404, 404]
 
 
-async def test_a_permission_revoked_during_rendering_applies_to_that_page(world: SiteWithViewers) -> None:
+async def test_a_permission_revoked_during_rendering_hides_that_page(world: SiteWithViewers) -> None:
     workers = world.here.workers[A]
     run = workers.run
 

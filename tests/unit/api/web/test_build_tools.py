@@ -16,7 +16,7 @@ def basic(pair):
     return {"Authorization": f"Basic {b64encode(pair.encode()).decode()}"}
 
 
-async def test_names_resolve_as_in_git(tmp_path):
+async def test_revision_names_resolve_as_they_do_in_git(tmp_path):
     async with site(tmp_path, access="open") as here:
         you, first = here.stranger(), await here.create(WEB, {"V": "tagged", "a:b": "colon"})
         refs = "".join(f"reset refs/tags/{name}\nfrom {first}\n\n" for name in ("1.0", "main"))
@@ -39,7 +39,7 @@ async def test_names_resolve_as_in_git(tmp_path):
             assert b"/files/refs/heads/main:" in body
 
 
-async def test_a_token_is_accepted_in_each_form_and_asked_for_when_missing(tmp_path):
+async def test_a_token_is_accepted_in_every_format_and_requested_when_missing(tmp_path):
     async with site(tmp_path) as here:
         ada = await here.account("ada")
         await here.create(WEB, {"a": "1"})

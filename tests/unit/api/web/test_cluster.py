@@ -131,7 +131,7 @@ async def test_every_node_shows_and_verifies_the_details_of_a_push(tmp_path: Pat
         assert "signature of node-1 is wrong" in await here.service.overview.flaw(replace(entry, certificate=forged))
 
 
-async def test_the_url_of_an_unknown_outcome_resolves_without_a_record(here: WebSite) -> None:
+async def test_a_transaction_url_shows_the_outcome_even_if_no_node_recorded_it(here: WebSite) -> None:
     ada = await here.account("ada")
     await here.create("ada/Web", {"a": "1"})
     assert "✗ not committed" in await ada.reads(f"{ABSENT}?repo=ada/web&base=1")

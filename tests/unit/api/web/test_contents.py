@@ -225,7 +225,7 @@ async def test_a_raw_file_is_served_as_image_text_or_download_but_never_as_html(
     assert headers["content-disposition"] == "attachment; filename=\"a__.bin\"; filename*=UTF-8''a%22%C3%BC.bin"
 
 
-async def test_a_file_that_hangs_pygments_is_plain_text_and_blocks_no_push(here: WebSite, you: Visitor) -> None:
+async def test_a_file_that_hangs_pygments_is_shown_plain_and_blocks_no_push(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"slow.html": "<!--" * 100_000})  # for each "<!--", the lexer scans to the end of the file
     page, longest_s = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.html")), 0.0
     await here.commit(WEB, {"b": "1"})
@@ -311,7 +311,7 @@ async def test_a_damaged_replica_is_repaired_and_no_wrong_page_is_cached(tmp_pat
         assert "the text" in words(answer)
 
 
-async def test_a_reader_who_hangs_up_leaves_the_queue(here: WebSite, you: Visitor) -> None:
+async def test_a_request_is_dequeued_when_its_client_disconnects(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"a": "1"})
     limiter = here.workers[A].limiter
     async with limiter.turn("one"), limiter.turn("another"):

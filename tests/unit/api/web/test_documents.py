@@ -57,7 +57,7 @@ async def test_restructured_text_is_rendered_but_cannot_include_files(here, tmp_
     assert not re.search("PRIVATE|<script|System Message", prose)
 
 
-async def test_a_readme_is_found_in_each_place_and_form(here):
+async def test_a_readme_is_found_in_every_supported_location_and_format(here):
     await here.create(WEB)
     for path in ("docs/README.md", "README.ja.md", "README.org", "Readme.adoc", "README.mkd", ".github/README.md"):
         await here.commit(WEB, {path: f"This is {path}"})
@@ -97,7 +97,7 @@ async def test_blame_shows_8000_lines_of_alternating_commits(here):
     assert page.count(f"/commit/{second}") == 4000
 
 
-async def test_control_and_bidi_characters_reach_no_page_or_file_name(here):
+async def test_control_and_bidi_characters_never_appear_in_pages_or_file_names(here):
     await here.create(WEB)
     await here.commit(WEB, {"a\u202egnp.exe": b"\0", "README.md": '<img src="README.md" alt="&#x202e;">'}, branch="b\u202e")
     for path in ("", "/settings", "/refs?q=%E2%80%AE", "/pushes", "/find/b%E2%80%AE:?q=%C2%9B"):

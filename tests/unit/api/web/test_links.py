@@ -68,7 +68,7 @@ async def test_a_repository_with_odd_names_and_files_has_no_dead_link(tmp_path):
 
 
 @pytest.mark.parametrize("slash", ["/", ""], ids=["strips the path", "keeps the path"])
-async def test_everything_works_under_a_path_behind_nginx(tmp_path, slash):
+async def test_everything_works_under_a_path_prefix_behind_nginx(tmp_path, slash):
     (port,) = free_ports(1)
     origin = f"http://127.0.0.1:{port}"
     url = f"{origin}/git"

@@ -98,7 +98,7 @@ def test_an_invalid_name_is_refused_before_any_request(node: AccessNode, name: s
     assert not node.asked
 
 
-def test_disabling_a_user_lists_the_tokens_they_may_know(node: AccessNode, capsys: Capture) -> None:
+def test_disabling_a_user_lists_tokens_whose_secrets_the_user_may_know(node: AccessNode, capsys: Capture) -> None:
     users.disable(node.url, "bob", Output())
     assert node.record("bob")["disabled"]
     said = capsys.readouterr().out
@@ -252,7 +252,7 @@ def test_a_caller_who_may_not_see_tokens_gets_an_error_not_an_empty_list(node: A
         tokens.show_list(node.url, Holder("alice/project"), Recorder())
 
 
-def test_revoking_a_token_also_revokes_the_one_it_replaced(node: AccessNode) -> None:
+def test_revoking_a_token_also_revokes_its_predecessor(node: AccessNode) -> None:
     bob = Holder("bob")
     tokens.rotate(node.url, bob, "read", Recorder(as_json=True), days=None)
     tokens.revoke(node.url, bob, "read", Recorder())

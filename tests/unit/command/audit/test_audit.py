@@ -163,7 +163,7 @@ def test_an_edited_journal_is_reported_as_unproven(
     assert "NOT PROVEN" in capsys.readouterr().out
 
 
-def test_compressed_history_is_shown_as_before(
+def test_compressing_history_does_not_change_the_audit(
     recorded: Recorded, disk: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def age() -> None:
@@ -203,8 +203,8 @@ def test_a_change_without_a_certificate_is_proven_by_the_next_one(recorded: Reco
     assert run(recorded, disk, Text()) == 1
 
 
-def test_a_voter_set_other_than_the_members_is_trusted_only_if_given(recorded: Recorded, disk: Path) -> None:
-    """Otherwise the owner of a machine could let their node decide alone."""
+def test_a_voter_set_other_than_the_members_must_be_trusted_explicitly(recorded: Recorded, disk: Path) -> None:
+    """Otherwise the owner of one machine could forge changes that only their own node has signed."""
     fewer = recorded.config.model_copy(update={"members": recorded.config.members[:2]})
     with copied(disk) as db:
         assert all("--members" in each.flaw for each in Proofs(fewer).changes(db))

@@ -17,7 +17,7 @@ from tests.support.fakes.command_cluster import Recorder
 from tests.unit.command.backup.test_folder import NODE, snapshot
 
 
-def test_refs_wait_for_the_objects_of_an_earlier_push(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_ref_push_is_retried_until_earlier_objects_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
     missing = CommandError("refs/tags/v1: missing necessary objects")
     monkeypatch.setattr(ref_batches, "PAUSE_S", 0)
     monkeypatch.setattr(ref_batches, "push", Mock(side_effect=[missing, missing, None, missing]))

@@ -54,7 +54,7 @@ def report(line: bytes, remark: bytes = b"") -> bytes:
         (b"zzzz", Fate.UNKNOWN),
     ],
 )
-def test_a_report_gives_the_outcome_of_a_push_and_a_truncated_one_is_unknown(body: bytes, fate: Fate) -> None:
+def test_a_status_report_gives_the_outcome_and_a_truncated_report_means_unknown(body: bytes, fate: Fate) -> None:
     assert meaning(body)[0] is fate
 
 

@@ -59,7 +59,7 @@ def test_a_github_organization_is_listed_page_by_page(host: Server) -> None:
     assert {each.headers["Authorization"] for each in host.asked} == {"Bearer secret"}
 
 
-def test_private_repositories_of_a_github_user_come_from_the_list_of_the_tokens_account(host: Server) -> None:
+def test_private_repositories_of_a_github_user_are_listed_through_the_authenticated_user(host: Server) -> None:
     host.answer(f"GET /api/v3/users/ada/repos?{GITHUB_QUERY}", 200, named("ada/open"))
     private = f"GET /api/v3/user/repos?{GITHUB_QUERY}&visibility=private&affiliation=owner,collaborator"
     host.answer(private, 200, named("ada/closed", "adam/shared"))
@@ -67,14 +67,14 @@ def test_private_repositories_of_a_github_user_come_from_the_list_of_the_tokens_
     assert listed(f"{host.url}/ada", token="") == (GITHUB, ["/ada/open.git"])
 
 
-def test_a_refused_organization_is_an_error_even_if_its_public_repositories_can_be_listed(host: Server) -> None:
+def test_a_403_for_an_organization_is_an_error_even_if_its_public_repositories_can_be_listed(host: Server) -> None:
     host.answer(f"GET /api/v3/orgs/acme/repos?{GITHUB_QUERY}", 403, {"message": "protected by SAML"})
     host.answer(f"GET /api/v3/users/acme/repos?{GITHUB_QUERY}", 200, named("acme/open"))
     with pytest.raises(CommandError, match=r"403 \(protected by SAML\); check the token"):
         listed(f"{host.url}/acme")
 
 
-def test_gitea_below_a_path_is_listed_past_an_empty_page(host: Server) -> None:
+def test_listing_gitea_under_a_path_prefix_continues_after_an_empty_page(host: Server) -> None:
     host.answer("GET /git/api/v1/users/ada/repos?limit=50", 200, [], Link='</ignored?limit=50&page=2>; rel="next"')
     host.answer("GET /git/api/v1/users/ada/repos?limit=50&page=2", 200, named("ada/web"))
     assert listed(f"{host.url}/git/ada") == (GITEA, ["/ada/web.git"])
@@ -97,7 +97,7 @@ def test_gitlab_lists_groups_subgroups_and_users(host: Server, path: str, asked:
     assert listed(f"{host.url}/{path}") == (GITLAB, [f"/{project}.git"])
 
 
-def test_links_and_redirects_do_not_take_the_token_to_another_server(host: Server) -> None:
+def test_links_and_redirects_never_leak_the_token_to_another_server(host: Server) -> None:
     with answering(Server(otherwise=lambda _: (200, [], {}))) as other:
         host.answer(GITEA_LIST, 200, named("acme/a"), Link=f'<{other.url}/repos?page=2>; rel="next"')
         host.answer("GET /api/v1/orgs/acme/repos?page=2", 302, {}, Location=f"{other.url}/repos")
@@ -155,7 +155,7 @@ def test_a_rate_limit_that_does_not_end_soon_is_an_error(host: Server, after: st
     ("status", "kind", "allowed"),
     [(200, "application/x-git-upload-pack-advertisement", True), (200, "text/html", False), (401, "text/plain", False)],
 )
-def test_only_gits_answer_to_a_request_without_the_token_proves_anonymous_access(
+def test_anonymous_access_is_assumed_only_if_a_request_without_a_token_gets_a_git_response(
     host: Server, status: int, kind: str, *, allowed: bool
 ) -> None:
     host.answer("GET /acme/a.git/info/refs?service=git-upload-pack", status, b"", **{"Content-Type": kind})
@@ -166,14 +166,14 @@ def test_only_gits_answer_to_a_request_without_the_token_proves_anonymous_access
 @pytest.mark.parametrize(
     "url", ["https://github.com/acme", "github.com/acme/", "https://www.github.com/orgs/acme/repositories"]
 )
-def test_githubs_own_api_has_another_host_name(url: str) -> None:
+def test_github_com_is_queried_at_its_separate_api_host(url: str) -> None:
     assert hosts_for(url) == [Host(GITHUB, "https://github.com", "https://api.github.com", "acme")]
 
 
 @pytest.mark.parametrize(
     "url", ["https://github.com", "https://github.com/acme/web", "git@github.com:acme", "https://x:secret@h/acme", "./acme", ""]
 )
-def test_a_url_that_names_no_owner_is_refused_without_being_repeated(url: str) -> None:
+def test_a_url_without_an_owner_is_refused_and_not_echoed_in_the_error(url: str) -> None:
     with pytest.raises(CommandError, match="web address of an owner") as raised:
         hosts_for(url)
     assert (raised.value.code, "secret" in str(raised.value)) == (Exit.USAGE, False)

@@ -56,7 +56,7 @@ def test_branches_tags_notes_and_default_branch_are_imported_in_one_change(node:
     assert node.git("branch", "--show-current", cwd=node.folder / "copy").out.strip() == "develop"
 
 
-def test_refs_above_the_request_limit_are_imported_in_several_changes(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_refs_are_split_into_several_changes_at_the_request_limit(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "many")
     monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
     import_(address(node), str(path), "team/many", Recorder())
@@ -87,7 +87,7 @@ def test_a_failure_between_two_changes_leaves_no_repository(node: Server, monkey
 
     def push(*arguments: Any, **options: Any) -> None:
         pushes.append(arguments)
-        if len(pushes) == 3:  # the first push is the mark
+        if len(pushes) == 3:  # the first push marks the repository as incomplete
             raise CommandError("a ref is refused")
         pushed(*arguments, **options)
 

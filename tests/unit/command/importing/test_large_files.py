@@ -1,4 +1,4 @@
-"""An import or a mirror has every large file or lists what it lacks, whatever is installed on the machine."""
+"""An import or a mirror copies every large file or lists the missing ones, whether or not git-lfs is installed."""
 
 import hashlib
 import os
@@ -41,7 +41,7 @@ def install_git_lfs(tmp_path, monkeypatch, script):
 
 @pytest.fixture(scope="module")
 def old(node):
-    """The URL of a source. Its only large file is on a ref that is no branch, and its .lfsconfig names a server without it."""
+    """The URL of a source whose only large file is on a non-branch ref. Its .lfsconfig names a server that lacks the file."""
     path = node.work("old", commits=1)
     node.git("config", "--file", ".lfsconfig", "lfs.url", f"{node.url('team/gone')}/info/lfs", cwd=path)
     node.commit(path, "configured")
@@ -53,14 +53,14 @@ def old(node):
 
 
 @pytest.mark.parametrize(("script", "reason"), [("exit 127", "git-lfs is not installed"), ("exit 0", "not available")])
-def test_an_import_fails_and_lists_the_files_that_git_lfs_did_not_bring(node, old, tmp_path, monkeypatch, script, reason):
+def test_an_import_fails_and_lists_the_files_that_git_lfs_did_not_fetch(node, old, tmp_path, monkeypatch, script, reason):
     install_git_lfs(tmp_path, monkeypatch, script)
     with pytest.raises(CommandError, match=rf"{reason}.*--missing-files:\n  \w{{64}} art.bin$"):
         import_(node.address, old, "team/lacking", Recorder())
     assert get(node.address, "/repos/team/lacking").status == 404
 
 
-def test_odd_settings_and_a_stale_lfsconfig_lose_no_file_and_the_lfsconfig_is_reported(node, old, tmp_path, monkeypatch):
+def test_all_files_are_imported_despite_odd_settings_and_a_stale_lfsconfig_is_reported(node, old, tmp_path, monkeypatch):
     (tmp_path / "config").write_text(f"[lfs]\nfetchexclude = *\nskipdownloaderrors = true\nstorage = {tmp_path}/elsewhere\n")
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "config"))
     result = import_(node.address, old, "team/new", output := Recorder())

@@ -54,7 +54,7 @@ async def migration(folder, capsys, monkeypatch):
             yield Migration(host, here, shell, sources)
 
 
-async def test_repositories_arrive_with_their_settings_and_a_second_run_finishes_the_rest(tmp_path, capsys, monkeypatch):
+async def test_repositories_are_imported_with_settings_and_a_rerun_imports_the_rest(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         move.add("open", anonymous=True, description="long\n" * 50)
         move.add("behind-sign-in", archived=True)

@@ -54,7 +54,7 @@ def test_a_long_history_a_large_commit_and_a_tag_of_a_large_tree_arrive_whole(no
     assert node.refs("team/whole") == refs
 
 
-def test_an_interrupted_transfer_is_marked_has_no_branch_and_sends_no_piece_twice(node, monkeypatch):
+def test_an_interrupted_transfer_is_marked_incomplete_and_resumes_without_resending(node, monkeypatch):
     path, url, sizes = history(node, "resumed", [9000], [9000] * 4), f"http://127.0.0.1:{node.port}", []
 
     def push(*arguments, **options):
@@ -74,7 +74,7 @@ def test_an_interrupted_transfer_is_marked_has_no_branch_and_sends_no_piece_twic
     assert 5 * 9000 < sum(sizes) < 6 * 9000
 
 
-def test_a_file_that_is_larger_than_one_push_names_the_setting(node):
+def test_the_error_for_a_file_above_the_push_limit_names_the_setting_to_raise(node):
     node.create("team/file")
     with pytest.raises(CommandError, match="the limit is 20,000 bytes; raise pack_bytes_max"):
         send(node, history(node, "file", [LIMIT + 1]), "team/file")

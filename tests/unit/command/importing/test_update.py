@@ -141,7 +141,7 @@ def test_a_repository_is_marked_as_incomplete_during_a_slow_download(node, monke
 
 
 @pytest.mark.slow
-def test_a_failed_update_leaves_no_mark_on_a_repository_that_was_empty(node, monkeypatch):
+def test_a_failed_update_does_not_leave_an_empty_repository_marked_incomplete(node, monkeypatch):
     def failing(*arguments):
         wait(lambda: is_half("import", refs_of(node.url, "team/empty")), 30, "the repository is marked", 0.1)
         raise CommandError("git clone failed")
@@ -155,7 +155,7 @@ def test_a_failed_update_leaves_no_mark_on_a_repository_that_was_empty(node, mon
 
 
 @pytest.mark.slow
-def test_a_hook_that_refuses_the_mark_or_all_deletions_does_not_stop_an_import(tmp_path, monkeypatch):
+def test_an_import_succeeds_even_if_a_hook_refuses_the_marker_ref_or_all_deletions(tmp_path, monkeypatch):
     hook, refused = tmp_path / "hook", tmp_path / "refused"
     hook.write_text(f"#!/bin/sh\n! grep -E -f {refused}\n")
     hook.chmod(0o700)
