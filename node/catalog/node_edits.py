@@ -72,7 +72,7 @@ def mark_gone(nodes: NodeList, node: NodeId) -> NodeList:
 
 def drain(nodes: NodeList, node: NodeId) -> NodeList:
     if member(nodes, node).state == "joining":
-        raise NodeChangeRefused(f"{node} is still joining and stores nothing; to cancel that: gitquorum node remove {node}")
+        raise NodeChangeRefused(f"{node} is still joining and stores nothing; to cancel the join: gitquorum node remove {node}")
     _check_home_can_spare(nodes, node, f"draining {node}")
     return _in_state(nodes, node, "draining")
 

@@ -223,7 +223,7 @@ def wait_active(url: str, names: Collection[str], output: Output) -> Listed:
                 return listed
             if time.monotonic() >= give_up_at:
                 reasons = "; ".join(f"{each['node_id']} is still joining ({each['problem']})" for each in joining)
-                raise CommandError(f"{reasons}. It keeps trying; to cancel: gitquorum node remove NODE", Exit.UNKNOWN)
+                raise CommandError(f"{reasons}. The join continues; to cancel: gitquorum node remove NODE", Exit.UNKNOWN)
             time.sleep(POLL_S)
 
 
