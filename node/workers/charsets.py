@@ -22,7 +22,7 @@ _WIDE = {
     codecs.BOM_UTF16_BE: "UTF-16BE",
 }
 _CODECS = {"Shift_JIS": "cp932", "EUC-KR": "cp949", "GBK": "gb18030", "Big5": "big5hkscs", "windows-874": "cp874"}
-"""Maps web encoding names to Python codecs, where Python lacks the name or uses it for a smaller character set."""
+"""Maps web encoding names to Python codecs, for names that Python lacks or uses for a smaller character set."""
 
 
 def decode(raw: bytes, charset: str = "") -> str:
@@ -50,7 +50,7 @@ def charset_of(raw: bytes) -> str:
 
 
 def sample(raw: bytes) -> bytes:
-    """The beginning of a text, cut between characters if possible: half a character would rule out the right encoding."""
+    """Returns the start of a text, cut at a character boundary if possible. Half a character would mislead the detector."""
     head = raw[:SAMPLE_BYTES]
     return head if len(head) < SAMPLE_BYTES else head[: max(map(head.rfind, b"\n ,")) + 1] or head
 
@@ -81,7 +81,7 @@ def _escaped(found: re.Match[str]) -> str:
 
 
 def _is_mostly_utf_8(raw: bytes) -> bool:
-    """Tolerates stray bytes, which must not garble the whole text. Other encodings rarely form valid UTF-8 by chance."""
+    """Whether the text is UTF-8, apart from a few stray bytes. Other encodings rarely form valid UTF-8 by chance."""
     text = raw.decode(errors="ignore")
     invalid, valid = len(raw) - len(text.encode()), len(text) - len(text.encode("ascii", "ignore"))
     return valid >= 4 * invalid

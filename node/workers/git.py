@@ -24,12 +24,12 @@ OUTPUT_BYTES_MAX = 8 * 1024**2
 GREP_BYTES_MAX = 2 * 1024**2
 READ_BYTES = 256 * 1024
 WORD_LENGTH_MAX = 16 * 1024
-"""The maximum length of an argument. A name in a tree may be longer than the system allows for an argument."""
+"""The maximum length of an argument to git. A file name in a tree can exceed the system's limit for arguments."""
 
 COMMIT_FORMAT = "--format=%H%x00%P%x00%aN%x00%at%x00%ct%x00%<(400,trunc)%s%x00"
 COMMIT_FIELDS = 6
 _UNPARSED_AUTHORS = ("", "%aN", "(unknown)")
-"""What git's commands print for an author line that lacks a name or an email."""
+"""The placeholders that git prints for an author line that lacks a name or an email."""
 
 EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
 FOLDER, SUBMODULE, LINK = "040000", "160000", "120000"
@@ -90,7 +90,7 @@ class ObjectReader:
         self._answers = answers
 
     def contents(self, *names: str) -> list[bytes | None]:
-        """Returns ``None`` for an absent object. The names must have no newlines and must fit a pipe. Raises ``TooMuch``."""
+        """Returns ``None`` for an absent object. The names must fit in a pipe and contain no newline. Raises ``TooMuch``."""
         with suppress(BrokenPipeError):
             os.write(self._requests, "".join(f"{name}\n" for name in names).encode())
         return [self._next() for _ in names]
@@ -148,7 +148,8 @@ class Git:
         enough: Callable[[bytes], bool] = lambda piece: False,
         may_find_nothing: bool = False,
     ) -> tuple[bytes, bool]:
-        """Returns output up to the limit, and whether it is complete. ``enough`` sees each chunk. ``stdin`` must fit a pipe."""
+        """Returns the output up to the limit, and whether it is complete. ``enough`` is called with each chunk, and can stop
+        the read. ``stdin`` must fit in a pipe's buffer."""
         with TemporaryFile() as errors, self._start(words, errors.fileno()) as git:
             try:
                 output, complete = _read(git, stdin, min(self._ends_at, time.monotonic() + for_s), bytes_max, enough)
@@ -215,7 +216,7 @@ class Git:
         return self.with_authors(commits_of(self.output("log", COMMIT_FORMAT, *words)))
 
     def with_authors(self, commits: list[Commit]) -> list[Commit]:
-        """Fills in the authors and times that git could not parse, from the commit objects."""
+        """Reads the commit objects to fill in the authors and times that git could not parse."""
         if not (oids := [commit.oid for commit in commits if commit.author in _UNPARSED_AUTHORS or not commit.committed_at]):
             return commits
         with self.reader() as reader:
@@ -240,7 +241,7 @@ class Git:
 
 
 def is_plain(path: str) -> bool:
-    """Whether the path is normalized. Trees contain only normalized paths, and git's error for others looks like damage."""
+    """Whether the path is normalized. No tree contains any other path, and git's error for one would look like damage."""
     return not {"", ".", ".."} & set(path.split("/"))
 
 

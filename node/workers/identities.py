@@ -19,7 +19,7 @@ class Identity(NamedTuple):
 
 
 def identity_of(line: str) -> Identity:
-    """Parses ``NAME <EMAIL> SECONDS ZONE``. Git prints nothing useful for a line without an email, but the name is there."""
+    """Parses ``NAME <EMAIL> SECONDS ZONE``. Unlike git, this still extracts the name if the line has no email."""
     name, _, rest = line.partition("<")
     email, closed, rest = rest.partition(">")
     if closed:

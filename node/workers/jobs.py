@@ -50,10 +50,10 @@ class Job(msgspec.Struct, Generic[R], frozen=True, tag=True):
     result_type: ClassVar[type[Result]]
     folder: str
     copy: tuple[int, ...]
-    """The value of ``Folder.copy``."""
+    """The value of ``Folder.copy``, which changes when the repository is deleted, repaired or swept."""
     rev: str
     oid: str
-    """The object id that ``rev`` resolves to, possibly abbreviated, or empty if there is none."""
+    """The object id that ``rev`` resolves to, which may be abbreviated. It is empty if ``rev`` does not resolve."""
     path: str = ""
 
     def too_large(self) -> R:

@@ -38,7 +38,7 @@ ENTRY_BYTES = 2048
 
 
 class Workers:
-    """Runs jobs in worker processes until ``close``. They get git's ``environment``, which has none of the node's secrets."""
+    """Runs jobs in worker processes until ``close``. The workers run with ``environment``, which contains no secrets."""
 
     def __init__(self, environment: Mapping[str, str], nice: int = NICE, limiter: ConcurrencyLimiter | None = None) -> None:
         self._nice = nice

@@ -1,4 +1,4 @@
-"""Reads ``.gitmodules``, and works out where a browser finds each submodule. Anyone who may push controls that file."""
+"""Reads ``.gitmodules``, and finds the web address of each submodule. The file is untrusted: any pusher can write it."""
 
 import posixpath
 import re
@@ -59,7 +59,7 @@ def submodules_of(git: Git, top: str) -> dict[str, Submodule]:
 
 
 def repository_here(url: str, parent: str, own_urls: Sequence[str]) -> str:
-    """Returns the ``owner/name`` that a URL means on this server, or an empty string. ``parent`` contains the submodule.
+    """Returns the ``owner/name`` that a URL refers to on this server, or an empty string. ``parent`` is the superproject.
 
     The repository is not looked up, so the result reveals nothing about private repositories.
     """
@@ -76,7 +76,7 @@ def repository_here(url: str, parent: str, own_urls: Sequence[str]) -> str:
 
 
 def page_elsewhere(url: str) -> str:
-    """Returns an HTTP or HTTPS address without credentials, or an empty string if the URL suggests none.
+    """Returns the repository's HTTP or HTTPS address without credentials, or an empty string if none can be derived.
 
     Public hosts serve a repository's page over HTTPS at the path that they use for SSH and for git's own protocol.
     """

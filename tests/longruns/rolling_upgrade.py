@@ -164,7 +164,7 @@ class RollingUpgrade:
         assert self.incarnations() == self.first_incarnations
 
     def rollback(self):
-        """Restores a disk from before finalizing. The old release must fail to take part, and the new one must rejoin."""
+        """Restores a disk image from before finalization. The old release must fail to take part; the new one must rejoin."""
         with self.restarted(3, NEW) as node:
             shutil.rmtree(node.data)
             self.old_disk.rename(node.data)

@@ -74,7 +74,7 @@ TROUBLES: Mapping[str, tuple[Callable[[Lab], AbstractContextManager[None]], str]
 
 
 def told(cluster: Lab, pushes: int, words: str, name: str) -> dict[str, object]:
-    """Pushes, and counts how often the diagnosis contains ``words``. Also returns the diagnoses that do not begin with them."""
+    """Pushes, and counts the diagnoses that contain ``words``. Also returns the diagnoses that do not begin with ``words``."""
     txns = []
     with closing(cluster.client(1, cluster.create(name))) as client:
         for number in range(pushes):

@@ -44,7 +44,7 @@ def tool(*command: str | Path, stdin: bytes = b"") -> Ran:
 
 
 def faster(text: str, times: int) -> str:
-    """Divides every interval, window and wait of a configuration. Thresholds stay as they are."""
+    """Divides every interval, window and wait in a configuration by ``times``. Thresholds are unchanged."""
     return _DURATION.sub(lambda it: f"{it['before']}{int(it['number']) * _SECONDS[it['unit']] * 1000 // times}ms", text)
 
 

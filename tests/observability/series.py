@@ -25,7 +25,7 @@ class Series:
 
 @dataclass
 class Scraped:
-    """The series of one cluster. If ``busy``, each node serves a push, a clone and their refs every second."""
+    """The series of one cluster. If ``busy`` is set, each node serves a push, a clone and their ref listings every second."""
 
     seconds: int
     busy: bool = True

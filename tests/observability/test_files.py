@@ -97,7 +97,7 @@ def test_a_monitoring_service_is_optional_memory_limited_local_and_pinned(name: 
     assert "docker.sock" not in str(service)
 
 
-def test_a_wheel_has_every_file(tmp_path: Path) -> None:
+def test_the_wheel_contains_every_file(tmp_path: Path) -> None:
     run([sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(tmp_path)], {}, ROOT)
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
         assert {str(path.relative_to(ROOT)) for path in SHIPPED.glob("*.*")} <= set(wheel.namelist())

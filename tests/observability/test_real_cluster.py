@@ -23,7 +23,7 @@ from tools import dashboard
 pytestmark = [installed, pytest.mark.cluster, pytest.mark.timeout(600)]
 
 TIMES = 15
-"""The speedup that gives one scrape per second. A node caches its metrics for that long, so more would not help."""
+"""The speedup that gives one scrape per second. A node caches its metrics for a second, so faster scrapes would not help."""
 
 NEEDS_TLS = "gitquorum_certificate_end_timestamp_seconds"
 

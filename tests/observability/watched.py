@@ -20,8 +20,8 @@ class Watched:
     """The alerts that the receiver has received."""
 
     def told(self, status: str = "firing") -> dict[str, str]:
-        """Returns the summaries received, by ``ALERT`` or ``ALERT NODE``. It skips alerts without a cluster label: before its
-        first scrape Prometheus knows no node, and the shortened NoWriteQuorum may fire."""
+        """Returns the summaries received, keyed by ``ALERT`` or ``ALERT NODE``. Skips alerts without a cluster label, because
+        the sped-up NoWriteQuorum rule may fire before Prometheus has scraped any node."""
         alerts = [each for each in self.heard if each["status"] == status and "cluster" in each["labels"]]
         names = [f"{each['labels']['alertname']} {each['labels'].get('node', '')}".strip() for each in alerts]
         return {name: each["annotations"]["summary"] for name, each in zip(names, alerts, strict=True)}

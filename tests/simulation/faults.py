@@ -3,7 +3,7 @@
 A fault is counted only if it had an effect, such as a lost message or a write that a power cut removed. A kind that never fired
 fails the run. ``Profile`` sets how often each kind happens. A schedule draws a profile and then its own rates, so that no two
 schedules are alike. Biased profiles reach states that random schedules seldom reach: many take-overs at once, aborts that are
-overtaken by late messages, or a change that one voter accepted before its coordinator died.
+overtaken by late messages, or a change that only one voter accepted before the coordinator died.
 """
 
 from dataclasses import dataclass
@@ -24,7 +24,7 @@ class Fault(Enum):
     FSYNC = "fsync error"
     """A write may or may not have reached the disk. Every later write is refused until the node restarts."""
     FULL = "disk full"
-    """For some time nothing can be written. Then there is space again."""
+    """All writes fail for some time, until there is free space again."""
     SLOW = "slow journal"
     """Writes take up to half a second to be fsynced."""
     WIPE = "wipe"
@@ -32,7 +32,7 @@ class Fault(Enum):
     SNAPSHOT = "old snapshot restored"
     """The disk is rolled back to an earlier state."""
     FLIP = "bit flip"
-    """A row of the journal no longer matches its checksum. The next start notices, and treats it as amnesia."""
+    """A row of the journal no longer matches its checksum. The node detects this at its next start and treats it as amnesia."""
     PAUSE = "pause"
     """The process is stopped (SIGSTOP); its clock continues."""
     CLOCK = "clock jump"
@@ -52,7 +52,7 @@ class Fault(Enum):
     CUT = "partition both ways"
     ONE_WAY = "partition one way"
     BROKER = "broker restart"
-    """Messages in the broker are lost, unless it had confirmed them. Publishing waits until it is back."""
+    """The broker loses the messages that it has not confirmed. Publishers wait until the broker is back."""
     REDELIVERY = "redelivery"
     """Messages are delivered again, whether or not they were acknowledged."""
     PURGE = "queue purge"
@@ -121,24 +121,24 @@ class Profile:
     withheld: tuple[int, ...] = (0, 0, 0, 1)
     """How often a node is temporarily unable to fetch objects from the others."""
     aimed_at: str = ""
-    """The effect before which aimed crashes happen. If it is empty, they happen before any effect."""
+    """Aimed crashes happen just before this effect. If the string is empty, they may happen before any effect."""
     down_s: float = 2.0
     """The longest time until a crashed node comes back."""
     sizes: tuple[int, ...] = (3, 3, 3, 3, 5)
     joins: tuple[int, ...] = (0, 0, 1)
-    """How often a node joins some of the packs that it lists (K1)."""
+    """How often a node repacks some of the packs in its register into one (K1)."""
     sweeps: tuple[int, ...] = (0, 0, 0, 2)
-    """How often a node marks or sweeps, and a client pushes to an old object (K3)."""
+    """How often a node marks or sweeps while a client pushes a ref that points to an old object (K3)."""
     files: int = 0
     """How often two nodes get requests for large files or locks at nearly the same time."""
     stranded: tuple[int, ...] = (0,)
     """How often a node is cut off from all others a moment after a push has reached it."""
     far: tuple[int, ...] = (FAR, FAR, 1)
-    """A node that is more than this many versions behind takes a snapshot (K9)."""
+    """A node that is more than this many versions behind catches up from a snapshot (K9)."""
     lies: tuple[float, ...] = (0.0, 0.0, 0.3)
     """The share of snapshots, and of pages of skipped history, that are falsified."""
     voters: tuple[int, ...] = ()
-    """How many of the nodes vote initially. If it is empty, all nodes always vote."""
+    """How many of the nodes vote initially. If the tuple is empty, all nodes always vote."""
     handovers: tuple[int, ...] = ()
     labels: tuple[int, ...] = ()
     bounded: int = 0

@@ -77,7 +77,7 @@ class Moves:
         return dead
 
     def _has_left(self, node: Node) -> bool:
-        """A node may drop a copy before it learns that it has become a voter. That tombstone does not satisfy P8."""
+        """A node may drop its copy before it learns that it has become a voter. Under P8, such a node has not left."""
         sets = self._sim.invariants.reference.in_force.values()
         voted_since = any(node.name in voters.nodes for voters in sets if voters.number >= node.disk.departed)
         return node.disk.departure is not None and not node.disk.history and not voted_since

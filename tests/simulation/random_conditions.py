@@ -2,7 +2,7 @@
 
 Messages pass through a model of the broker. A broker restart or a queue purge loses the messages in flight. Recent deliveries
 may be repeated. A stalled publisher sends late. Messages to a node that is down are queued until it restarts. Direct HTTP
-(queries, history, objects) is affected only by partitions. ``calm`` ends all faults, and ``fired`` counts them.
+(queries, history, objects) is affected only by partitions. ``calm`` ends all faults, and ``fired`` counts the injected faults.
 """
 
 from collections import Counter, deque
@@ -381,7 +381,7 @@ class RandomConditions(Conditions):
         sim.after(rng.uniform(0.01, self._down_s) if down_s is None else down_s, self.restart, sim, name, node.epoch)
 
     def restart(self, sim: Simulator, name: NodeId, epoch: int = 0) -> None:
-        """Restarts a node, unless it is running or has died again since ``epoch``."""
+        """Restarts a node, unless it is running or has crashed again since the crash that ``epoch`` identifies."""
         node = sim.nodes[name]
         if node.up or (epoch and node.epoch != epoch):
             return

@@ -111,7 +111,7 @@ def run_block(seeds: Iterable[int]) -> Report:
 
 
 def _lost_history(sim: Simulator) -> bool:
-    """Checks only the current voters, because a replaced voter's copy may have gaps although no history is lost."""
+    """Whether a current voter has lost history. Replaced voters are ignored, because gaps in their copies are harmless."""
     return any(sim.nodes[name].disk.skipped for name in sim.invariants.reference.voters.nodes)
 
 

@@ -83,7 +83,7 @@ class Schedule:
         """Nodes whose clients may have to wait longer, because the node is paused or its clock is wrong."""
         self._slept: set[NodeId] = set()
         self._stepped: set[NodeId] = set()
-        """Nodes whose boot clock has stood still, and those whose wall clock was set."""
+        """``_slept`` holds the nodes whose boot clock has stood still, and ``_stepped`` those whose wall clock was set."""
         self.served = 0
         faults: dict[Fault, Callable[[NodeId], object]] = {
             Fault.HANDOVER_PUSH: self._push,
@@ -378,7 +378,7 @@ class Schedule:
                 return
             old = known.oid if known and rng.random() < 0.9 else ZERO_OID
             made = type(made)(made.ref, old, made.new)
-            # A branch's pack is pushed repeatedly, even after it was replaced.
+            # Some pushes resend the branch's pack, even after a repack has replaced that pack.
             node.submit(txn, ChangeKind.UPDATE, (made,), rng.choice(((), (), (pack(txn),), (pack(branch),))))
 
     def _join(self) -> None:
@@ -576,7 +576,7 @@ class Schedule:
             sim.run(sim.now + 1.0)
             outcomes = sim.invariants.outcomes.get(txn, [])
             if outcomes and outcomes[-1].kind is OutcomeKind.ABORTED and name not in sim.invariants.reference.voters.nodes:
-                continue  # its claim learned from a restarted node that a handover has replaced it (P15)
+                continue  # a handover has replaced this node, which a restarted peer revealed during the claim (P15)
             if not outcomes or outcomes[-1].kind is not OutcomeKind.COMMITTED:
                 raise Broken(f"without faults, {txn} of {name} has the outcomes {outcomes}")
             if self._rng.random() < 0.7:

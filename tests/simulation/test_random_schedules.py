@@ -15,7 +15,7 @@ from tests.simulation.runner import COUNTED, ENOUGH, OF_REGIONS, Report, replay_
 from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
 
 RARE = (111, 116, 147, 150, 174, 392, 456, 2065)
-"""Seeds with faults that the first hundred seeds lack. They only save time: if they become outdated, more schedules are run."""
+"""Seeds that cause faults which the first hundred seeds miss. If this list becomes outdated, the test just runs longer."""
 
 
 def test_the_invariants_hold_until_every_fault_and_outcome_has_occurred() -> None:

@@ -8,8 +8,8 @@
 ``steps`` reads the ``console`` blocks, ``Shell`` runs all commands in one bash, and ``Comparer`` checks the output. In the
 page, ``…`` alone on a line matches any lines, and ``…`` inside a line matches any text. Everything else must match exactly,
 except for ``VARYING`` values, which may differ but must be present and of the same kind. A transaction ID that appears twice in
-the page must be the same both times. Where a command contains one, the ID that was really printed is substituted, as a reader
-would do.
+the page must be the same both times. If a command contains such an ID, it is replaced with the ID that was really printed, as
+a reader would do.
 
 Two rules apply to every page. A command must exit with 0, unless its expected output contains ``error:`` or ``rejected``, in
 which case it must fail. And ``…`` never matches a line that contains ``Traceback`` or begins with ``warning:`` or ``error:``,
@@ -50,11 +50,11 @@ VARYING: dict[str, str] = {
 """Patterns of the values that may differ, by name. Node ports are mapped to 3001 to 3003 before the comparison."""
 
 _SEEN_INSTEAD = {
-    "object name": r"\b[0-9a-f]{7,64}\b",  # one in a thousand has no digit
+    "object name": r"\b[0-9a-f]{7,64}\b",  # one abbreviated ID in a thousand contains no digit
     "temporary folder": r"/[\w./-]+",
     "answers in time": "[23]",  # a slow node is not waited for, and two of three are still a quorum
 }
-"""Looser patterns for the actual output, where it may have a different form than in the page."""
+"""Looser patterns for values whose form in the actual output may differ from their form in the page."""
 
 _VARYING = re.compile("|".join(f"(?P<v{number}>{pattern})" for number, pattern in enumerate(VARYING.values())))
 
@@ -161,7 +161,7 @@ def _exits(fails: bool) -> str:
 
 
 def _literal(text: str) -> str:
-    """Escapes the text except for ``…``. Gaps between table columns match any width, because it depends on the values."""
+    """Escapes the text except for ``…``. Gaps between table columns may have any width, since that depends on the values."""
     parts = [re.escape(part) for part in text.split(ANYTHING)]
     return re.sub(r"(?:\\ ){2,}", " {2,}", ".*?".join(parts))
 

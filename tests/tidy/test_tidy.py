@@ -50,7 +50,7 @@ def test_architecture_shows_the_layers_of_the_import_contract() -> None:
     run(sys.executable, "docs/generate_architecture.py", "--check")
 
 
-def test_every_folder_says_what_it_is_for() -> None:
+def test_every_folder_documents_its_purpose() -> None:
     silent = [each for root in ("node", "api") for each in (ROOT / root).rglob("__init__.py") if not each.read_text().strip()]
     assert not silent
 

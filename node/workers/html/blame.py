@@ -50,7 +50,7 @@ def show(git: Git, job: PageJob) -> PageResult:
 
 
 def _git_line_numbers(content: bytes, count: int) -> list[int]:
-    """Maps displayed line numbers to git's. Git ends a line at every 0x0A byte, which in UTF-16 occurs in other characters."""
+    """Maps displayed line numbers to git's. Git ends a line at every 0x0A byte, even inside a UTF-16 character."""
     if not (charset := wide_charset(content)):
         return list(range(1, count + 1))
     lines = content.decode(charset, "replace").split("\n")

@@ -15,7 +15,7 @@ MESSAGE_BYTES_MAX = 64 * 1024
 LONG_SUBJECT = 200
 """A subject with this many characters may be truncated: git cuts it at 400 columns, and a character may fill two."""
 CONTAINS_S = 0.05
-"""How long git searches for the branches that contain a commit. The whole page has 0.15 s."""
+"""How long git may search for the branches that contain a commit. The target for the whole page is 0.15 s."""
 CONTAINS_MAX = 5
 
 
@@ -52,7 +52,7 @@ def one(git: Git, job: PageJob) -> PageResult:
 
 
 def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
-    """Shows a commit, comparing a merge with its first parent. The body repeats a subject that the heading truncates."""
+    """Shows a commit. A merge is compared with its first parent. A subject too long for the heading is repeated in the body."""
     (commit,) = git.commits("-n1", oid)
     part = "%B" if len(commit.subject) >= LONG_SUBJECT else "%b"
     body, whole = git.limited_output("log", "-n1", f"--format={part}", oid, bytes_max=MESSAGE_BYTES_MAX)
@@ -70,7 +70,7 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
 
 
 def _having(refs: list[str], git: Git) -> list[str]:
-    """Selects the default branch (or else a few others), and the oldest tag, which is the first release with the commit."""
+    """Selects the default branch, or a few others if it is not in ``refs``. Adds the oldest tag: the commit's first release."""
     head = text_of(git.output("symbolic-ref", "HEAD")).strip() if refs else ""
     branches = sorted((ref for ref in refs if ref.startswith("refs/heads/")), key=lambda ref: ref != head)
     tags = [ref for ref in refs if ref.startswith("refs/tags/")]

@@ -29,7 +29,7 @@ _HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
 
 
 class Row(NamedTuple):
-    """``sign`` is git's prefix: space, plus, minus, or @ for a remark. The line number is 0 on the side without the line."""
+    """``sign`` is git's prefix: space, plus, minus, or @ for a remark. ``old`` or ``new`` is 0 if that side lacks the line."""
 
     sign: Literal[" ", "+", "-", "@"]
     old: int
@@ -41,11 +41,11 @@ class Row(NamedTuple):
 class File(ChangedFile):
     rows: list[Row] = field(default_factory=list)
     charsets: tuple[str, ...] = ()
-    """The encodings of the sides that are not pure ASCII, the old side first."""
+    """The encodings of the old and the new side, in that order. A side that is pure ASCII is omitted."""
 
     @property
     def encoding(self) -> str:
-        """The encoding to display, unless it is UTF-8. It is shown because re-encoding changes lines invisibly."""
+        """The encoding to display, or "" for UTF-8. It explains why the lines of a re-encoded file differ but look the same."""
         return "" if set(self.charsets) <= {UTF_8} else " → ".join(dict.fromkeys(self.charsets))
 
     @property
@@ -66,7 +66,7 @@ class File(ChangedFile):
 
 @dataclass(frozen=True, slots=True)
 class Diff:
-    """A diff. ``shown`` is a subset of ``files``. If ``rows`` is false, only their names are available."""
+    """A diff. ``shown`` is a subset of ``files``. If ``rows`` is false, only the file names are available."""
 
     files: list[File]
     shown: list[File]
@@ -122,7 +122,7 @@ def _decode_rows(file: File) -> None:
 
 
 def _compare_as_text(git: Git, job: PageJob, file: File, rows_max: int) -> None:
-    """Git treats UTF-16 as binary, so this compares UTF-8 copies instead. Other files, and large ones, stay binary."""
+    """Compares UTF-8 copies of a UTF-16 file, which git treats as binary. Large files and other binary files are left alone."""
     oids = file.old_oid, file.oid
     if any(is_binary(git.blob(oid, SNIFF_BYTES)) for oid in oids if oid != NO_OID):
         return

@@ -1,8 +1,8 @@
 """Lists the commits of a file across renames.
 
 ``git log --follow`` omits merges, and misses a rename among the commits that ``--skip`` drops. So this module lists the
-ordinary history of one name at a time. If the commit that added the name renamed a file, the list continues at the parent of
-that commit, with the earlier name.
+ordinary history of one name at a time. If a commit added that name by a rename, the list continues with the earlier name,
+starting at the parent of that commit.
 """
 
 from dataclasses import dataclass, field
@@ -11,7 +11,7 @@ from node.workers.charsets import text_of
 from node.workers.git import Git, TooMuch
 
 RESERVE_S = 1.0
-"""The part of the page's time that the search for earlier names leaves for the other work."""
+"""The part of the page's time limit that is reserved for the work after the search for earlier names."""
 
 
 @dataclass(slots=True)
@@ -21,7 +21,7 @@ class History:
     renames: dict[str, tuple[str, str]] = field(default_factory=dict)
     """The earlier and the later path, for each commit that renamed the file."""
     hurried: bool = False
-    """Whether there was no time to follow the file to an earlier name."""
+    """Whether time ran out before the file could be followed to an earlier name."""
 
 
 def history_of(git: Git, commit: str, path: str, count: int) -> History:
@@ -38,7 +38,7 @@ def history_of(git: Git, commit: str, path: str, count: int) -> History:
         for added, parent in additions:
             if earlier := _earlier_path(git, history, parent, added, path):
                 history.renames[added] = earlier, path
-                # Older commits with this path changed another file, or this file before it was renamed away and back.
+                # Omit older commits with this path. They changed another file, or predate a rename away from this path.
                 history.oids += oids if oids[-1] == added else _log(git, path, left, commit, f"^{parent}")[0]
                 commit, path = parent, earlier
                 break
@@ -49,7 +49,7 @@ def history_of(git: Git, commit: str, path: str, count: int) -> History:
 
 
 def _log(git: Git, path: str, count: int, *revisions: str, reserve_s: float = 0.0) -> tuple[list[str], list[tuple[str, str]]]:
-    """Returns the commits of a path, and each commit that added the path together with its parent. Git quotes odd paths."""
+    """Returns the commits of a path, and a (commit, parent) pair for each commit that added it. Git quotes unusual paths."""
     words = ("log", f"-n{count}", "--format=%H %P", "--name-status", "--no-renames", *revisions, "--", path)
     output, complete = git.limited_output(*words, for_s=git.left_s - reserve_s)
     if not complete:

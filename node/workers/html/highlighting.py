@@ -83,7 +83,7 @@ def fenced(text: str, language: str, attributes: str) -> str:
 
 
 def _tokens(text: str, lexer: Lexer) -> Iterable[tuple[str, str]]:
-    """Tokenizes the text. If the lexer drops or adds anything, its result is discarded: the user must see the real file."""
+    """Tokenizes the text. Discards the tokens if the lexer drops or adds any text, because the user must see the real file."""
     tokens = [(_class(kind), value) for _, kind, value in lexer.get_tokens_unprocessed(text)]
     return tokens if "".join(value for _, value in tokens) == text else [("", text)]
 

@@ -26,7 +26,7 @@ class PageResult(Result):
     hurried: bool = False
     """Whether something was left out for lack of time."""
     unfinished: bool = False
-    """The next request continues the work, so the page is not cached."""
+    """Whether the next request will continue the work. If so, the page is not cached."""
 
 
 class PageJob(Job[PageResult], frozen=True, kw_only=True):

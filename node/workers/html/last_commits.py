@@ -1,8 +1,8 @@
 """Finds the last commit of every entry of a folder in one walk. Each result equals that of ``git log -1 -- PATH``.
 
-An entry is traced from a commit to the first parent in which it is identical. If there is no such parent, the commit changed
-it. So the walk enters only the merged branches that changed an entry. The process caches how far each entry was traced: a walk
-that ran out of time continues at the next request, and a walk after a push reads only the new commits.
+An entry is traced from a commit to the first parent that has an identical entry. If there is no such parent, the commit changed
+the entry. So the walk enters only the merged branches that changed an entry. The process caches how far each entry was traced.
+A walk that ran out of time continues at the next request, and a walk after a push reads only the new commits.
 """
 
 import heapq
@@ -106,7 +106,7 @@ def _name(entry: bytes) -> str:
 
 
 def _absent_from(tree: bytes, entries: list[bytes]) -> set[bytes]:
-    """Parsing a tree costs about as much as searching it for 20 entries."""
+    """Returns the entries that ``tree`` lacks. Parsing a tree costs about as much as searching its bytes for 20 entries."""
     if len(entries) > 20:
         return set(entries).difference(_ENTRY.findall(tree))
     return {entry for entry in entries if entry == _FOLDER or entry not in tree}

@@ -91,6 +91,6 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
 
 
 def _with_author(ref: Ref, content: str) -> Ref:
-    """Takes the author and the time from the object, because git prints neither for a line without an email."""
+    """Reads the author and the time from the object, because git prints neither if the author line has no email."""
     author, dated = ("tagger", "tagger") if ref.is_annotated else ("author", "committer")
     return ref._replace(author=identity_in(content, author).shown, at=identity_in(content, dated).at)

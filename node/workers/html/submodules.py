@@ -13,7 +13,7 @@ from node.workers.submodules import Submodule, page_elsewhere, repository_here, 
 class Linked(NamedTuple):
     submodule: Submodule
     href: str
-    """The files of the pinned commit on this server, the repository's page on another server, or an empty string."""
+    """Links to the pinned commit if the submodule is on this server, and otherwise to its web page. Empty if it has no page."""
 
 
 def show(git: Git, job: PageJob, entry: Entry) -> bytes:

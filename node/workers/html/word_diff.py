@@ -40,5 +40,4 @@ def _pair(*texts: str) -> list[Markup] | None:
 
 
 def _common(one: list[str], other: list[str]) -> list[str]:
-    """Returns the common prefix of the two word lists."""
     return [word for word, _ in takewhile(lambda pair: pair[0] == pair[1], zip(one, other, strict=False))]

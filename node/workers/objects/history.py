@@ -11,7 +11,7 @@ from node.workers.objects.shapes import Json, escaped, result_of
 FILES_MAX = 300
 PATCHES_BYTES_MAX = 2 * 1024**2
 COUNT_S, ONLY_COUNT_S = 0.05, 3.0
-"""Time limits for counting commits for the last-page link. The longer one is for ``per_page=1``, used to get the count."""
+"""Time limits for counting commits for the last-page link. The longer limit is for ``per_page=1``, which asks for a count."""
 
 _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 
@@ -35,7 +35,7 @@ def log(git: Git, call: Call) -> CallResult:
 
 
 def summary(git: Git, call: Call) -> CallResult:
-    """A commit without its files. The node embeds it in a branch."""
+    """Returns a commit without its files. The node embeds it in the JSON of a branch."""
     return result_of(shapes.commit(call, *parse(git, [call.oid])))
 
 

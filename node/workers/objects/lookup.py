@@ -8,7 +8,7 @@ from node.workers.charsets import decode
 from node.workers.git import Git, ObjectReader, Unreadable
 
 BATCH = 500
-"""This many ids, and their types, fit into a pipe."""
+"""The number of ids per request to git. The request and git's answer must each fit in a pipe's buffer."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -109,7 +109,7 @@ def create_tag(git: Git, call: Call) -> CallResult:
 
 
 def set_ref(git: Git, call: Call) -> CallResult:
-    """With ``call.base_oid``, the new value must descend from that commit."""
+    """Prepares a ref update. If ``call.base_oid`` is set, the new value must descend from that commit."""
     ((name, oid),), old = call.refs, call.base_oid
     types = types_of(git, [oid, old])
     if oid not in types:

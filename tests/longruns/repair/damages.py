@@ -10,8 +10,8 @@ of the first request for that repository to the end of the repair, and records w
     begun after the damage     none may fail: nothing has been sent yet, so the request must wait for the repair
     under way already          may fail, since corrupt bytes may have been sent; failures must not outnumber the damages
 
-A file that the next push rewrites anyway may be intact before it is checked, which counts as ``overwritten``. Afterwards a full
-scrub of every node must find nothing, the replicas must be equal, and ``git fsck --strict`` must pass.
+If a push rewrites the damaged file before the node checks it, the damage counts as ``overwritten``. Afterwards a full scrub of
+every node must find nothing, the replicas must be equal, and ``git fsck --strict`` must pass.
 """
 
 import argparse
@@ -105,7 +105,7 @@ class Damages:
         self.done: list[Damage] = []
         self.ending = threading.Event()
         self.going = threading.Event()
-        """Clients pause while it is not set."""
+        """Clients pause while this event is cleared."""
         self.going.set()
         self._kinds: list[str] = []
         self._reports: list[dict[str, Any]] = []
@@ -215,7 +215,7 @@ class Damages:
         return damage
 
     def _first(self, damage: Damage) -> Asked | None:
-        """Returns the first later request that reads from disk. Refs come from memory, and common clones may be cached."""
+        """Returns the first push or shallow clone after the damage. Other requests may be served without reading the disk."""
         later = (each for each in self.asked if each.repository == damage.repository and each.began > damage.at)
         return next((each for each in later if each.what in ("push", "shallow clone")), None)
 

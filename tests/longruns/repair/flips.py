@@ -4,9 +4,9 @@
 
 There are three real nodes with several repositories. Each round changes one random byte in a random file of one node, scrubs
 that node (``POST /scrub``), and compares refs, HEAD and ``git fsck --strict`` of each replica, and the journal's rows. A
-journal is damaged while its node is stopped. Half of the time that follows a SIGKILL, which leaves the last writes in the
-``-wal`` file. Half of those kills come right after a push, so that the journal holds small packs, and changes that are not yet
-synced or applied. The possible outcomes are:
+journal is damaged while its node is stopped. In half of those rounds the node is stopped with SIGKILL, which leaves the last
+writes in the ``-wal`` file. Half of those kills come right after a push, so that the journal holds small packs, and changes
+that are not yet synced or applied. The possible outcomes are:
 
     repaired     the flip was found, and all data is as before
     rejoined     an acceptor record or SQLite's own pages were hit: the node treated that as amnesia and rejoined (R4)
@@ -15,7 +15,7 @@ synced or applied. The possible outcomes are:
                  the old value of a ref that a loose one overrides). Not counted among the flips that matter
     missed       data changed and the flip was not found, or was found but not fully repaired. This fails the run
 
-The rounds continue until ``count`` flips were not harmless.
+The rounds continue until ``count`` flips have had an outcome other than ``harmless``.
 """
 
 import argparse
@@ -254,7 +254,7 @@ class Flips:
         return int(self.cluster.get(node, "/scrub").body["found"])
 
     def scrub(self, node: int, since: int | None = None) -> list[dict[str, Any]]:
-        """Runs a full scrub, and returns the new repair reports. If ``since`` is given, only that many are skipped as old."""
+        """Runs a full scrub, and returns the new repair reports. ``since`` overrides how many reports count as old."""
         before = self.found(node) if since is None else since
         run = self.cluster.post(node, "/scrub", {}).body["run"]
 
@@ -347,8 +347,8 @@ def rows(path: Path) -> Any:
 
 
 def _changed(before: Any, now: Any) -> bool:
-    """Whether anything differs that a crash must preserve. A pack that was dropped after its repository was synced may
-    reappear: the drop may be lost like any other mark, and the next start syncs again."""
+    """Whether any data that must survive a crash has changed. A pack that was dropped after its repository was synced may
+    reappear, because a crash may undo the drop. The node then syncs the repository again at its next start."""
     if isinstance(now, str) or isinstance(before, str):
         return bool(now != before)
     lost = any(set(old) - set(now[2].get(name, ())) for name, old in before[2].items())
@@ -381,7 +381,7 @@ def _zombie(pid: int) -> bool:
 
 
 def run(count: int, seed: int, folder: Path, say: Any = None, rounds_max: int = 100_000) -> dict[str, Any]:
-    """Flips bytes until ``count`` flips were not harmless."""
+    """Flips bytes until ``count`` flips have had an outcome other than ``harmless``."""
     began = time.monotonic()
     cluster = Cluster(folder / "cluster", "direct")
     try:

@@ -1,4 +1,4 @@
-"""Sends bad requests that look like damage, and checks that they do not keep a node busy searching for it.
+"""Sends bad requests whose errors look like disk damage, and checks that they do not keep a node busy searching for damage.
 
     python -m tests.longruns.repair.hostile --count 10000
 

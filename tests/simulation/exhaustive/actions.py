@@ -46,7 +46,7 @@ class Packet:
     to: NodeId
     message: TaggedMessage
     known: Incarnations = ()
-    """The newer incarnations that its sender has granted (R4)."""
+    """The newer incarnations that the sender has granted to other nodes (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,12 +113,12 @@ class Wipe:
     """The whole disk is lost. The node restarts at once and knows that it must rejoin (R4)."""
 
     by_repository: bool = False
-    """Whether the node gets a new incarnation at once, unknown to the others, and must then restore the repository (P14)."""
+    """Whether the node gets a new incarnation at once, without telling its peers, and must restore the repository (P14)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A source that has stored the new incarnation reports its record (P14)."""
+    """A peer has stored this node's new incarnation, and reports its own acceptor record (P14)."""
 
     sender: NodeId
     page: AcceptorPage
@@ -199,7 +199,7 @@ class Result:
     cut: str = ""
     """If the node crashed before it had performed all effects, the point at which the step was interrupted."""
     broken: str = ""
-    """The invariant that this result breaks by itself."""
+    """The invariant that this result breaks, regardless of the other nodes' state."""
 
 
 def version_digest(position: Position) -> tuple[int, Digest]:

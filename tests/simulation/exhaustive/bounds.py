@@ -57,15 +57,15 @@ class Bound:
     """Whether a message may be delivered any number of times. Otherwise each loss or duplicate is charged to the budget."""
     prompt: bool = False
     """Whether a write's result is delivered before any other event on its node. Crashes are still explored, both before the
-    write is durable and before its result is delivered. Only the node's other events in that period are left out."""
+    write is durable and before its result is delivered. Only other events on that node during the write are not explored."""
     quick: bool = False
     """Whether the search completes within seconds, so that ``make test`` runs it."""
     reduced: bool = True
-    """Whether messages that can have no effect any more are removed at once (``space.py``)."""
+    """Whether messages that can no longer have an effect are removed at once (``space.py``)."""
     first: int = 0
     """With handovers, the number of nodes that vote initially. A lost disk is then restored per repository (P14)."""
     spare: int = 1
-    """For handovers: how many nodes may be gone for good while the others settle."""
+    """With handovers, the number of nodes that may be permanently down while the others settle."""
     created: bool = True
     """Whether the repository exists at the start."""
 

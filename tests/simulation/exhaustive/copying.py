@@ -27,9 +27,9 @@ PAST = -1e6
 
 _PLAIN = (str, bytes, int, float, NoneType, Enum, frozenset, MappingProxyType, VoterSet)
 _FOR_PEOPLE = {("Doubt", "reason")}
-"""Text that no rule reads."""
+"""Attributes that hold human-readable text, which the protocol never reads."""
 _REASONS = {"noes", "others"}
-"""Dictionaries whose values are such text."""
+"""Dictionaries whose values are human-readable text."""
 _TIMES = {"held_until", "_until"}
 """The deadlines whose names do not follow the convention of ending in ``_at``."""
 _TIMING_ONLY = {"_pauses": 0, "_accepted_at": PAST}
@@ -154,14 +154,14 @@ def copied(thing: Any, seen: dict[int, Any]) -> Any:
 
 
 def _ordered(of: dict[Any, Any]) -> list[tuple[Any, Any]]:
-    """Sessions (numbered) keep their order of arrival, in which they are processed. The other dictionaries have no order."""
+    """Numbered sessions stay in arrival order, because they are processed in that order. Other dictionaries are sorted."""
     if len(of) < 2 or isinstance(next(iter(of)), int):
         return list(of.items())
     return sorted(of.items(), key=lambda item: str(item[0]))
 
 
 def _plain_key(value: Any) -> Hashable:
-    """The digest chain identifies a change or a register, since every history of one search has the same beginning."""
+    """A chained digest is enough to identify a change or a register, because all histories in one search start alike."""
     if isinstance(value, Register | Change):
         return (type(value).__name__, value.position)
     return (type(value).__name__, value.change.position if isinstance(value, SnapshotOp) else value)

@@ -69,8 +69,8 @@ class Disk(NamedTuple):
     pushes: tuple = ()
     files: Files = Files()
     outdated: bool = False
-    """Whether the node has since reached a later state in the same cluster, using another directory. Only the invariants read
-    this field."""
+    """Whether the node has since reached a later state in the same cluster, using another data directory. Only the invariant
+    checks read this field."""
 
 
 class Node(NamedTuple):
@@ -86,7 +86,7 @@ class Node(NamedTuple):
 class State(NamedTuple):
     nodes: tuple
     acknowledged: tuple = ()
-    """The founders and the history of every acknowledged push."""
+    """For every acknowledged push, the cluster's founders and its history."""
     emptied: int = 0
     returned: int = 0
 
@@ -180,7 +180,7 @@ class Explorer:
         return State(_acquainted(nodes) if self.bound.founded and self.bound.founders > 1 else tuple(nodes))
 
     def _others(self, state, at):
-        """Returns the nodes that this node knows. A node that joins later does not run until the cluster grows."""
+        """Returns this node's known peers. A node that joins later does not run until the cluster grows."""
         if state.nodes[at].disk.files.grown or self.bound.founders > 1:
             return [other for other in range(3) if other != at]
         return []

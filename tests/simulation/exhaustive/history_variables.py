@@ -21,7 +21,7 @@ class HistoryVariables:
     """The record of past events. All fields are sorted, so that equal records compare equal."""
 
     history: tuple[tuple[int, Digest], ...] = ()
-    """Version and digest of everything that any journal committed."""
+    """The version and digest of every change that any journal has committed."""
     decided: tuple[tuple[int, Digest], ...] = ()
     aborted: tuple[Digest, ...] = ()
     outcomes: tuple[tuple[TxnId, OutcomeKind], ...] = ()

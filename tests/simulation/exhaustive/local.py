@@ -175,7 +175,7 @@ class Local:
 
     @property
     def learning(self) -> bool:
-        """Whether history or a snapshot is being written."""
+        """Whether the node is writing fetched history or a snapshot."""
         return any(isinstance(under.op, CommitOp | SnapshotOp) for under in self.awaited)
 
     def wiped(self, by_repository: bool) -> None:
@@ -190,7 +190,7 @@ class Local:
         self.lost()
 
     def page(self) -> AcceptorPage:
-        """Returns the record that this node reports as a source (P14)."""
+        """Returns the acceptor record that this node reports to a restoring peer (P14)."""
         held = HeldRecord(REPOSITORY, self.register.voters, self.record.promised, self.record.accepted, self.register.position)
         if self.departure and self.departure.committed.version > held.committed.version:
             held = HeldRecord(REPOSITORY, self.departure.voters, NO_BALLOT, None, self.departure.committed)
@@ -243,7 +243,7 @@ class Local:
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A point inside a step: the node's state at that time, and how much output it had produced."""
+    """A point inside a step. It holds the node's state at that time, and how much output the node had produced."""
 
     local: Local
     out: int
@@ -530,7 +530,7 @@ class Step:
                     pass
 
     def _answer_rejoining(self, sender: NodeId, message: Enrol | AcceptorRecords) -> None:
-        """Grants an incarnation once it is durable and known to both machines. A mere query changes nothing."""
+        """Grants an incarnation once it is durable and known to both machines. A read-only request changes nothing."""
         local = self.local
         table = {node: (number, epoch) for node, number, epoch in local.enrolled}
         known = table.get(sender, (FIRST, ""))
@@ -695,7 +695,7 @@ class Step:
     # ------------------------------------------------------------ results
 
     def cuts(self) -> Iterable[tuple[Local, list[actions.Packet | actions.Fact], str]]:
-        """Yields every crash inside the step, with every number of durable writes. A crash after the step is left out."""
+        """Yields the result of each crash inside the step, once per possible number of durable writes."""
         for moment in self.moments:
             then, last = moment.local, self.local
             if (moment.out, then.writes, then.record) == (len(self.out), last.writes, last.record):

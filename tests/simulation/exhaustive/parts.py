@@ -1,4 +1,4 @@
-"""Tables of all distinct node parts and messages, and a cache of each event's results at each part.
+"""Tables of all distinct node states ("parts") and messages, and a cache of the results of each event on each part.
 
 The result of an event at a node depends on that node's part alone. So the real machines run once for each (part, event), not
 once for each state of the cluster. Parts and messages are identified by numbers, in the order in which they were first seen.
@@ -134,7 +134,7 @@ class Parts:
         return transition.results
 
     def beyond(self, local: int, action: actions.Action) -> tuple[actions.Result, ...]:
-        """The results of any event, whether the bound includes it or not."""
+        """Returns the results of any event, even one that the bound excludes."""
         found = self._beyond.get((local, action))
         if found is None:
             found = self._beyond[local, action] = self._step(local, action, None)
@@ -260,7 +260,7 @@ class Parts:
             yield transition
 
     def confirmations(self, number: int, row: Sequence[int]) -> Iterator[Transition]:
-        """Yields the direct HTTP replies: the sources' records (P14), and confirmation that most new voters are ready (P3)."""
+        """Yields the direct HTTP replies: peers' acceptor records (P14), and confirmations that new voters are ready (P3)."""
         local = self.locals[number]
         if local.up and local.unrestored and not local.restoring:
             yield from filter(None, (self._page(number, other) for other in row))

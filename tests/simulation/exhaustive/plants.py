@@ -170,7 +170,7 @@ def _read_what_is_committed() -> Iterator[None]:
 
 @contextmanager
 def _old_epoch_counted() -> Iterator[None]:
-    """Removes two rules, because either is enough with three voters, where the coordinator is always among the sources."""
+    """Removes two rules, because with three voters either one is enough: a rejoining node always asks the coordinator."""
     right = Rejoin._gathered
 
     def gathered(self: Rejoin, repository: Any) -> Restore:

@@ -1,13 +1,13 @@
-"""Removes messages as soon as they can have no effect any more, whatever happens.
+"""Removes a message as soon as it can no longer have an effect in any future state.
 
 Every undelivered message doubles the number of states. These messages are removed:
-* replies for a ballot that their coordinator has finished counting: ballots only rise, so it never counts that one again;
-* claims, prepares and aborts that their voter can only refuse or answer as before, if the coordinator that would get the answer
-  has abandoned that ballot for good;
-* commits that their voter has committed already, with its certificate, or that belong to an earlier voter set;
-* everything to or for a node that is down for good.
+* replies for a ballot that their coordinator has finished counting. Ballots only increase, so it is never counted again;
+* claims, prepares and aborts to which the voter can only send a refusal or repeat an earlier answer, if the coordinator has
+  permanently abandoned that ballot;
+* commits that the voter has already stored together with their certificate, or that belong to an earlier voter set;
+* all messages to or for a node that is permanently down.
 
-Each removal is verified: the message is delivered to a copy, where it must change nothing and cause no answer that counts.
+Each removal is verified by delivering the message to a copy of the node. It must change nothing and cause no relevant answer.
 Otherwise the message is kept, and the search reports it.
 """
 
@@ -30,7 +30,7 @@ class Pruner:
         self.known: dict[tuple[int, int, int], bool] = {}
 
     def tried(self, key: tuple[int, int, int]) -> bool:
-        """Tests whether a message has no effect. ``key`` holds its number and its receiver's and sender's parts."""
+        """Tests whether a message has no effect. ``key`` identifies the message, the receiver's part and the sender's part."""
         verdict = self.known[key] = self._try(*key)
         return verdict
 

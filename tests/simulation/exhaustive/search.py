@@ -33,9 +33,9 @@ class Found:
     depth: int = 0
     """The largest distance from the initial state to any state found."""
     decided_most: int = 0
-    """The most changes that one run has decided. A bound that is too tight never reaches its last request."""
+    """The largest number of changes decided in one run. If the bound is too tight, no run decides the last request."""
     at_rest: int = 0
-    """The number of states without running work. In each, every majority was checked to settle with all messages lost."""
+    """The number of states without running work. In each, every majority was shown to settle even if all messages are lost."""
     settlings: int = 0
     """The number of distinct settling runs. ``rounds_most`` is the largest number of timers that one run needed."""
     rounds_most: int = 0
@@ -43,7 +43,7 @@ class Found:
     """The number of distinct node parts. ``steps`` counts how often a real machine was run."""
     steps: int = 0
     beyond: int = 0
-    """Events that were not explored because the bound does not allow more of them."""
+    """The number of events that were not explored because they would exceed the bound."""
     surprises: int = 0
     """The number of messages that were wrongly assumed to be obsolete; see ``pruning.Pruner``."""
     seconds: float = 0.0
@@ -59,7 +59,7 @@ class Found:
 
 
 class Search:
-    """The search of one bound. ``run`` may get less time than it needs."""
+    """The search of one bound. ``run`` may reach its time limit before the search is complete."""
 
     def __init__(self, bound: Bound) -> None:
         self.space = Space(bound)
@@ -75,7 +75,7 @@ class Search:
         progress: Callable[[Found], None] | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> Found:
-        """``clock`` measures ``seconds``. Tests pass the processor's clock, so that a busy machine only makes them slower."""
+        """``clock`` measures ``seconds``. Tests pass a CPU-time clock, so that they do not time out on a busy machine."""
         began = reported_at = clock()
         cpu_began = time.process_time()
         space, found, parent = self.space, self.found, self._parent

@@ -19,13 +19,13 @@ ROUNDS_MAX = 120
 
 
 class Settling:
-    """Remembers earlier runs: many states differ only in details that no longer matter."""
+    """Runs the settling check. It caches earlier runs, because many states differ only in details that no longer matter."""
 
     def __init__(self, space: Space) -> None:
         self._space = space
         self._known: dict[tuple[object, ...], str] = {}
         self.good: set[tuple[object, ...]] = set()
-        """The states that successful runs passed through between two timers."""
+        """The states that successful runs reached before each timer fired."""
         self.runs = 0
         self.rounds_most = 0
 

@@ -11,7 +11,7 @@ table, so a state is a short packed row of numbers. Two states have the same byt
    arrived: that shows in their effect on the receivers. Progress without these messages is checked in every state
    in which no node has running work: if all messages were lost now, could every majority settle? (Without ``copies`` a
    message is delivered once, and ``losses`` and ``duplicates`` are events that a budget counts. Only the tests use that mode.)
-2. *A message that can have no effect any more is removed*: ``pruning.py``.
+2. *A message that can no longer have an effect is removed* (``pruning.py``).
 3. *A message to a node that is down* is not delivered; it arrives after the start, or never.
 4. *A duplicate of a request that still waits at its voter* is not delivered, since both would get the same answer together.
 """
@@ -49,12 +49,12 @@ class Space:
         self.nets: list[Net] = []
         self.aux: list[tuple[HistoryVariables, Budget]] = []
         self.beyond = 0
-        """Events that were not explored because the bound allows no more claims."""
+        """The number of events that were not explored because the bound allows no more claims."""
         self.pruner = Pruner(self.parts, restarts=bound.restarts, prompt=bound.prompt)
         self._net_of: dict[Net, int] = {}
         self._aux_of: dict[tuple[HistoryVariables, Budget], int] = {}
         self.history_vars_of: list[int] = []
-        """For each entry of ``aux``, the number of its history variables without the budget."""
+        """For each entry of ``aux``, the ID of its history variables alone, ignoring the budget."""
         self._history_vars: dict[HistoryVariables, int] = {}
         self._invariant_of: list[int] = []
         self._invariants: dict[object, int] = {}
@@ -240,8 +240,8 @@ class Space:
         return number
 
     def _apply_effect(self, aux: int, effect: int) -> int | str:
-        """Returns the history variables and budget after an effect. If the effect breaks an invariant, returns its description
-        instead. If it exceeds the bound, returns ``_OVER``."""
+        """Returns the history variables and budget after an effect. If the effect breaks an invariant, returns a description of
+        that invariant instead. If the effect exceeds the bound, returns ``_OVER``."""
         after = self._aux_after.get((aux, effect))
         if after is None:
             facts, costs = self._effects[effect - 1]

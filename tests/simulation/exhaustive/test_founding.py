@@ -27,12 +27,12 @@ def test_two_clusters_harm_each_other_if_founders_are_not_compared(monkeypatch):
         Explorer(Bound("", writable=False, emptied=3, returned=1, pushes=0)).run()
 
 
-def test_old_answers_admit_a_replaced_journal_if_the_second_round_is_removed():
+def test_stale_answers_let_a_replaced_journal_in_if_there_is_no_second_round():
     with pytest.raises(Broken, match="intact directory is fenced"):
         Explorer(BOUNDS["first-start"]._replace(pushes=0), confirms=False).run()
 
 
-def test_empty_directories_found_a_second_cluster_if_no_file_is_kept_beside_the_key(monkeypatch):
+def test_empty_directories_create_a_second_cluster_if_no_file_is_kept_beside_the_key(monkeypatch):
     monkeypatch.setattr(founding._Folder, "record", None)
     with pytest.raises(Broken, match="a second cluster"):
         Explorer(GROWTH).run()

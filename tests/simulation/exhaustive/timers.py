@@ -19,7 +19,7 @@ from tests.simulation.exhaustive.actions import Timer
 from tests.simulation.exhaustive.copying import PAST
 
 JUST_PAST = -0.1
-"""The deadline has passed, but ``Timing.abort_s`` has not yet elapsed, so the client does not get ``unknown`` yet."""
+"""A deadline that has passed by less than ``Timing.abort_s``, so the client does not get the outcome ``unknown`` yet."""
 
 _UNDER_WAY = (State.PREPARING, State.ABORTING)
 

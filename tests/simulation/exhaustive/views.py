@@ -1,9 +1,9 @@
 """Checks the invariants that span nodes, using a view of each node: the changes on its disk, and its answer to a reader.
 
-Reads are checked without modelling readers. In every state, R5's query is put to every majority of the running nodes. The
-barrier must not be below any version that a client may know, which is any version ever decided (J1: a reader may have seen it
-on a node that has since forgotten it). Answers from different moments need no separate check, because a voter's accepted
-version only grows, and a read has to see only what was acknowledged before its query was sent.
+Reads are checked without modelling readers. In every state, the query of R5 is sent to every majority of the running nodes. The
+resulting read barrier must be at least the highest version ever decided, because a client may have seen that version, even on a
+node that has since lost it (J1). Answers from different moments need no separate check, because a voter's accepted version
+only grows, and a read has to see only the changes that were acknowledged before its query was sent.
 """
 
 from collections.abc import Sequence

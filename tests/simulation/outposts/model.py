@@ -1,8 +1,8 @@
 """Models one branch at home and at its outposts. A commit is a bit, and a value is the set of commits that it contains.
 
-Users commit, force the branch back, and delete it, at any end and at any time. Jobs read the ends one after the other, and
-write later or never. A job that stops, or whose push has an unknown outcome, is modeled as not being scheduled for a while.
-Clocks are arbitrary. Each end is linearizable, so a push is one compare-and-set.
+Each copy of the branch is an "end". Users commit, force the branch back, and delete it, at any end and at any time. Jobs read
+the ends one after the other, and write later or never. A job that stops, or whose push has an unknown outcome, is modeled as
+not being scheduled for a while. Clocks are arbitrary. Each end is linearizable, so a push is one compare-and-set.
 
     loss          every commit is on a branch or a conflict ref, unless a person has removed it
     repetition    a job changes a branch only to apply a user's move that this end has not seen yet
@@ -34,7 +34,7 @@ class Bound:
     policy: str
     outposts: int
     jobs: int
-    """The number of jobs for each outpost. The first job starts with the claim on the outpost."""
+    """The number of jobs for each outpost. Initially the first job holds the claim on the outpost."""
     moves: int
     """The total number of branch moves by users."""
     claims: int = 1
@@ -45,7 +45,7 @@ class Bound:
 class End(NamedTuple):
     refs: frozenset
     seen: int = 0
-    """The users' moves that have reached this end. The product does not know this."""
+    """The users' moves that have reached this end. Only the model tracks them; the real code cannot see them."""
 
     @property
     def value(self):
@@ -61,12 +61,12 @@ class End(NamedTuple):
 
 class Job(NamedTuple):
     number: int
-    """The index of its outpost among the ends."""
+    """The index of this job's outpost in the list of ends."""
     name: str
     outpost: End | None = None
     home: End | None = None
     follows_only: bool = False
-    """Whether it read home first, as happens between two pages of one round."""
+    """Whether the job read home before the outpost, as happens between two pages of one round."""
 
 
 class State(NamedTuple):

@@ -49,7 +49,7 @@ def _barrier_of_lowest(answers: list[Status]) -> Barrier:
 
 
 def _only_remember(self: Membership, peer: NodeId, epoch: JournalEpoch | None) -> bool:
-    """Accepts answers from an outdated epoch too. Otherwise this second check would catch what the mutation lets through."""
+    """Accepts answers from an outdated epoch too. The real method is a second check, which would hide the planted bug."""
     if epoch is not None:
         self.counted(peer, epoch)
     return True

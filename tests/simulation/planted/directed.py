@@ -2,8 +2,8 @@
 
 Other rules nearly always mask the absence of these rules, so random schedules need too many tries: two rules must be
 ineffective at once, or five voters and a specific message order are needed. ``tests/simulation/scenarios/script.py`` defines
-the commands. A scenario fails if an invariant breaks, if at its end (or at ``settled``) a running voter is in doubt, closed, or
-at a different position than the others, or if a push that ``answered`` names is not committed yet.
+the commands. A scenario fails if an invariant breaks, or if a push named by ``answered`` is not committed yet. It also fails if
+a running voter is in doubt, closed, or at a different position than the others, at the end or at a ``settled`` command.
 """
 
 from node.protocol.consensus.outcome import OutcomeKind
@@ -14,7 +14,7 @@ from tests.simulation.scenarios.simulator import Simulator
 
 SCENARIOS: dict[str, str] = {
     # node-1 aborts t1, which node-3 has accepted; only node-1 has stored the abort. node-1 loses its round, claims again, and
-    # finds nothing on itself or node-2. That does not prove the abort: node-3 and node-2 can still find t1 and commit it.
+    # finds no accepted change locally or on node-2. That does not prove the abort: node-3 and node-2 can still commit t1.
     "nothing found": """
         cluster 3
         drop prepare node-1 node-2 99
@@ -182,7 +182,7 @@ SCENARIOS: dict[str, str] = {
         run 1
         start node-1
     """,
-    # node-1 and node-2 have accepted t1, but the others committed t2 as version 2. Only node-3 tells node-1, and then dies.
+    # node-1 and node-2 have accepted t1, but the others committed t2 as version 2. Only node-3 informs node-1, and then dies.
     # node-1 must not treat the change that node-2 has merely accepted as committed history.
     "history unproved": """
         cluster 5
@@ -237,7 +237,7 @@ SCENARIOS: dict[str, str] = {
         run 0.2
     """,
     # node-2 infers t1 from the base of t2, so it has no certificate for t1. node-1 has the certificate, but is gone. node-3
-    # must learn t1 from node-2, because t1 is the base of node-2's prepare for t2. Otherwise these two could settle nothing.
+    # must learn t1 from node-2, because t1 is the base of node-2's prepare for t2. Otherwise node-2 and node-3 would be stuck.
     "proved by a base": """
         cluster 3
         drop commit node-1 node-2 99
@@ -300,7 +300,7 @@ SCENARIOS: dict[str, str] = {
         run 0.5
         answered t8
     """,
-    # node-3 misses the deletion and re-creation of the repository. Then it joins the packs that it knows.
+    # node-3 misses the deletion and re-creation of the repository. Then it repacks the old packs that it still lists.
     "joined too late": """
         cluster 3
         push node-1 t1 main - a pack
@@ -364,7 +364,7 @@ SCENARIOS: dict[str, str] = {
         answered t1
         crash node-3
     """,
-    # node-2 and node-4 miss the handover. node-2 learns of it from node-3, and node-4 from node-2's claim.
+    # node-2 and node-4 miss the handover. node-2 learns of it from node-3, and node-4 learns of it from node-2's claim.
     "missed handover": """
         placed 4 3
         drop prepare node-1 node-2 9
@@ -447,7 +447,7 @@ SCENARIOS: dict[str, str] = {
         run 1
         answered h1
     """,
-    # node-1 decides the handover, acknowledges t1 with node-4, and loses its disk. Its sources know only the old voters.
+    # node-1 decides the handover, acknowledges t1 with node-4, and loses its disk. The peers it asks know only the old voters.
     "lost after a handover": """
         placed 5 3 amnesia
         drop commit node-1 node-2 2
@@ -485,7 +485,7 @@ SCENARIOS: dict[str, str] = {
 
 
 AFTERWARDS = "calm", "run 8", "push {node} last last - d", "run 4"
-"""Ends all faults, and then the last running voter pushes once more, which brings all nodes to the same history."""
+"""Commands that end all faults and then push once more on the last running voter, so that all nodes reach the same history."""
 
 
 def play(name: str, script: Script | None = None) -> None:

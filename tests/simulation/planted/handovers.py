@@ -1,6 +1,6 @@
 """The planted bugs for handovers (P1–P16) and labels (N5).
 
-P5 has none: a later voter set has higher ballots (P11), so taking the highest ballot overall is also safe and breaks nothing.
+P5 has no planted bug. A later voter set has higher ballots (P11), so taking the highest ballot overall would also be safe.
 """
 
 from node.protocol.consensus import clients, coordinator

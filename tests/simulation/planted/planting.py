@@ -48,7 +48,7 @@ class Mutation:
     schedule: str = ""
     """A schedule that fails without the rule."""
     profile: str = ""
-    """The schedule profile (``faults.py``) in which this rule matters. If it is empty, all profiles are used."""
+    """The schedule profile (``faults.py``) in which this rule matters. An empty string selects all profiles."""
     scenario: str = ""
     """The directed scenario (``directed.py``) that breaks without this rule, for bugs that random schedules seldom find."""
 

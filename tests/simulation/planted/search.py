@@ -19,7 +19,7 @@ from tests.simulation.schedule import Schedule
 
 SEEDS_FILE = Path(__file__).with_name("seeds.json")
 SEEDS: dict[str, int] = json.loads(SEEDS_FILE.read_text())
-"""The seed that last found each bug. ``python -m tests.simulation.planted --record`` updates them."""
+"""The seed that last found each bug. ``python -m tests.simulation.planted --record`` updates the seeds."""
 BOUND = 20_000
 
 
@@ -29,7 +29,7 @@ class Result:
 
     name: str
     schedules: int
-    """The number of schedules that were run. If the bug was found, the last one found it."""
+    """The number of schedules that were run. The search stops at the first schedule that finds the bug."""
     seed: int | None
     """The seed that found the bug."""
     broken: str

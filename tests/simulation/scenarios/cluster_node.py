@@ -102,7 +102,7 @@ class Node:
         self.sim = sim
         self.disk = Disk(Register(REPOSITORY, sim.voters), epoch=new_epoch(f"{name}-1"))
         self.up = self.open = self.restoring = False
-        """``up``: the process runs. ``open``: it may serve its repository (R4). ``restoring``: it is restoring it (P6)."""
+        """``up``: the process is running. ``open``: the node may serve (R4). ``restoring``: it restores the repository (P6)."""
         self.epoch = 0
         self.requests = 0
         self.rate, self.skew_s, self.wall_skew_s = 1.0, 0.0, 0.0
@@ -158,14 +158,14 @@ class Node:
         self._settling = False
         self._prepare: tuple[Prepare, Prepare] | None = None
         self.deleted_at_version = 0
-        """The version of a later deletion in the history being fetched. The packs of earlier versions are not needed."""
+        """The version at which the fetched history deletes the repository. The packs of earlier versions are not needed."""
         self.learner, self.reader = Learner(self), Reader(self)
         self.backfill, self.mover, self.bounded = Backfill(self), Mover(self), BoundedReader(self)
         self.backfill.wake()
         self.feed(Tick())
 
     def crash(self, kept: int | None = None) -> None:
-        """Kills the process. All unsynced writes reach the disk, unless a power cut limits them to the first ``kept``."""
+        """Kills the process. All unsynced writes reach the disk, or only the first ``kept`` writes in a power cut."""
         self.sim.occasions[Occasion.CRASHED] += self.open and self.learner.skipping
         self.up = self.open = self.restoring = False
         self.epoch += 1
@@ -196,7 +196,7 @@ class Node:
 
     @property
     def departure(self) -> Moved | None:
-        """The newest voter set that this node knows of, if its copy still has an older set (P7)."""
+        """The newest voter set known to this node, if it is newer than the set in the node's own copy (P7)."""
         return self.disk.departure if self.disk.departed > self.register.voters.number else None
 
     def clock(self) -> float:
@@ -438,14 +438,14 @@ class Node:
     # ------------------------------------------------------------ the journal
 
     def _flush(self, commit: WriteLater) -> None:
-        """Writes a commit that no other write has included, and retries if the disk is full (J2)."""
+        """Writes a queued commit unless another write has already stored it. Retries if the disk is full (J2)."""
         if commit in self.queued and not self.disk.failed:
             self.write(None, None)
             self.after(1.0, self._flush, commit)
 
     def write(self, op: Op | None, certificate: Certificate | None, then: Then = None) -> None:
-        """Queues a write. Writes are logged, fsynced and completed in order. Each write includes the commits that were queued
-        before it (J1). If ``op`` is ``None``, only those commits are written."""
+        """Queues a write. Writes are logged, fsynced and completed in order. Each write also stores the commits that were
+        queued before it (J1). If ``op`` is ``None``, only those commits are written."""
         written_s, synced_s = self.sim.conditions.journal_delays(self.name)
         now = self.sim.now
         self._written_at = max(self._written_at, now + written_s)
@@ -480,7 +480,7 @@ class Node:
         self.after(max(0.0, synced_at - sim.now), self._synced, op, certificate, verdict, record, pending, then)
 
     def _log_commit(self, commit: WriteLater) -> None:
-        if commit in self.queued:  # otherwise an earlier write has included it
+        if commit in self.queued:  # otherwise an earlier write has already stored the commit
             self.queued.remove(commit)
             verdict, _ = self._log(commit.op, commit.certificate)
             if verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
@@ -570,7 +570,7 @@ class Node:
             self._apply(effect.register)
 
     def _apply(self, register: Register) -> None:
-        """Makes this value visible to reads. The refs on disk are updated, and their previous update counts as fsynced (V6)."""
+        """Makes this value visible to reads, and updates the refs on disk. The previous ref update counts as fsynced (V6)."""
         if register.position.version <= self.applied.position.version:
             return
         self.disk.marked, self.disk.applied = self.disk.applied, min(register.position.version, len(self.disk.history))
@@ -603,7 +603,7 @@ class Node:
         history, version = self.disk.history, certificate.position.version
         if version > len(history):
             if not self.disk.failed:
-                self.after(0.3, self._check_history, certificate)  # retry once its commit is written (J3)
+                self.after(0.3, self._check_history, certificate)  # retry once the commit is in the journal (J3)
             return
         entry = history[version - 1]
         if entry is None:
@@ -693,7 +693,7 @@ class Node:
         return ""
 
     def get_files(self, change: Change) -> str:
-        """Fetches a change's large files for a vote (L1). A node that only learns of a change does not need them."""
+        """Fetches a change's large files before a vote (L1). A node that learns the change without voting needs no files."""
         if missing := set(change.files) - self.disk.files:
             peers = (node for node in self.sim.nodes.values() if node is not self and missing <= node.disk.files)
             if not (self.sim.conditions.may_stage(self.name) and any(map(self.reaches, peers))):
@@ -706,13 +706,13 @@ class Node:
         self.sync_stage(owner)
 
     def sync_stage(self, owner: str) -> None:
-        """Fsyncs a stage's files and their folder. This must happen before any message reports them as stored."""
+        """Fsyncs a stage's files and their folder. This must happen before any message reports the files as stored."""
         self.disk.loose.discard(owner)
 
     # ------------------------------------------------------------ doubt
 
     def _settle_doubt(self, answers: Answers) -> None:
-        """Catches up to a majority's answers. If no node is ahead, the coordinator claims and settles the change (R1)."""
+        """Catches up to the version that a majority reported. If no node is ahead, claims and settles the change (R1)."""
         if not answers:
             self._settling = False
             return

@@ -77,7 +77,7 @@ class Conditions:
     fragile = True
     """Whether ``crashes`` is called at all."""
     far = FAR
-    """A node that is more than this many versions behind takes a snapshot (K9)."""
+    """A node that is more than this many versions behind catches up from a snapshot (K9)."""
 
     def gathers(self, node: NodeId) -> float | None:
         """How long the outbox collects messages for one envelope. If this returns ``None``, each message is sent separately."""
@@ -103,11 +103,11 @@ class Conditions:
         return True
 
     def journal_delays(self, node: NodeId) -> tuple[float, float]:
-        """Returns two delays: until a write is in the log, and from then until it is fsynced and reported as done."""
+        """Returns two delays: the time until a write is in the log, and the further time until it is fsynced and reported."""
         return self.journal_s, 0.0
 
     def linger(self) -> float:
-        """How long a commit waits for another write to include it (J1)."""
+        """How long a queued commit waits to be batched with another write (J1)."""
         return 0.02
 
     def disk_fault(self, node: NodeId) -> Fault:

@@ -83,7 +83,7 @@ class Disk:
     """The identity of this journal and its write count (R4)."""
     member_record: MemberRecord = field(default_factory=lambda: MemberRecord(MemberState.MEMBER))
     enrolled: dict[NodeId, tuple[int, str]] = field(default_factory=dict)
-    """For each other node, the newer incarnation that this node granted to it, and the attempt that requested it."""
+    """For each peer, the newer incarnation that this node has granted to the peer, and the attempt that requested it."""
     set_back: bool = False
     """Whether a fault has rolled this disk back, and no node has noticed yet. Only the simulation may read this."""
     attempt: str = ""
@@ -117,7 +117,7 @@ class Disk:
 
     @property
     def skipped(self) -> int:
-        """The highest version that is missing from the history, or 0 if none is missing."""
+        """The highest version that is missing from the history, or 0 if the history is complete."""
         return max((version for version, entry in enumerate(self.history, 1) if entry is None), default=0)
 
     def copy(self) -> "Disk":

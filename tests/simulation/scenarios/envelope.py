@@ -19,7 +19,7 @@ class Envelope:
     epoch: JournalEpoch | None
     """The sender's journal epoch when the envelope was sealed (M5). It is ``None`` in clusters where no disk is lost."""
     known: Incarnations
-    """Newer incarnations that the sender has granted."""
+    """The newer incarnations that the sender has granted to other nodes."""
 
     def __str__(self) -> str:
         return ", ".join(map(describe, self.messages))

@@ -1,10 +1,10 @@
 """The invariants that must hold at every step of a test cluster, under any conditions. ``Broken`` names a violated one.
 
-* There is one history: a version is the same change on every node, and no change occurs twice.
+* There is one history: all nodes commit the same change at each version, and no change occurs twice.
 * Every committed change was first decided by a coordinator that counted a quorum (C4). Two changes are never decided for one
   version. When a change is decided, it is fsynced on a quorum of disks.
-* A change is on a quorum of disks when it is acknowledged, and in every voter's history at the end.
-* A transaction id names one change. An aborted one never commits. No request commits twice, even if retried under a new id.
+* A change is on a quorum of disks when it is acknowledged, and it is in every voter's history at the end of the run.
+* A transaction id names one change. An aborted transaction never commits. No request commits twice, even under a new id.
 * An acceptor record never regresses, and a change is accepted only on top of the committed version (V2). Every promise and yes
   vote that a node has sent is still on its disk after any crash of that incarnation.
 * A node never reports a position older than its last commit, even if that commit is not in the journal yet (J1).
@@ -17,9 +17,9 @@
 * A snapshot changes neither ``promised`` nor ``accepted`` (K9). Skipped history is eventually backfilled, unless all disks that
   stored it were destroyed (K10).
 * A change is decided only by the voters in force at its base version (P1). When a handover is decided, a majority of the new
-  voters stores its base (P3). After a copy is dropped, every voter still has one (P13). A replaced voter that has lost its disk
-  counts as restored only when a majority of the new voters stores the handover (P8).
-* Labels only increase. A request never commits if it was checked against a list older than the preceding label (N5).
+  voters stores its base (P3). After a node drops its copy, every voter still has a copy (P13). A replaced voter that has lost
+  its disk counts as restored only when a majority of the new voters stores the handover (P8).
+* Labels only increase. No request commits if it was checked against a repository list older than the preceding label (N5).
 * A read serves a committed version that is no older than any version acknowledged or read before the read began. Versions are
   totally ordered and every change is one version, so the whole history is linearizable.
 * A bounded read is no older than the age that it reports, and that age is within the requested bound (B1 to B5).
@@ -83,7 +83,7 @@ class Invariants:
         self.skipped: set[str] = set()
         """Requests that were in doubt when their node's snapshot skipped their version. Their final outcome is ``unknown``."""
         self.judged: dict[str, int] = {}
-        """The version of the list against which each request was checked (N5)."""
+        """For each request, the version of the repository list that it was checked against (N5)."""
         self.spoilt = False
         """Whether a fault has changed a value in memory, in which case alarms are expected."""
 
@@ -154,7 +154,7 @@ class Invariants:
             raise Broken(f"{node} drops its copy, and {copies} whole ones are left for {len(register.voters.nodes)} voters")
 
     def restored_without_copy(self, node: NodeId, voters: VoterSet) -> None:
-        """Checks a node that lost its disk and is not among ``voters``. From now on, another disk may be lost."""
+        """Checks a restored node that is not among ``voters``. Once this check passes, another node may lose its disk."""
         version = min(version for version, each in self.reference.in_force.items() if each.number == voters.number)
         having = 0
         for name in voters.nodes:
@@ -165,7 +165,7 @@ class Invariants:
             raise Broken(f"{node} counts as restored, and only {having} of the new voters know of their handover")
 
     def _holders(self, position: Position, voters: VoterSet | None = None) -> int:
-        """Counts the disks that hold ``position`` among ``voters``, by default those that decide this version."""
+        """Counts the ``voters`` whose disks store ``position``. The default is the voter set that decides this version."""
         voters = voters or self.reference.in_force[position.version - 1]
         return sum(self._holds(name, self._sim.nodes[name].disk, position) for name in voters.nodes)
 

@@ -1,15 +1,15 @@
 """Decides whether a test node may answer, and rejoins it after a lost disk, like ``node/membership/`` (R4). The state machine
 is the real one (``node/protocol/recovery/rejoin.py``).
 
-All of this applies only if ``Simulator.amnesia`` is set. Before a starting node sends anything else, it asks all peers for the
-latest state that they have seen from it. A node with a new journal learns that its cluster was founded without that journal. A
-node whose journal is older than its peers have seen marks itself as rejoining.
+All of this applies only if ``Simulator.amnesia`` is set. Before a starting node sends anything else, it asks each peer for the
+latest journal state that the peer has seen from it. A node with a new journal learns that its cluster was founded without that
+journal. If a peer has seen a newer state than the node's journal now has, the node marks itself as rejoining.
 
 Every message, including a request, carries the sender's state. The receiver remembers that state until its process ends (a real
-node writes it to disk every few seconds). It is an invariant here that a rolled-back disk is detected if any answering peer has
-received a later message from it. If no reachable peer has received one, nothing is guaranteed, and the operator runs ``rejoin``
-as the manual requires (``Simulator.unnoticed`` counts these cases). The only heartbeats that are simulated are those that tell
-a node why its messages are refused.
+node writes it to disk every few seconds). The simulation checks that a rollback is detected whenever an answering peer has
+received a message from the lost period. If no reachable peer has such a message, nothing is guaranteed, and the operator runs
+``rejoin`` as the manual requires (``Simulator.unnoticed`` counts these cases). The only heartbeats that are simulated are those
+that tell a node why its messages are refused.
 """
 
 from dataclasses import replace
@@ -95,7 +95,7 @@ class Membership:
             node.after(HELLO_S, self._consider)
 
     def _hello(self) -> None:
-        """Asks every peer once for its member record, and for the latest state that it has seen from this node."""
+        """Asks each peer once for the peer's member record, and for the latest epoch that the peer has seen from this node."""
         sim, node = self._node.sim, self._node
         for peer in self._others:
             sim.after(sim.conditions.direct_delay(), self._greet, peer, node.epoch)
@@ -182,7 +182,7 @@ class Membership:
         return merged(self._node.disk.incarnations, self._reported) if self._reported else self._node.disk.incarnations
 
     def refused(self, peer: "Node") -> bool:
-        """Called when ``peer`` refuses a message of this node as outdated. Schedules the heartbeat that tells this node so."""
+        """Called when ``peer`` refuses this node's message as outdated. Schedules the heartbeat that reports the refusal."""
         node = self._node
         if node.member and not self._heartbeat:
             self._heartbeat = True
@@ -386,7 +386,7 @@ class Membership:
         return ""
 
     def keep(self, incarnations: Incarnations) -> None:
-        """Adopts the incarnations known to the source nodes. They include those that this node had granted earlier."""
+        """Adopts the incarnations that the source nodes report, including any that this node granted before it lost data."""
         disk = self._node.disk
         for peer, number in incarnations:
             if peer != self._node.name and number > disk.enrolled.get(peer, (FIRST, ""))[0]:

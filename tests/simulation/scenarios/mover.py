@@ -1,5 +1,5 @@
-"""Handovers on a test node: it asks whether the new voters are ready (P3), and drops its copy once it is no longer a voter (P7,
-P8, P13)."""
+"""Performs handovers on a test node. The node asks whether the new voters are ready (P3), and drops its copy once it is no
+longer a voter (P7, P8, P13)."""
 
 from collections.abc import Iterable
 from typing import TYPE_CHECKING

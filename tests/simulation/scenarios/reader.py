@@ -47,12 +47,12 @@ class Reading:
     began_at: float
     until: float
     seen: int
-    """The highest version that any client could know when the read began."""
+    """The highest version that any client could have seen when the read began."""
     on_served: Callable[[Register], None]
     pause_s: float = PAUSE_S
     asked: VoterSet | None = None
     wall: Barrier | None = None
-    """What the read waits for."""
+    """The barrier that the read waits for."""
     turn: int = 0
     done: bool = field(default=False)
 

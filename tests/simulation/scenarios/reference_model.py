@@ -33,9 +33,9 @@ class ReferenceModel:
         """The objects of each joined or swept pack. A pushed pack contains a single object, which is named after the pack."""
         self._marked = 0
         self._stays: dict[int, set[str]] = {}
-        """For each mark, the objects that refs reached at that time."""
+        """For each mark, the objects that were reachable from refs when the mark was made."""
         self._had: set[str] = set()
-        """Every object added since the repository was created. Any other ref value does not stand for an object."""
+        """Every object added since the repository was created. Ref values outside this set do not represent objects."""
         self._files: dict[Digest, ListedFile] = {}
         self._dropped = 0
         self._locks: dict[str, Lock] = {}

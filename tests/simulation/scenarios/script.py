@@ -21,7 +21,7 @@ comments. A message takes 10 ms, a journal write 1 ms, and a direct query 5 ms. 
     release [reversed]            deliver the messages that were held back
     crash NODE [before WHAT]      crash now, or just before the next effect named WHAT (decide, send commit, reply vote …)
     start NODE / cut NODE / heal  start a crashed node / cut a node off from all others / reconnect all nodes
-    suspect NODE [NODE …]         the first node suspects that the others are dead; if none are given, it trusts all again
+    suspect NODE [NODE …]         the first node suspects that the others are dead; with no others, it suspects no node
     calm                          drop all rules and reconnect all nodes
     withhold NODE / supply NODE   block / unblock the node's object downloads from its peers
     read NODE                     make a linearizable read
@@ -50,7 +50,7 @@ from tests.simulation.scenarios.values import REPOSITORY, creation, oid, pack, u
 
 @dataclass(slots=True)
 class Rule:
-    """The fate of the next ``left`` messages of a kind between two nodes."""
+    """What happens to the next ``left`` messages of one kind between two nodes."""
 
     what: str
     kind: str

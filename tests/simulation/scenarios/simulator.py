@@ -59,7 +59,7 @@ class Simulator:
         self.forgers = False
         """Whether messages may be forged. If so, an invalid certificate is refused instead of failing the test."""
         self.amnesia = amnesia
-        """Whether disks may be lost. If so, every starting node asks its peers which state they last saw from it (R4)."""
+        """Whether disks may be lost. If so, a starting node asks its peers for the last epoch they saw in its messages (R4)."""
         self.unnoticed = self.rejoined = self.attempts = 0
         """Counts of rollbacks that no reachable node noticed, of nodes that rejoined, and of requested incarnations."""
         self._heap: list[tuple[float, int, Callable[..., object], tuple[Any, ...]]] = []
@@ -106,7 +106,7 @@ class Simulator:
         return known[2]
 
     def flaw(self, certificate: Certificate, voters: VoterSet) -> str | None:
-        """Returns ``certificate.flaw(voters, …)``, cached, using signatures that need no key."""
+        """Returns the cached result of ``certificate.flaw(voters, …)``. The simulated signatures need no key."""
         known = self._flaws.get(id(certificate))
         if known is None or known[1] != voters:
             known = self._flaws[id(certificate)] = (certificate, voters, certificate.flaw(voters, genuine))

@@ -13,7 +13,7 @@ from tests.simulation.scenarios.script import Script, ScriptedConditions
 from tests.simulation.scenarios.simulator import Simulator
 
 LARGE = "branches node-1 large 40"
-"""Eight times as many refs as fit the normal deadline here, which corresponds to 20,000 refs in production."""
+"""A push of eight times as many refs as can be prepared within the normal deadline, like 20,000 refs in production."""
 READS = "; ".join(["run 0.5; read node-2; run 0.5; read node-3"] * 20)
 
 
@@ -58,7 +58,7 @@ def test_a_large_change_commits_within_its_extended_deadline(meanwhile: str) -> 
     assert re.search(r"ANSWER large\S* committed", transcript)
 
 
-def test_constant_reads_abort_a_large_change_that_reaches_other_voters_too_late(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_constant_reads_cause_an_abort_if_a_large_change_reaches_voters_too_late(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
     transcript = played(f"{LARGE}; {READS}; run 20; push node-2 small x - a; run 1")
     assert re.search(r"ANSWER large\S* aborted", transcript)

@@ -31,7 +31,7 @@ START_TIMEOUT_S = 180.0
 
 
 def broker_definitions(queue_type: QueueType = "classic") -> dict[str, Any]:
-    """Returns the real definitions, without the ghost's queues and with an administrator for cleaning up between tests."""
+    """Returns the real definitions, without the queues of ``GHOST``, plus an administrator for cleanup between tests."""
     data = definitions(MEMBERS, PASSWORDS, 1000, queue_type=queue_type)
     ghostly = {inbox(GHOST), replies(GHOST)}
     data["queues"] = [queue for queue in data["queues"] if queue["name"] not in ghostly]
@@ -193,7 +193,7 @@ def _container(folder: Path, image: str, amqp_port: int, management_port: int) -
         from testcontainers.community.rabbitmq import RabbitMqContainer
     from testcontainers.core.config import ConnectionMode, testcontainers_config
 
-    # Its reaper would be one more image to pull. The fixtures stop their own containers, even after a failure.
+    # testcontainers' reaper would need another image. The fixtures stop their own containers, even after a failure.
     testcontainers_config.ryuk_disabled = True
     # Inside a container, testcontainers would use the bridge's gateway, but the ports are bound only to loopback.
     testcontainers_config.connection_mode_override = ConnectionMode.docker_host

@@ -44,7 +44,7 @@ class Gitea:
 
 @contextmanager
 def gitea(program: str, more: str = "") -> Iterator[Gitea]:
-    """``more`` continues the section ``[server]`` of the settings. All other settings have their defaults."""
+    """Runs Gitea. ``more`` is appended to the ``[server]`` section of its settings. All other settings have their defaults."""
     with tempfile.TemporaryDirectory() as folder:
         (port, ssh_port), ini = free_ports(2), Path(folder, "app.ini")
         ini.write_text(INI.format(port=port, ssh_port=ssh_port, more=more))

@@ -1,7 +1,7 @@
 """Uses an external broker that was given by URL, and leaves it as it was found.
 
 ``GivenBroker`` creates the vhost ``gitquorum`` and the nodes' users, and removes them afterwards. It refuses to run if they
-exist and were not created by a test. ``GivenVhost`` hosts a whole cluster, whose nodes share the URL's user.
+exist and were not created by a test. ``GivenVhost`` hosts a whole cluster, whose nodes all log in as the user in the URL.
 """
 
 from contextlib import closing
@@ -48,8 +48,8 @@ class GivenBroker(Broker):
 
 
 class GivenVhost:
-    """The vhost for a whole cluster on an external broker. A new vhost is created if the URL's user is allowed to. Otherwise
-    the URL's own vhost is used, which must have no gitquorum queues and is cleaned up afterwards."""
+    """The vhost for a whole cluster on an external broker. A new vhost is created if the URL's user has permission. Otherwise
+    the vhost in the URL is used. That vhost must have no gitquorum queues, and is cleaned up afterwards."""
 
     NAME = "gitquorum-test-cluster"
 

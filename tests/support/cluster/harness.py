@@ -117,7 +117,7 @@ def run_gitquorum(arguments: list[str], env: Mapping[str, str], cwd: Path, timeo
 
 
 def _may_run_in_process(arguments: list[str]) -> bool:
-    """The environment, the working folder and the credentials are global, so nothing else may be running in this process."""
+    """Whether the command can run in this process. It changes global state, so nothing else may be running here."""
     while arguments[0] == "-C":
         arguments = arguments[2:]
     if arguments[0] not in _CLIENT_COMMANDS or _SPAWNING_SUBCOMMANDS.intersection(arguments):
@@ -240,7 +240,7 @@ class Cluster:
         return ran
 
     def _broker_options(self) -> tuple[str, ...]:
-        """Returns the broker options for ``up``. They are explicit, so that it never falls back to another broker."""
+        """Returns the broker options for ``up``. They are explicit, so that ``up`` never falls back to another broker."""
         if self.source is None:
             return ("--broker", "direct")
         if self.source.kind == "url":
@@ -277,7 +277,7 @@ class Cluster:
         assert not left, f"gitquorum down left {left}"
 
     def heal(self) -> None:
-        """Restores the state after ``up``, whatever a test did."""
+        """Restores the cluster to the state it had right after ``up``, whatever a test did."""
         for node, how in list(self._tainted.items()):
             if how == "paused":
                 self.resume(node)
@@ -327,7 +327,7 @@ class Cluster:
         return self.folder / ".gitquorum"
 
     def cli(self, *arguments: str, ok: bool = True, timeout_s: float = 60.0, env: Mapping[str, str] | None = None) -> Ran:
-        """Runs ``gitquorum …`` on this cluster. ``up`` creates it without access control, so that tests need no accounts."""
+        """Runs ``gitquorum …`` on this cluster. The cluster has no access control, so that tests need no accounts."""
         kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
         given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # a broker URL may be remote
         given["GITQUORUM_JOIN_PACKS"] = "0"  # a repack left by one test would trigger a later test's fault point
@@ -347,7 +347,7 @@ class Cluster:
     # ------------------------------------------------------------ failures
 
     def tainted(self, node: int) -> None:
-        """Records that a test killed the node by other means."""
+        """Records that a test killed the node without calling ``kill``."""
         self._tainted[node] = "killed"
 
     def kill(self, *nodes: int) -> None:
@@ -490,7 +490,7 @@ class Cluster:
         return found
 
     def replicas(self, node: int, name: str) -> dict[int, dict[str, Any]]:
-        """Returns each replica's state as ``node`` sees it, without a majority query. It is empty for an unknown repository."""
+        """Returns each replica's state as ``node`` sees it, without a majority query. An unknown repository has no replicas."""
         try:
             answer = self.local(node, f"/repos/{name}/replicas")
         except NodeSilent:
@@ -545,7 +545,7 @@ class Cluster:
     # ------------------------------------------------------------ the disk
 
     def bare(self, node: int, name: str) -> Path:
-        """Returns the repository's folder. It may lag by a second (F2), so this first queries its size, which updates it."""
+        """Returns the repository's folder. The folder may lag by a second (F2), so a size query first forces an update."""
         if self._tainted.get(node) != "paused":
             with suppress(NodeSilent):
                 self.local(node, f"/repos/{name}")
@@ -619,8 +619,8 @@ def tail(path: Path, lines_max: int) -> str:
 def free_port_range(count_: int) -> int:
     """Returns the first of ``count_`` consecutive free ports, below the kernel's ephemeral range.
 
-    Node ports lie in even thousands, so the metrics ports (1000 higher) never collide with another test's nodes. A port is
-    unbound while its node is starting or killed, so this process holds a lock on each port that it hands out."""
+    Node ports lie in even thousands (such as 20xxx), so the metrics ports (1000 higher) never collide with another test's
+    nodes. A port is unbound while its node is starting or killed, so this process locks each port that it hands out."""
     chance = random.SystemRandom()
     while True:
         first = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE) + chance.randrange(METRICS_ABOVE - SSH_ABOVE - count_)

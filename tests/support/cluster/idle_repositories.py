@@ -47,7 +47,7 @@ def seed(cluster: Lab) -> None:
 
 
 async def list_idlers(config: Config, numbers: range) -> None:
-    """Adds the idle repositories to the list. They share the blob of ``SEED``, as real entries with the same voters do."""
+    """Adds the idle repositories to the repository list. Like real entries with equal voters, they share ``SEED``'s blob."""
     journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
     try:
         register = (await journal.load(REGISTER.key, config.voters)).register

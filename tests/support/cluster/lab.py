@@ -57,7 +57,7 @@ class Lab:
     def lost(self, number: int, repository: str, pushed: Iterable[Pushed]) -> int:
         """Counts the acknowledged pushes that are missing from this node's own history after a strong read.
 
-        A push is acknowledged once a quorum stores it, so this node may lag briefly. The strong read forces it to catch up."""
+        A push is acknowledged once a quorum stores it, so this node may lag briefly. The read forces the node to catch up."""
         answer = request(self.node(number).url, "GET", f"/repos/{repository}")
         assert answer.ok, answer
         history = NodeHistory(self.target(number), repository)

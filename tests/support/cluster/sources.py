@@ -1,12 +1,12 @@
 """Chooses the RabbitMQ for cluster tests: an external broker's URL, a Docker engine, or this machine's rabbitmq-server.
 
-The source is chosen once per run, in that order, and printed. A given URL that cannot be used is an error; the other sources
-are skipped with a reason. Some tests kill the broker or inspect it as an administrator. If the URL does not allow that, they
+The source is chosen once per run, in that order, and printed. An unusable URL is an error, whereas another unusable source is
+skipped with a reason. Some tests kill the broker or inspect it as an administrator. If the URL does not allow that, those tests
 use the next source, which is printed too.
 
     GITQUORUM_TEST_BROKER_URL              amqp://user:password@host:port/vhost
     GITQUORUM_TEST_BROKER_MANAGEMENT_URL   its management UI, if it is not http://host:15672
-    GITQUORUM_TEST_RABBITMQ_IMAGE          what the Docker engine shall run
+    GITQUORUM_TEST_RABBITMQ_IMAGE          the image that Docker runs
 
 ``node/command/local/brokers.py`` runs the broker that is chosen here.
 """
@@ -30,7 +30,7 @@ URL = "GITQUORUM_TEST_BROKER_URL"
 MANAGEMENT_URL = "GITQUORUM_TEST_BROKER_MANAGEMENT_URL"
 IMAGE = "GITQUORUM_TEST_RABBITMQ_IMAGE"
 IMAGES = (docker.IMAGE, "local/rabbitmq:3-management")
-"""The first available image is used: the one that users get, or a substitute for machines without a registry."""
+"""The first available image is used. The first is the product's default; the second is for machines without a registry."""
 
 REGISTRY = "https://registry-1.docker.io/v2/"
 REGISTRY_TIMEOUT_S = 2.0

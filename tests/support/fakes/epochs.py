@@ -85,7 +85,7 @@ class MemoryEpochs:
         known = self._enrolled.get(node, (FIRST, ""))
         if incarnation > known[0]:
             known = self._enrolled[node] = (incarnation, epoch)
-            self.count()  # as for a vote, so that peers detect a rollback to before this grant
+            self.count()  # count the grant like a vote, so that peers detect a rollback that undoes it
         return Enrolment(incarnation > FIRST and known == (incarnation, epoch), known[0])
 
     async def forget(self, repository: RepoId) -> None:

@@ -108,7 +108,7 @@ class SeededEntropy:
 
     @property
     def next_txn(self) -> TxnId:
-        """What ``txn_id`` will return."""
+        """The ID that the next call of ``txn_id`` will return."""
         return TxnId(f"{self._prefix}-{self._count + 1}")
 
 
@@ -127,7 +127,7 @@ class _RunningNode:
     download: DownloadHandler | None = None
     origins: Origins | None = None
     senders: Container[NodeId] | None = None
-    """The nodes whose keys this node knows. If it is ``None``, the node knows all keys."""
+    """The nodes whose public keys this node has. ``None`` means that it has the keys of all nodes."""
     voucher: Callable[[bytes], Awaitable[bytes | None]] | None = None
 
     def refuses(self, sender: NodeId, origin: Origin | None, message: Message) -> bool:
@@ -310,7 +310,7 @@ class FakePeers:
                 raise NoAnswer(f"{to} stalled") from error
             left -= len(chunk)
             yield chunk
-        if left and isinstance(message, DownloadFile):  # a fake pack is shorter than its declared size
+        if left and isinstance(message, DownloadFile):  # only for files, since fake packs are shorter than their declared size
             raise NoAnswer(f"{to} sent {left} bytes too few")
 
     async def stop(self) -> None:
@@ -354,7 +354,7 @@ class FakeQuarantine:
         return tuple(updates), {}
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
-        """Compares IDs as numbers: an object descends from all lower ones. ``old`` is known only if a ref points to it."""
+        """Compares IDs as numbers: an object descends from all lower IDs. ``old`` exists only if a ref points to it."""
         self._store.check("descends")
         repository = self._store.repositories.get(self._name)
         return old <= new if repository and old in repository.refs.values() else None
@@ -369,7 +369,7 @@ class FakeQuarantine:
         self._store.check("complete")
 
     async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
-        """Returns the LFS pointers. A fake pack's whole content may be one pointer."""
+        """Returns the LFS pointers. A fake pack contains a pointer only if its whole content is that pointer."""
         named = ((pack, file_named_by(inline.pack)) for pack, inline in self._pairs)
         return {Oid(pack.sha256[:40]): file for pack, file in named if file}
 

@@ -96,7 +96,7 @@ class MemoryJournal:
         return replace(self._identity, incarnation=self.epochs.epoch.incarnation)
 
     def crash(self) -> None:
-        """Simulates a kill. Notes not yet included in a write are lost, and the start count increases."""
+        """Simulates a kill. Notes that have not been written yet are lost, and the start count increases."""
         self.epochs.next_start()
         self.levels.current = self.levels.current.restarted()
         self._queue.clear()
@@ -385,7 +385,7 @@ class MemoryJournal:
         row.sequence = self._sequence
 
     def _written(self, *, counts: bool = True) -> None:
-        """Completes one transaction, which includes the pending notes."""
+        """Completes one transaction, which also stores the pending notes."""
         self.commits += counts
         self._keep(self._deferred.drain())
         self._deferred.written()

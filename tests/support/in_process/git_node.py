@@ -74,7 +74,7 @@ class GitNode:
         return register.position
 
     async def mirror(self, client: Path, name: str) -> None:
-        """Pushes every ref of a repository, bypassing the API, and waits until its quarantine is removed."""
+        """Pushes every ref of a repository, bypassing the API, and waits until the push's quarantine is removed."""
         lines = git("for-each-ref", "--format=%(objectname) %(refname)", cwd=client).decode().splitlines()
         commands = [Command(ref, ZERO_OID, Oid(oid)) for oid, ref in (line.split(" ") for line in lines)]
         pack = git("pack-objects", "--quiet", "--all", "--revs", "--stdout", cwd=client)
@@ -103,7 +103,7 @@ class GitNode:
         return self.cluster[A].store.path(name)
 
     def quarantines(self) -> list[str]:
-        """Lists the quarantines of pushes, but not those of idle, prestarted processes."""
+        """Lists the quarantine folders of pushes. Ignores the folders of idle, prestarted processes."""
         assert self.cluster.disks
         return [name for name in os.listdir(self.cluster.disks / A / ".quarantine") if not name.startswith(".warm-")]
 

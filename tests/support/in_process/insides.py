@@ -67,7 +67,7 @@ def late_answers(runtime: Runtime) -> Sized:
 
 
 def followed(runtime: Runtime) -> Iterable[Any]:
-    """What the node has seen of each peer's journal."""
+    """This node's view of each peer's journal."""
     return runtime._lag_detector._seen.values()
 
 

@@ -16,7 +16,7 @@ class Operated:
         self.server, self.git, self.url = server, server.git, f"http://127.0.0.1:{server.port}"
 
     def secret(self, url=""):
-        async def sign():  # runs on the node's loop, whose time the node uses
+        async def sign():  # runs on the node's event loop, because the node uses that loop's clock
             cluster = self.server.service.cluster
             return operators.secret("gitquorum", A, cluster[A].clock.wall_ms() // 1000, cluster.signers[A].sign)
 

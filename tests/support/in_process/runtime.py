@@ -285,7 +285,7 @@ class InProcessCluster:
     # ------------------------------------------------------------ what operators do
 
     async def new_machine(self, **placement: Any) -> tuple[NodeId, NodeRecord]:
-        """Starts a node that is not listed yet."""
+        """Starts a node that is not in the cluster's node list yet."""
         count, key = len(self.boxes) + 1, Ed25519PrivateKey.generate()
         node, record = NodeId(f"node-{count}"), NodeRecord(f"http://127.0.0.1:{3000 + count}", (public_text(key),), **placement)
         self.added[node] = Member(id=node, url=record.url, public_keys=record.public_keys)
@@ -342,7 +342,7 @@ class InProcessCluster:
         return await self[node].service.reads.read(name, consistency, at_least)
 
     async def main(self, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE, at_least: int = 0) -> int:
-        """The object number that a read of ``MAIN`` shows."""
+        """Reads ``MAIN``, and returns the number of the object that it points to."""
         register = await self.read(node, NAME, consistency, at_least)
         return number(register.refs[MAIN].oid) if MAIN in register.refs else 0
 

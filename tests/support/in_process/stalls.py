@@ -11,7 +11,7 @@ STEP_S_MAX = 0.05
 def ignore_stalls() -> None:
     """Makes the running loop's clock stop whenever the loop stalls. Ordinary waits are unaffected.
 
-    This suits a client and a server, or several nodes, on one loop: they stall together, so none should time out.
+    Use this when a client and a server, or several nodes, share one loop: they stall together, so none should time out.
     """
     loop = asyncio.get_running_loop()
     if "time" in vars(loop):

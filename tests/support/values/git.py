@@ -145,7 +145,7 @@ def change_of(before: Register, *updates: RefUpdate, packs: Iterable[PackRef] = 
 
 
 def moved(before: Register, refs: Mapping[str, Oid | None], packs: Iterable[PackRef] = (), txn: str = "push") -> Change:
-    """Returns a change that moves ``refs`` from their current values to the given ones."""
+    """Returns a change that moves ``refs`` from their current values to the given values."""
     updates = []
     for ref, new in refs.items():
         old = before.refs.get(RefName(ref))
@@ -204,7 +204,7 @@ def refs_of(value: Register) -> dict[str, str]:
 
 
 def left_in_quarantine(objects: DiskObjects) -> list[str]:
-    """Lists the quarantines of pushes, but not those of idle, prestarted processes."""
+    """Lists the quarantine folders of pushes. Ignores the folders of idle, prestarted processes."""
     folder = objects.path(str(NAME)).parent.parent / ".quarantine"
     return [path.name for path in folder.iterdir() if not path.name.startswith(".warm-")]
 

@@ -16,7 +16,7 @@ def small_blocks(monkeypatch: pytest.MonkeyPatch, rows: int = 4) -> None:
 
 
 async def compress(journal: SqliteJournal, repository: RepoId, before_ms: int = LATE_MS) -> list[tuple[int, int]]:
-    """Compresses all history that is due, and returns ``spans``."""
+    """Compresses all history that is old enough, and returns the first and the last version of each block."""
     while await journal.integrity.compress(repository, before_ms) is not None:
         pass
     return await spans(journal)

@@ -38,7 +38,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_each_line_has_gits_sign_and_numbers(folder: Path) -> None:
+def test_each_line_has_the_same_sign_and_line_numbers_as_in_git(folder: Path) -> None:
     seen = compare(folder, 100, seed=1)
     assert (seen["equal"], seen["lines"] > 2000) == (100, True)
 

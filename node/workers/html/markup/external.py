@@ -1,4 +1,4 @@
-"""Converts the formats that have no suitable Python library, with their usual programs, if those are installed.
+"""Runs an external program, if it is installed, to convert a format that has no suitable Python library.
 
 Each program runs in the mode that ignores a document's requests to include files. It inherits the worker's memory limit.
 """

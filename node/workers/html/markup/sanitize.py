@@ -41,7 +41,7 @@ _CLEANER = nh3.Cleaner(
 _ATTRIBUTE = re.compile("[a-z-]+")
 _URL = re.compile(r"(https?://[^\s<>\"\[\]\\|]*[^\s<>\"\[\]\\|.,:;!?')])")
 _BETWEEN_MARKS = re.compile("[^\u061c\u200e\u200f]+")
-"""Right-to-left prose needs these marks. Unlike overrides, they cannot reverse letters."""
+"""Matches the text between direction marks. Right-to-left prose needs the marks, and they cannot reverse letters."""
 
 
 def sanitized(html: str, targets: Targets) -> Markup:
@@ -71,7 +71,7 @@ class _Rewriter(HTMLParser):
         self._ids: set[str] = set()
         self._slugs: dict[str, int] = {}
         self._level = 1
-        """The level of the last heading, for screen readers. No level is skipped, whatever size the author chose."""
+        """The level of the last heading. Screen readers get consecutive levels, even if the author skipped a level."""
 
     def finish(self) -> str:
         self.close()

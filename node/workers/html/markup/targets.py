@@ -11,11 +11,11 @@ from node.workers.links import Links, fits
 ID_PREFIX = "md-"
 """Keeps a document's ids apart from those of the page."""
 FOLDERS_MAX = 64
-"""Checking a folder takes one git process. Links into folders beyond this limit are not checked."""
+"""The maximum number of folders in which link targets are checked. Each folder costs one git process."""
 
 _LINES = re.compile(r"L\d+(-L\d+)?")
 _REPOSITORY_PAGE = re.compile(r"\.\./\.\./((?:blob|tree|raw|commits?|compare|archive)/.+|commits|tags|branches)")
-"""On GitHub a document is at ``blob/BRANCH/``, so authors reach other pages of the repository this way."""
+"""Matches a relative link to another page of the repository, as written for GitHub, where documents are in ``blob/BRANCH/``."""
 
 
 def anchor(name: str) -> str:
