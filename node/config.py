@@ -626,7 +626,7 @@ class Config(BaseSettings):
 
     @property
     def signed_cluster(self) -> str:
-        """The cluster name in envelopes. It differs without access control, so open and secured nodes reject each other."""
+        """The cluster name in envelopes. An open cluster uses another name, so open and secured nodes reject each other."""
         return self.cluster if self.access == "tokens" else f"{self.cluster}+open"
 
     @property

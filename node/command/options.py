@@ -52,7 +52,7 @@ class Settings:
 
     @property
     def uses_login(self) -> bool:
-        """Whether to use a saved login. With an explicit folder it is never used, so a typo cannot select another cluster."""
+        """Whether to use a saved login. It is never used if a folder is named, so a typo cannot select another cluster."""
         return not (self.home_is_named or self.home.exists)
 
 
@@ -120,7 +120,7 @@ NodeUrl = Annotated[str, From(url_of)]
 WholeCluster = Annotated[Home, From(_whole_cluster)]
 PartialCluster = Annotated[Home, From(_partial_cluster)]
 DefaultCluster = Annotated[Home, From(_default_cluster)]
-"""For a command whose ``--node`` does not choose the node to contact."""
+"""The default cluster, for commands whose ``--node`` option does not select the node to contact."""
 Question = Callable[[str], bool]
 
 

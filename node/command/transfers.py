@@ -29,7 +29,7 @@ class Connection:
     def request(
         self, method: str, path: str, headers: Mapping[str, str], body: bytes | Iterable[bytes] | None = None
     ) -> Iterator[BaseHTTPResponse]:
-        """Yields the unread response. Network errors raise ``NodeSilent``; a truncated body only shortens ``read(size)``."""
+        """Yields the unread response. Network errors raise ``NodeSilent``, but a truncated body only causes a short read."""
         try:
             response = self._pool.urlopen(
                 method,

@@ -1,7 +1,7 @@
 """Submits concurrent writes in batches, so that they share journal transactions, envelopes and signatures on all nodes.
 
 A write is submitted at once if the last batch is complete, so a lone push never waits. Otherwise it joins the next batch, which
-starts when the last one completes, or ``WAIT_S`` after it started. This is Nagle's algorithm (RFC 896) with a time limit.
+starts when the last batch completes or has run for ``WAIT_S``. This is Nagle's algorithm (RFC 896) with a time limit.
 """
 
 import asyncio

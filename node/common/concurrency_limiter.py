@@ -5,8 +5,8 @@ A bounded number of requests run, and a bounded number wait for a bounded time. 
 repository may use only its share of both limits, so a burst on one repository leaves room for the others. Requests whose
 repository has room overtake requests whose repository is at its limit.
 
-The next turn goes to the client with the fewest turns, or on a tie to the longest waiter. So a build farm gets all turns while
-it is alone, but another client's request does not queue behind the whole farm. A client is identified by a short string
+The next turn goes to the client that holds the fewest turns, or on a tie to the longest waiter. So a build farm gets all turns
+while it is alone, but another client's request does not queue behind the whole farm. A client is identified by a short string
 (``access.rules.client_of``). Unknown clients share the empty string, and may fill the whole queue.
 
 No turn is held during client I/O. Packs are received before the turn (``storage/git/receive/quarantine.py`` limits that
@@ -146,7 +146,7 @@ class ConcurrencyLimiter:
         found, least = None, math.inf
         for waiter in self._waiters:
             holds = self._by_client[waiter.client]
-            if holds < least and self._free(waiter.key) and not waiter.turn.done():  # a done waiter is being cancelled
+            if holds < least and self._free(waiter.key) and not waiter.turn.done():  # done() means it is being cancelled
                 found, least = waiter, holds
                 if holds == fewest:
                     break

@@ -77,14 +77,14 @@ def _remark(vote: Body, body: Body) -> str:
 
 
 def _late(vote: Body, body: Body) -> str:
-    """Describes a vote that came after the decision. Once a quorum has decided, the answer waits briefly for other votes."""
+    """Describes a vote that came after the decision. After the decision, the client's answer is held briefly for late votes."""
     if body["outcome"] != "committed":
         return "too late"
     return "delayed only the answer" if vote in _waited_for(body) else "decided without it"
 
 
 def _waited_for(body: Body) -> list[Body]:
-    """Returns the peer that delayed the client most: the one that completed the quorum, or the last one the answer awaited."""
+    """Returns the peer that delayed the client most: either it completed the quorum, or its late vote held up the answer."""
     _, peers = _own_and_peers(body)
     in_time = [vote for vote in peers if not vote["after_decision"]]
     return in_time[-1:] if in_time and in_time[-1]["after_ms"] >= body["phases_ms"].get("answer", 0.0) else peers[-1:]

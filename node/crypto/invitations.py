@@ -45,7 +45,7 @@ class Welcome(msgspec.Struct, frozen=True):
     files: dict[str, bytes]
 
     def seal(self, request: JoinRequest, sign: Callable[[bytes], bytes]) -> bytes:
-        """Encrypts this to the requester's key, and signs it. Raises ``KeyRefused``."""
+        """Encrypts this message to the requester's key, and signs the result. Raises ``KeyRefused``."""
         box = encrypt(msgspec.json.encode(self), request.public_key)
         return sign(_WELCOME + request.signature + box) + box
 

@@ -37,7 +37,7 @@ def remove_file(path: Path) -> None:
 
 
 def state_of(path: Path) -> tuple[int, int, int] | None:
-    """Returns a value that changes with the file, its owner or its mode, so an unreadable key is retried after ``chown``."""
+    """Returns a value that changes with the file. It also covers owner and mode, so a key is read again after ``chown``."""
     try:
         found = os.stat(path)
     except OSError:

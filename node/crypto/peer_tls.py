@@ -57,7 +57,7 @@ class PeerTls:
         return context
 
     def _anchor(self, text: str) -> bytes:
-        """Wraps a key in a certificate, the only form in which OpenSSL trusts a key. The signer does not matter."""
+        """Wraps a key in a certificate, because OpenSSL can trust only certificates. It does not matter who signs it."""
         key = Ed25519PublicKey.from_public_bytes(b64decode(text))
         unsigned = draft(_name(key), key, common_name("gitquorum node list"), 3650, ca=True)
         return unsigned.sign(self._key, None).public_bytes(Encoding.DER)

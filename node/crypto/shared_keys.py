@@ -92,7 +92,7 @@ class KeyFiles:
         return self.hook_key if kind == "hook" else self.ssh_host_keys
 
     def read(self) -> dict[Kind, Holding]:
-        """Omits the CA unless the cluster issued the node's certificate. The key of an operator's own CA is never shared."""
+        """Reads the keys. Omits the CA unless the cluster issued the node's certificate: an operator's CA is never shared."""
         try:
             has_ca = self.tls is not None and issued_by_cluster(self.tls[0].read_bytes())
         except OSError:

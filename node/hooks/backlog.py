@@ -1,8 +1,8 @@
 """The repositories with undelivered events for one hook, and their order. Callers pass in the time; there is no I/O.
 
-A repository is queued once, however often it is pushed to. After a failure, it pauses for 1/30 of the time since its failures
-began. If several repositories fail and none succeeds, the receiver is considered down. The whole hook then pauses in the same
-way, and sends one event at a time.
+A repository is queued once, however often it is pushed to. After a failure, its delivery pauses for 1/30 of the time since the
+failures began. If several repositories fail and none succeeds, the receiver is considered down. The whole hook then pauses in
+the same way, and sends one event at a time.
 """
 
 from collections import deque
@@ -17,7 +17,7 @@ from node.protocol.model.ids import RepoId
 
 AT_ONCE = 4
 PAUSE_S, PAUSE_S_MAX = 1.0, 600.0
-"""The shortest pause also applies after a success, so a receiver that pushes back can cause at most one event a second."""
+"""The shortest pause also follows a success, so a receiver that answers events with pushes causes at most one per second."""
 PAUSE_SHARE = 1 / 30
 
 
@@ -69,7 +69,7 @@ class Backlog:
 
     @property
     def fails(self) -> bool:
-        """Whether the receiver did not accept the last event."""
+        """Whether the receiver failed to accept the last event."""
         return self._failing is not None
 
     def paused(self, now_ms: int) -> str:

@@ -51,7 +51,7 @@ async def added(reader: ObjectReader, name: str, old: Oid, new: Oid, base: Oid) 
 
 
 async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[Commit]:
-    """Returns no commits if a limit is exceeded or they were garbage collected. The event is sent anyway."""
+    """Returns an empty list if a limit is exceeded or the commits were garbage collected. The event is sent anyway."""
     output = bytearray()
     with suppress(FetchFailed, TimeoutError):
         async with asyncio.timeout(LOG_S), aclosing(reader.export(name, wanted)) as pieces:

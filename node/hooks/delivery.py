@@ -84,7 +84,7 @@ class Delivery:
         return fingerprint(self._edges.keys()[0])
 
     def secret(self, name: str, hook: Hook) -> str:
-        """Returns the secret. During a rotation this is the new secret, except in GitHub's format, which has one signature."""
+        """Returns the secret. During a rotation, GitHub's format (one signature) keeps the old one; others get the new one."""
         return signatures.secret_of(self._edges.keys()[0 if hook.format == "github" else -1], id_of(name, hook))
 
     def obstacle(self, hook: Hook) -> str:
@@ -148,8 +148,8 @@ class Delivery:
         return await self._post(name, hook, "ping", secrets.token_hex(16), body)
 
     async def _reports_deletion(self, past: EventHistory, repository: RepoId, moved: Movement) -> bool:
-        """Whether to report a deletion. It is reported once, and never if the name is reused, because receivers would then
-        discard the new repository."""
+        """Whether to report a deletion. It is reported only once. It is not reported if the name has been reused, because
+        receivers would then discard the new repository."""
         listing = self._cluster.catalog.get(repository)
         if listing is None or self._cluster.catalog.lists.holder(listing.name):
             return False

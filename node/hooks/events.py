@@ -19,7 +19,7 @@ NAMES_MAX = 100
 """The maximum number of refs, and of accounts, that an event lists."""
 PAGE = 64
 DISORDER_MS = 600_000
-"""How much earlier a change's request time may be than the previous change's, due to a large push or a slow clock."""
+"""How far a change's request time may precede the previous change's. A large push or a slow clock can cause this."""
 
 
 @dataclass(slots=True)
@@ -66,15 +66,15 @@ class Movement:
                 self.last[update.ref] = pushed
 
     def _label(self, event: Event) -> None:
-        """Applies a label. The label of an erasure is ignored, because the deletion that follows it is reported instead."""
+        """Applies a change's label, such as ``trashed``. ``erased`` is ignored, because the following deletion is reported."""
         if event.action == "trashed":
             self.exists, self.trashed = False, True
         elif event.action != "erased":
             self.exists, self.created, self.previous = True, True, self.previous or event.previous
 
     def body(self, repository: RepoId, name: str, node_url: str, ref_count: int) -> bytes:
-        """Returns the event as JSON. No refs are listed if changes are left out, because their final values are unknown, or
-        after a rename or an undelete, because all ``ref_count`` refs are then new under this name."""
+        """Returns the event as JSON. If changes were left out, no refs are listed, because their final values are unknown.
+        Nor are refs listed after a rename or an undelete, because all ``ref_count`` refs are then new under this name."""
         listed = [] if self.changes_left_out or self.previous else sorted(self.refs)[:NAMES_MAX]
         data = {
             "repository": name,

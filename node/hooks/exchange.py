@@ -25,7 +25,7 @@ class Exchange:
         self.versions: dict[NodeId, str] = {}
         """The version that each peer last reported. Versions without webhooks report none."""
         self.troubles: dict[NodeId, dict[str, str]] = {}
-        """For each peer that answered the last query, why its events fail, by hook."""
+        """The reason why each hook's events fail, for each peer that answered the last query."""
         self._peers = peers
         self._merge = merge
         self._pause = pause
@@ -46,7 +46,7 @@ class Exchange:
         self._next.clear()
 
     async def fetch_marks(self, peers: Collection[NodeId], hooks: str) -> set[NodeId]:
-        """Returns the peers that answered and know the same hooks. A node that has just started has loaded no marks yet."""
+        """Returns the peers that answered and know the same hooks. This excludes a restarted peer until it loads its marks."""
         self.troubles = {peer: troubles for peer, troubles in self.troubles.items() if peer in peers}
         pages = await asyncio.gather(*map(self._fetch, peers))
         return {peer for peer, page in zip(peers, pages, strict=True) if page and page.hooks == hooks}

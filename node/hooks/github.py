@@ -1,5 +1,5 @@
-"""GitHub's ``push`` and ``ping`` events. Fields for features that gitquorum lacks are present, because typed receivers require
-them: their counts are zero, and their URLs return 404."""
+"""GitHub's ``push`` and ``ping`` events. They include the fields of features that gitquorum lacks, because strictly typed
+receivers require those fields. Such counts are zero, and such URLs return 404."""
 
 import hmac
 from datetime import UTC, datetime

@@ -4,7 +4,7 @@ A round reads the changed repositories from the journal, and the delivery progre
 preferred voter (C7) sends the remaining events, once a majority of the voters has reported its marks. If two nodes both
 consider themselves preferred, an event is sent twice. Marks are keyed by id, and patterns match the current name.
 
-A receiver can pause its hook: ``Retry-After`` pauses it for the given time, and status 410 until a test event succeeds. Events
+A receiver can pause its hook: ``Retry-After`` pauses it for the given time, and 410 pauses it until a test succeeds. Events
 wait meanwhile. Nodes report pauses to each other, and keep them in memory only.
 """
 
@@ -36,7 +36,7 @@ from node.replica.registry import Registry
 
 ROUND_S = 0.5
 AT_ONCE, FAILING_AT_ONCE = 16, 8
-"""Limits on concurrent events, in total and for failing hooks. The second keeps hanging receivers from using every slot."""
+"""Limits on concurrent events, in total and for failing hooks. The latter stops hanging receivers from using every slot."""
 SUMMARY_PAGE = 256
 EXAMINED_MAX = 1000
 """The maximum number of waiting repositories examined per round, over all hooks, so that the event loop is not blocked."""
@@ -174,7 +174,7 @@ class Sender:
         more = sequence < journal.sequence
         while more:
             sequence, rows = await journal.changed(sequence, SUMMARY_PAGE)
-            if self._cluster.catalog.enabled:  # load names as new as these changes; a later rename is another change
+            if self._cluster.catalog.enabled:  # names must be as recent as these changes; a later rename is a new change
                 await self._cluster.catalog.refresh()
             for row in rows:
                 self._moved(row)

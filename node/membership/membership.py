@@ -3,11 +3,11 @@
 Other components read ``refusal``: the reason why the node refuses all requests, or an empty string. It depends on:
 
     the journal's record        the node is new until its cluster is founded, and rejoining until it has relearned lost data
-    the others, at the start    before this node serves, each peer has a second to report what it has seen of this node
-    the others, at any time     every heartbeat reports what its sender has seen of this node. If that is newer than this node's
-                                journal, the node marks itself, drops its state machines and rejoins unaided, without a restart
+    the peers, at startup       before this node serves, each peer has one second to report what it has seen of this node
+    the peers, at any time      every heartbeat reports what its sender has seen of this node. If that is newer than this node's
+                                journal, the node writes a rejoin mark, drops its state machines and rejoins without a restart
     the journal's files         written data must be readable again. If the files are gone, the mark cannot be stored, so
-                                this object ends, and the process starts over with another journal (``serve.py``)
+                                this object shuts down, and the process starts over with another journal (``serve.py``)
 
 Two processes with one identity (a cloned disk) replace each other in turn: one learns that it is outdated and takes a newer
 incarnation, which makes the other outdated, and so on. A process that has rejoined once and is outdated again stops for good,
@@ -100,7 +100,7 @@ class Membership:
         self._losing = ""
         """The reason for the mark that is being written, or an empty string."""
         self._before_learning = False
-        """Whether the ``first`` step of ``lose`` is pending. Until it is done, not even an operator can start a rejoin."""
+        """Whether ``lose`` has yet to run its callback ``first``. Until it has, not even an operator can start a rejoin."""
         self._stopped = ""
         self.wants = "a new journal"
         """What this node is waiting for, if its journal is gone."""
@@ -165,7 +165,7 @@ class Membership:
         if message.seen is not None:
             self._on_outdated(peer, self._epochs.epoch.behind(message.seen))
         if message.granted > self._epochs.epoch.incarnation:
-            # Possibly no process ever used that incarnation. Even so, this node's answers do not count until it rejoins.
+            # It may be that no process ever used the granted incarnation. Even so, this node must rejoin to be counted again.
             mine = self._epochs.epoch.incarnation
             self._on_outdated(peer, f"incarnation {message.granted} of it was granted, this one is {mine}")
         if isinstance(message, Pong) and message.others:

@@ -1,7 +1,7 @@
 """A TCP proxy that simulates a long-distance link: it delays bytes, limits their rate, and can be cut.
 
-A cut is silent. No connection is reset: its bytes wait, and arrive once the link is restored, as if TCP had retransmitted them.
-Connection attempts get no answer, because a socket filter drops them. As on a real link, cutting one direction blocks them.
+A cut is silent: no connection is reset. Data waits, and arrives once the link is restored, as if TCP had retransmitted it.
+Connection attempts get no answer, because a socket filter drops them. As on a real link, even a one-way cut blocks them.
 
 Not simulated: packet loss, slow start, and TCP's growing pauses between retransmissions.
 """
@@ -30,7 +30,7 @@ _DROP_ALL = struct.pack("HBBI", 0x06, 0, 0, 0)
 
 
 class Relay:
-    """One listening port. ``there`` carries the data from its clients, and ``back`` carries the responses."""
+    """A relay on one listening port. The direction ``there`` carries the clients' data, and ``back`` carries the responses."""
 
     def __init__(self, target: Callable[[], Address], there: "Direction", back: "Direction") -> None:
         self._target = target

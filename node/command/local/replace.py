@@ -75,7 +75,7 @@ def _is_replacement(node: ClusterNode) -> bool:
 
 
 def _members(cluster: Cluster, others: Sequence[ClusterNode]) -> dict[str, Member]:
-    """Merges the nodes' keys from all configurations and the list, because only some of these may know of a replacement."""
+    """Merges the keys from every configuration and the list of nodes, because some of those may lack an earlier replacement."""
     listed = newest_list(others)
     entries = [each for node in others for each in read_toml(node.config)["members"]]
     entries += (

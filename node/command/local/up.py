@@ -1,7 +1,7 @@
-"""Starts the local cluster and waits until every node can write: init if needed, a broker, the nodes, the first account.
+"""Starts the local cluster and waits until every node can write. Sets up the files, a broker, the nodes and the first account.
 
-It can be called at any time. If the cluster is already running, it reports that; otherwise it starts the missing parts. It
-never ends a process. The broker starts first, so that the nodes' first connection succeeds. Then the ports of *all* missing
+It can be called at any time. If the cluster is already running, it only reports that; otherwise it starts the missing parts. It
+never stops a process. The broker starts first, so that the nodes' first connection succeeds. Then the ports of *all* missing
 nodes are checked before the first node is started, so that a conflict leaves nothing half done.
 
 With regions, the link between them starts after the broker. A link that is cut counts as missing, and is restored.
@@ -250,7 +250,7 @@ def _start_missing(
 
 
 def _wait_listed(node: ClusterNode, timeout_s: float) -> None:
-    """Waits until a new cluster has written its lists. That needs all nodes, so only afterwards may the user stop a node."""
+    """Waits until a new cluster has written its lists. Writing them needs all nodes, so no node may be stopped earlier."""
     give_up_at = time.monotonic() + timeout_s
     while (listed := get(node.url, "/-/nodes").body).get("version") == 0 or listed.get("settled") is False:
         if time.monotonic() >= give_up_at:
@@ -261,7 +261,7 @@ def _wait_listed(node: ClusterNode, timeout_s: float) -> None:
 def check_ports(nodes: list[ClusterNode], or_else: str = "") -> None:
     """Raises ``CommandError`` if a port is in use, naming the process. Runs before any file is made or process started.
 
-    ``or_else`` is an alternative to suggest if the cluster has no repositories. A cluster with repositories keeps its ports.
+    ``or_else`` tells the user how to choose other ports. It is omitted for a cluster with repositories, which keeps its ports.
     """
     for node in nodes:
         for port in _ports(node):

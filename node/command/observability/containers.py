@@ -1,4 +1,4 @@
-"""Generates the folders, one per program, that the profiles ``observability`` and ``elk`` of ``compose.yaml`` mount.
+"""Generates one folder per program. The profiles ``observability`` and ``elk`` of ``compose.yaml`` mount these folders.
 
 .gitquorum-compose/observability/
   prometheus/     prometheus.yml, rules.yml

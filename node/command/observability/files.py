@@ -28,7 +28,7 @@ class Folder:
 
     path: Path
     shared: bool = False
-    """Whether other users may read the files, which containers require. A private parent folder keeps host users out."""
+    """Whether other users may read the files, as containers require. A private parent folder keeps the host's users out."""
     made: list[Path] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 

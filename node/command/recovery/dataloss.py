@@ -1,6 +1,6 @@
 """``gitquorum dataloss``: shows what would be lost if the cluster continued from the nodes that answer. Changes nothing.
 
-The command asks the nodes that answer. For the others it reads a copy of their journal, if their disk is on this machine. The
+The command queries the reachable nodes. It reads a copy of each other node's journal, if that disk is on this machine. The
 cluster would continue each repository from the highest committed version on an answering node. Everything that a silent node's
 disk stores beyond that version, or in conflict with it, is listed ref by ref.
 
@@ -55,17 +55,17 @@ class Holding:
     """The refs, which are loaded only when needed."""
     in_doubt: bool = False
     accepted: tuple[tuple[str, str | None], ...] = ()
-    """The refs that the change in doubt moves, with their new values. A creation or deletion is listed as ``repository``."""
+    """The refs that the undecided change moves, with their new values. A creation or deletion is listed as ``repository``."""
     spelled: str = ""
     """The name with its original case, used to query a node. If empty, the node is queried by ID."""
     voters: VoterSet | None = None
     next_voters: VoterSet | None = None
-    """The new voters of a handover that is in doubt."""
+    """The new voters of a handover that is still undecided."""
 
 
 @dataclass(slots=True)
 class Source:
-    """A node, and the source of its data: ``answers``, ``disk`` or ``nothing``."""
+    """A node, and where its data was read from. ``how`` is ``answers`` (the running node), ``disk`` or ``nothing``."""
 
     id: str
     how: str
@@ -85,7 +85,7 @@ def dataloss(home: WholeCluster, output: Output) -> None:
     sources = at_once(_source, nodes)
     listed = max(sources, key=_list_version).listed
     erased = {each.id for each in listed.values() if each.state in ("erasing", "erased") and not _at_risk(each.id, sources)}
-    accepted = {each.id for each in listed.values() if each.state == "abandoned"}  # with ``repo recover --accept-loss``
+    accepted = {each.id for each in listed.values() if each.state == "abandoned"}  # given up by ``repo recover --accept-loss``
     names = sorted({name for source in sources for name in source.holds}.union(listed) - erased - accepted)
     _add_refs(nodes, sources, names)
     known = [source for source in sources if source.how != "nothing" and not source.forgot]
@@ -157,7 +157,7 @@ def _source(node: ClusterNode) -> Source:
 
 
 def _queried_holdings(node: ClusterNode) -> dict[str, Holding]:
-    """The node's own positions, in a cluster without a list of repositories."""
+    """Queries the node's own positions. This is used in a cluster that has no list of repositories."""
     listed, _ = list_repos(node.url, sys.maxsize)
     return {repo["repo_id"].lower(): Holding(repo["version"], repo["digest"], spelled=repo["repo_id"]) for repo in listed}
 

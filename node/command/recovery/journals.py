@@ -46,8 +46,8 @@ def _migrate(copy: Path) -> None:
 
 
 def _copy(database: Path, folder: Path) -> None:
-    """Copies the database, then its WAL, while the node may be running. If the WAL was restarted meanwhile, it may lack writes
-    that the copied database also lacks, so both are copied again."""
+    """Copies the database, then its WAL, while the node may be running. If SQLite restarted the WAL meanwhile, some writes may
+    be missing from both copies, so both files are copied again."""
     log = database.with_name(f"{database.name}-wal")
     for _ in range(COPIES_MAX):
         before = _log_header(log)

@@ -42,7 +42,7 @@ def recover(
 ) -> None:
     """Continue a repository from one copy, after most of its nodes are lost for good.
 
-    --id and --all also cover the trash, erased repositories and outposts, which would keep those nodes from being removed.
+    --id and --all also cover the trash, erased repositories and outposts. Unless recovered, these block removing lost nodes.
     """
     if everything == (name is not None) or (into and not everything) or (by_id and everything):
         raise CommandError("name one repository, or give --all; --into needs --all", Exit.USAGE)

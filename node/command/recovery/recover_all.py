@@ -1,7 +1,7 @@
 """``gitquorum repo recover --all``: recovers every repository that has lost its majority, in any state.
 
-While ``gitquorum/access`` has a majority, they are recovered in place (``recover.py``). Otherwise no name or right can be
-written any more, so the copies are saved as a backup for a new cluster, which returning nodes cannot join.
+While ``gitquorum/access`` has a majority, repositories are recovered in place (``recover.py``). Without one, names and rights
+cannot be written, so the copies are saved as a backup for a new cluster. Nodes that return later cannot join that cluster.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -92,7 +92,7 @@ def _region(url: str, source: str, members: Mapping[str, Member], alive: Collect
 
 
 def _has_majority(repository: Stored, cut_off: Collection[str]) -> bool:
-    """Whether a majority of the voters answers, including those that only this machine can reach."""
+    """Whether a majority of the voters answers. Voters that only this machine can reach are counted too."""
     counted = [node for node in repository.voters if node in repository.answering or node in cut_off]
     return len(counted) >= majority(len(repository.voters))
 

@@ -1,8 +1,8 @@
 """``gitquorum rejoin --node N --from …``: lets a node that cannot rejoin by itself continue with the data that is left.
 
-A node rejoins by itself as soon as a majority of the other nodes can tell it what it had promised. If that majority is lost for
-good, an operator has to decide which nodes' data counts as complete. This command does that, and it can lose acknowledged
-pushes. It returns when the node has restored all its repositories.
+A node rejoins by itself once a majority of the other nodes can report its earlier promises. If that majority is lost for good,
+an operator has to decide which nodes' data counts as complete. This command applies that decision, and can lose acknowledged
+pushes. The command returns when the node has restored all its repositories.
 """
 
 from typing import Annotated

@@ -93,7 +93,7 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> dict[str, Any]:
 def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = False) -> list[dict[str, Any]]:
     """Returns every repository's position on each of its voters.
 
-    Under load, the replicas may never be at the same version. So each need only reach the highest version seen at the start.
+    Under load, the replicas may never be at the same version. So each one only has to reach the highest version seen at first.
     """
     replicas_of = _stored_replicas if by_id else _replicas
     names = [str(repository_name(name))] if name is not None else [repo["repo_id"] for repo in list_repos(url, sys.maxsize)[0]]

@@ -1,7 +1,7 @@
 """``gitquorum login``, ``whoami`` and ``logout``.
 
-A login is saved only if every node accepts the token. A logout works offline, and does not revoke the token, because it may be
-the user's only one.
+A login is saved only if every node accepts the token. A logout works offline, and does not revoke the token, because the user
+may have no other token.
 """
 
 import getpass
@@ -22,7 +22,7 @@ from node.common.text.files import decode, read_limited
 
 
 def _preferred_folder(context: typer.Context) -> Path | None:
-    """Returns the cluster folder that commands use here instead of a login, if there is one."""
+    """Returns the cluster folder that takes precedence over a login in this directory, if there is one."""
     return None if context.obj.uses_login else home_of(context).folder
 
 
@@ -96,7 +96,7 @@ def logout(
         output.result({"url": None}, "not signed in")
         return
     store.remove(found)
-    store.configure_git()  # if the include cannot be removed, it is harmless without the credential
+    store.configure_git()  # a failure is harmless, because the credential is already gone
     output.result({"url": found.urls[0]}, f"signed out of {found.urls[0]}; the token stays valid until it is revoked")
     if following := store.find():
         output.progress(f"commands now use {following.urls[0]}")

@@ -1,10 +1,10 @@
 """``gitquorum repo mirror``: keeps a plain git copy of a repository. It works from any node, even an isolated one.
 
-Git sends a password only when challenged, and a node without a majority cannot challenge it: the node does not know whether the
-repository is public. So the credential is sent with the first request. It is passed in git's environment, where ``ps`` does
+Git sends a password only when challenged. A node without a majority cannot issue a challenge, because it does not know whether
+the repository is public. So the credential is sent with the first request. It is passed in git's environment, where ``ps`` does
 not show it.
 
-Large files come straight from the node. Neither git-lfs nor a committed ``.lfsconfig`` has a say in it.
+Large files are downloaded straight from the node. Neither git-lfs nor a committed ``.lfsconfig`` is involved.
 """
 
 from pathlib import Path
@@ -38,7 +38,7 @@ def mirror(
 ) -> None:
     """Create or update a local bare mirror of a repository, with its default branch and large files.
 
-    With --id, a cluster admin can also save one that is in the trash, an outpost, or the old copy that a recovery has left.
+    With --id, a cluster admin can also save a repository in the trash, an outpost, or the old copy left by a recovery.
     """
     if by_id:
         from node.command.repo.mirror_id import mirror_id  # importing it would slow down every other mirror
@@ -67,11 +67,11 @@ def mirror(
 
 
 def _follow(copy: LocalRepository, url: str, repository: dict[str, Any]) -> None:
-    """Copies what a fetch leaves as it was: the default branch, the address and the description."""
+    """Copies the settings that a fetch does not update: the default branch, the address and the description."""
     copy.run("symbolic-ref", "HEAD", repository["head"])
     if not _origin(copy).lower().endswith(f"/{repository['repo_id'].lower()}.git"):
         copy.run("config", "remote.origin.url", clone_url(url, repository["repo_id"]))
-    # The comparison is with the last run, so a description that was written only in the mirror stays.
+    # Compare with the description of the last run, so that one that was edited only in the mirror is preserved.
     if (about := repository.get("about", "")) != copy.run("config", "--default=", "gitquorum.about"):
         (copy.path / "description").write_text(f"{about}\n", encoding="utf-8")
         copy.run("config", "--", "gitquorum.about", about)

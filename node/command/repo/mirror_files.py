@@ -22,7 +22,7 @@ DOWNLOADS_MAX = 4
 def download_all(
     url: str, name: str, headers: Mapping[str, str], wanted: Sequence[Pointer], storage: Path, output: Output
 ) -> dict[str, str]:
-    """Saves every file that the node sends, and maps each other file to the reason. Raises ``CommandError``, ``NodeSilent``."""
+    """Saves every file that the node sends. Returns why each other file is missing. Raises ``CommandError``, ``NodeSilent``."""
     lacking, reported_at = {}, time.monotonic()
     with ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
         reasons = pool.map(lambda pointer: _download(url, name, headers, pointer, storage), wanted)

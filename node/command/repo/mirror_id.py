@@ -57,7 +57,7 @@ def _save_objects(source: Source, register: Register, files: Folder, target: Pat
 
 
 def _save_large_files(source: Source, register: Register, files: Folder, target: Path) -> None:
-    """Saves the large files that the nodes send in git-lfs's object directory."""
+    """Downloads the available large files into git-lfs's object directory."""
     for sha256, listed in register.files.items():
         if not source.copy_file(register.repository, listed.file, files):
             continue

@@ -14,7 +14,7 @@ TRASH = "/-/trash"
 LIST_COMMAND = "gitquorum repo trash"
 SHOWN_MAX = 10
 WRITE_S = 60.0
-"""The timeout is long because a cluster's first such write adds all its repositories to the list."""
+"""The timeout is long because the first of these writes in a cluster adds all existing repositories to the list."""
 
 
 def rename(

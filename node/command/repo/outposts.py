@@ -70,7 +70,7 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
 
 
 def survey(nodes: Sequence[Shown], count_max: int) -> list[Shown]:
-    """Lists outposts for ``status``. Queries one node per region, as during a partition each knows only its own outposts."""
+    """Lists outposts for ``status``. Queries one node per region, because a partitioned region knows only its own outposts."""
     urls = {region: node["url"] for node in nodes if (region := (node["health"] or {}).get("region"))}
     found: dict[str, Shown] = {}
     for region, url in urls.items():

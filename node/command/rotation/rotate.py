@@ -125,7 +125,7 @@ class Rotation:
         if progress.lacking:
             raise CommandError(f"the new {self._title} is missing on {', '.join(progress.lacking)}; run: {self._command}")
         nodes = [node for node in progress.holdings if node not in progress.finished]
-        if self._kind == "ca":  # commands on a node's machine trust its ca.pem, so keep the old CA there while it is in use
+        if self._kind == "ca":  # local commands trust the node's ca.pem, so the old CA must stay listed until no node uses it
             self._require_done(self._write(progress.keys, nodes, switch=True), again)
             time.sleep(POLL_S)
         self._apply(progress.keys[1:], nodes, f"the old {self._title} is dropped", again)

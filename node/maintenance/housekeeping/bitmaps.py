@@ -14,7 +14,7 @@ from node.replica.parts import Environment
 INDEX_BYTES_EACH = 28
 """The size of one object's entry in a pack index."""
 UNCOVERED_MAX = 0.1
-"""The share of objects that may be newer than the bitmap."""
+"""The maximum share of objects that may be newer than the bitmap."""
 AGAIN_S = 3600.0
 """The delay before a retry after a failure."""
 FAILED_MAX = 1024
@@ -32,7 +32,7 @@ class Bitmaps:
 
     @property
     def busy(self) -> bool:
-        """Whether a bitmap is being built. The caller then starts no other."""
+        """Whether a bitmap is being built. If so, the caller does not start another build."""
         return bool(self._making)
 
     async def due(self, register: Register) -> bool:
@@ -54,7 +54,7 @@ class Bitmaps:
             limit.reschedule(0)
 
     async def make(self, register: Register, within_s: float | None) -> bool:
-        """Builds the bitmap from synced packs, which must be kept. Never raises. Returns false if interrupted or timed out."""
+        """Builds the bitmap. The caller keeps the synced packs. Never raises; returns false if interrupted or timed out."""
         began_at = self._env.clock.now()
         assert self._store.repacker is not None
         try:

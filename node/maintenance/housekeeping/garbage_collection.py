@@ -1,6 +1,6 @@
 """Garbage collection (K3) of one repository. The new pack holds exactly the objects reachable from the roots (``gc_roots.py``).
 
-The mark fixes the roots, and later pushes include all other objects they need, so no push races a sweep. Any node may sweep.
+The mark freezes the roots. Later pushes resend any other objects they need, so they cannot race a sweep. Any node may sweep.
 """
 
 from functools import partial

@@ -19,11 +19,11 @@ HISTORY_PAGE = 128
 ROOTS_MAX = 2_000_000
 """Limits the number of roots, because all are held in memory."""
 STORED_PREFIX = "object "
-"""The key prefix of a push that stores an object without a ref. Clients' keys contain no spaces."""
+"""The prefix of the idempotency key of a push that stores an object without a ref. Clients' keys never contain a space."""
 
 
 async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register: Register) -> int:
-    """Returns the version that was current ``sweep_days`` ago, or the oldest version that the last sweep kept, if later.
+    """Returns the later of two versions: the one that was current ``sweep_days`` ago, and the oldest that the last sweep kept.
 
     Timestamps need not be in order: the search only ever advances to a version that a majority has confirmed as old. Raises
     ``ReadUnavailable`` if no majority reports the time.

@@ -1,7 +1,7 @@
 """Drops the large files that no pointer refers to any more, as part of a sweep (L5).
 
-It runs after a quorum has checked the swept pack, and before that pack is proposed. So if this node dies, the next node
-performs both the drop and the sweep. The retained objects are those in the swept pack and in the packs added after the mark.
+It runs after a quorum has checked the swept pack, and before that pack is proposed. So if this node dies, the node that takes
+over redoes both the drop and the sweep. The retained objects are those in the swept pack and in the packs added after the mark.
 """
 
 import asyncio

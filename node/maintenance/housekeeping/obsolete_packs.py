@@ -19,7 +19,7 @@ from node.replica.registry import Registry
 from node.replica.transactions.report import Report
 
 PAGES_S = 5.0
-"""The web UI's git processes belong to other processes, which kill them after this time."""
+"""How long a git process of the web UI can run. Its parent, which is a separate process, kills it after this time."""
 
 BITMAP_LATER_S = 2.0
 SWEPT_MAX = 4096
@@ -53,7 +53,7 @@ class ObsoletePackRemoval:
 
     async def round(self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False) -> float | None:
         """Renews the bitmap, and advances each obsolete pack by one step. Returns the seconds until there is more to do. Raises
-        ``NodeError``. ``urgent`` reports whether packs were swept, even during this call. Such packs wait for no bitmap."""
+        ``NodeError``. ``urgent`` reports whether packs were swept, even during this call. They do not wait for a new bitmap."""
         replica = await self._registry.get(repository)
         if not await replica.write_out(patient=True):  # otherwise a repack still being written would be overlooked
             raise RemovalDeferred("its latest changes are not written to disk yet")
@@ -68,7 +68,7 @@ class ObsoletePackRemoval:
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
         if bitmap_due := await self.bitmaps.due(
             register
-        ):  # renew it first, because the old bitmap is removed with the obsolete packs that it names (K5)
+        ):  # renew the bitmap first, because the old one is removed together with the obsolete packs that it covers (K5)
             await self._durable(register)
             if not (urgent() or delete or self.bitmaps.busy):
                 bitmap_due = not await self.bitmaps.make(register, self._time_for_bitmap_s(repository, hidden_s.values()))

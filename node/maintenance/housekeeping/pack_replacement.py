@@ -1,6 +1,6 @@
 """The steps common to repacks and sweeps: build a pack locally, have a quorum verify it, and only then propose it (K2).
 
-Verifying during the vote is too late: a change found by a claim must be finished (C3), so a no vote could block the repository.
+Verifying at the vote is too late: a change that a claim finds must be finished (C3), so a rejection could block the repository.
 """
 
 import asyncio
@@ -76,7 +76,7 @@ class PackReplacement:
     async def make(
         self, kind: ChangeKind, register: Register, packs: Sequence[PackRef], checked: Callable[[], Awaitable[PackRef]]
     ) -> PackRef:
-        """Runs ``checked``, which builds and verifies the replacement of ``packs``. The caller runs one at a time (K8)."""
+        """Runs ``checked``, which builds and verifies the replacement of ``packs``. Calls must not overlap (K8)."""
         marked = register.marked if kind is ChangeKind.SWEEP else 0
         if self._storage.store.free_bytes() - sum(map(size_of, packs)) < self._env.config.free_bytes_min:
             raise DiskFull("there is not enough free disk space")

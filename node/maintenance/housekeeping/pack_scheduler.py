@@ -38,7 +38,7 @@ GIVE_WAY_S_MAX = 10.0
 REPACK_BYTES_PER_S = 2e6
 """The repack speed that other nodes assume when they decide how long to wait."""
 REPACK_BYTES = 2 * 1024**3
-"""A repack may always be this large. With a low ``pack_bytes_max``, packs would otherwise become too many to sweep or fork."""
+"""A repack of this size is always allowed. Otherwise a low ``pack_bytes_max`` would leave too many packs to sweep or fork."""
 RETRY_S, RETRY_S_MAX = 5.0, 3600.0
 ROUND_AGAIN_S = 60.0
 ROUNDS_MAX = 16
@@ -95,7 +95,7 @@ class PackScheduler:
         self._sweeps = BoundedDict[RepoId, _Plan](PLANS_MAX)
         """The planned sweeps of marked repositories."""
         self._suggested = BoundedDict[RepoId, _Plan](PLANS_MAX)
-        """Candidates for a mark. A thorough scrub suggests thousands, so they wait until nothing else is due."""
+        """Candidates for a mark. A thorough scrub suggests thousands, so they are handled only when nothing else is due."""
         self._swept: set[RepoId] = set()
         """Swept repositories whose small packs may still be in the journal's files."""
         self._obsolete_at = BoundedDict[RepoId, float](PLANS_MAX)
@@ -132,7 +132,7 @@ class PackScheduler:
             with suppress(NodeError):
                 register = (await self._storage.journal.load(repository, self._env.config.voters)).register
                 if register.exists and await removal.has_unlisted(register):
-                    self._storage.dirty.changed(register, None, mine=False)  # they may be swept packs, which wait for no bitmap
+                    self._storage.dirty.changed(register, None, mine=False)  # swept packs must not wait for a new bitmap
                 else:
                     self._storage.dirty.checked(register)
 
@@ -183,7 +183,7 @@ class PackScheduler:
                 self._suggested[repository] = _Plan(now, quiet=False)
 
     async def _renew_copies(self) -> None:
-        with suppress(TransportError):  # the next connection to the broker renews them
+        with suppress(TransportError):  # the next connection to the broker renews the copies
             await self._cluster.peers.transport.renew_copies(empty=False)
 
     def _patience_s(self, repository: RepoId, size: int) -> float:

@@ -22,7 +22,7 @@ LARGEST = 20
 
 REST_TIMES = 100
 REST_S_MIN, REST_S_MAX = 10.0, 3600.0
-"""Bounds on how long a count stays valid. Within these bounds, that is the count's duration multiplied by ``REST_TIMES``."""
+"""Bounds on how long a count stays valid. Within them, it is valid for its own duration multiplied by ``REST_TIMES``."""
 
 log = structlog.get_logger()
 

@@ -2,8 +2,8 @@
 
 The node keeps a hash tree over all positions (``protocol.hash_tree``) in its journal, and updates it once a second. Each
 heartbeat carries the latest root, without waiting for an update. If the roots are equal, the comparison is done. Otherwise the
-node requests only the differing subtrees, at most once per ``anti_entropy_interval_s`` and peer. With a list of nodes there is
-one tree for each peer, over the repositories that both vote on.
+node requests only the differing subtrees, at most once per ``anti_entropy_interval_s`` from each peer. If the cluster has a
+list of nodes, there is one tree for each peer, which covers the repositories that both nodes vote on.
 
 If the peer's committed version is higher, the node catches up. A different digest is never treated as newer: if one version has
 two digests, each node queries all voters. A node that disagrees with a majority is divergent: it raises an alarm, is set aside
@@ -41,7 +41,7 @@ QUESTIONS_MAX = 1000
 """The maximum number of queries per comparison. The next comparison finds the remaining differences."""
 
 NOTHING_SHARED = "0:"
-"""The root of a peer's empty tree. An empty string would mean that the tree is not ready."""
+"""The root that is sent for an empty tree. It cannot be an empty string, which means that the tree is not ready."""
 
 T = TypeVar("T")
 
@@ -164,7 +164,7 @@ class AntiEntropy:
             if later := moved(replica.voters, status):
                 replica.follow(later)
         if theirs is None or (mine is not None and mine.version > theirs.version):
-            return  # the peer detects this in its own comparison
+            return  # the peer detects the difference in its own comparison
         replica = await self._registry.get(difference.repository)
         if mine is None or theirs.version > mine.version:
             replica.catch_up(theirs.version, (peer,), theirs)

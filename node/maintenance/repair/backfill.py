@@ -1,6 +1,6 @@
 """Downloads the history that snapshots have skipped (K10), in the background, one repository at a time.
 
-It starts at the newest version, because the base of each stored change proves the change before it.
+It starts at the newest version and works backwards, because each stored change's base is used to verify the previous change.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ class Backfill:
 
     @property
     def complete(self) -> bool:
-        """Whether this node has the full history of all its repositories. Until then it does not count as a copy."""
+        """Whether this node has the full history of all its repositories. Until then, the node does not count as a copy."""
         return self._complete and self._registry.open and not (self._storage.skipped.is_set() or self._storage.fence.restoring)
 
     def enter(self) -> None:

@@ -68,7 +68,7 @@ class FileRepair:
 
     async def rewrite_all(self, register: Register) -> None:
         """Rewrites everything that may not be on the disk: refs, HEAD, configuration, and unsynced small packs. An fsync may
-        have failed in this repair, or in one before a restart, and the data that it lost may still be readable. Other packs
+        have failed during this repair or before a restart, and unwritten data may still be readable from the cache. Other packs
         need no rewrite: they are links to staged files, which are synced before they get their final names."""
         repository = register.repository
         unsynced = dict(await self._storage.journal.unsynced())

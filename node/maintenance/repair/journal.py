@@ -128,7 +128,7 @@ class JournalRepair:
         return register
 
     async def _repair_small(self, repository: RepoId, actions: list[str]) -> None:
-        """Repairs the small packs in the journal: downloads them, or drops them if the repository already contains them."""
+        """Repairs the damaged small packs in the journal. Each is downloaded, or dropped if the repository contains it."""
         journal, store = self._storage.journal, self._storage.store
         register = (await journal.load(repository, self._env.config.voters)).register
         for pack in await journal.integrity.waited_for(repository):

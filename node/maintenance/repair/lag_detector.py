@@ -32,7 +32,7 @@ GRACE_S = 0.3
 
 QUERY_TIMEOUT_S = 5.0
 PAGE_TIMEOUT_S = 30.0
-"""How long to wait for one page of repositories to catch up. It keeps a node that is far behind from fetching all at once."""
+"""How long to wait for one page of repositories to catch up. Waiting stops a lagging node from fetching everything at once."""
 
 LATE_MAX = 1024
 
@@ -82,14 +82,14 @@ class LagDetector:
         return now - min((since for _, since in (*unread, *self._late.values())), default=now)
 
     def stale_s(self, regions: Collection[str]) -> float:
-        """Returns how old this node's copies may be. A cut-off node cannot know what it lacks, so the result is at least the
-        time since it last reached a majority of the home region, and the time since it last reached each of ``regions``."""
+        """Returns how old this node's copies may be. A partitioned node cannot know what it lacks. So the result is at least
+        the time since the node last reached a majority of the home region, and since it last reached each of ``regions``."""
         peers = self._peers
         unheard = (peers.heartbeats.unheard_s(1, peers.nodes.members_of(region)) for region in regions)
         return max(self.behind_s, peers.without_home_s, *unheard)
 
     def since(self, peer: NodeId) -> int | Unset:
-        """Returns the sequence for the next heartbeat. It stays valid until the reply, as only a reply starts ``_follow``."""
+        """Returns the sequence to send in the next heartbeat. Only a reply starts ``_follow``, so it stays valid until then."""
         seen = self._seen.get(peer)
         return UNSET if seen is None or seen.kept is None or seen.following else seen.sequence
 
@@ -161,8 +161,8 @@ class LagDetector:
         return [*behind, *(await self._followed.lacking(unknown) if unknown else ())]
 
     async def _catch_up(self, peer: NodeId, seen: _Seen, summary: Summary) -> None:
-        """Waits until the repository has caught up. After a timeout it returns, and catch-up continues. Waiting makes a node
-        that is far behind download page by page. A repository that cannot be read does not stop the others."""
+        """Waits until the repository has caught up, so that a node that is far behind downloads one page at a time. After a
+        timeout, the catch-up continues in the background. A repository that cannot be read does not stop the others."""
         repository, since = summary.repository, seen.ahead[1] if seen.ahead else self._clock.now()
         try:
             replica = await self._registry.get(repository)

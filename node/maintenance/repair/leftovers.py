@@ -1,7 +1,7 @@
 """The scrub's scan of all folders. It finds leftovers that startup misses, because nothing in the journal points to them.
 
 Unfinished files of an earlier process are removed. A folder that belongs to no repository is moved aside and kept: a crash
-never leaves one, so a person must have put it there.
+never leaves such a folder, so a person must have put it there.
 """
 
 from contextlib import aclosing, suppress
@@ -42,7 +42,7 @@ async def _scan_folder(config: Config, storage: Storage, catalog: Catalog, regis
         if catalog.get(key) is None:
             await keep_aside(storage.store, name)
         return
-    async with replica.paused() as on_disk:  # the repository may be being created or deleted right now
+    async with replica.paused() as on_disk:  # a creation or deletion of the repository may be in progress
         settled = on_disk is not None and on_disk.position == replica.register.position and not replica.aside
         if settled and orphaned(name, replica.register) and name in await storage.store.cleanup.namesakes(key):
             await keep_aside(storage.store, name)

@@ -32,7 +32,7 @@ FETCHES_AT_ONCE, FETCHES_PAGE = 4, 1000
 RETRY_S, RETRY_S_MAX = 1.0, 30.0
 NAMED_MAX = 20
 SCRUB_S = 30 * 86_400 / 256
-"""The time slot for the files whose names begin with the same two digits. The wall clock selects the current prefix."""
+"""The time allotted to each group of files whose names share their first two digits. The wall clock selects the group."""
 
 log = structlog.get_logger()
 
@@ -180,7 +180,7 @@ class LfsReconciler:
         await self._any.wait()
         while True:
             if (turn := int(self._env.clock.wall_ms() / 1000 / SCRUB_S)) != done and not self._storage.fence.refusal:
-                with suppress(NodeError):  # as in ``compare``
+                with suppress(NodeError):  # these errors are reported elsewhere, as explained in ``compare``
                     for file in (await self._storage.journal.integrity.named_files(f"{turn % 256:02x}")).listed:
                         await self._read(file, self._slowly)
                     done = turn

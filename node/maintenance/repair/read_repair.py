@@ -42,16 +42,16 @@ DOUBT_S = 1.0
 
 LATELY_S = 1.0
 FILES_PER_S = 2000.0
-"""A push reuses the last comparison for max(``LATELY_S``, files / ``FILES_PER_S``) seconds, since comparing may cost more than
-the push, and ``index-pack`` verifies what it reads. ``upload-pack`` does not, so every fetch waits for a comparison."""
+"""A push reuses the last comparison for max(``LATELY_S``, files / ``FILES_PER_S``) seconds: comparing may cost more than the
+push, and ``index-pack`` verifies what it reads. ``upload-pack`` verifies nothing, so every fetch waits for a comparison."""
 
 GROWTH = 2
 DISK_PAUSE_S, DISK_PAUSE_S_MAX = 10.0, 600.0
 CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX = 60.0, 6 * 3600.0
-"""The pauses after a full check that found nothing, for symptoms that only the disk can cause and those that clients can."""
+"""The pauses after a full check that found nothing. They are longer if a client could have caused the symptom."""
 
 CHECKS_MAX = 64
-"""The limit on waiting or running full checks per kind of symptom; at the limit, none is added. One per kind runs at a time."""
+"""The maximum number of waiting or running full checks per kind of symptom. Only one check of each kind runs at a time."""
 
 REPOSITORIES_MAX = 4096
 """The maximum number of repositories whose last check is remembered."""
@@ -136,7 +136,7 @@ class ReadRepair:
     # ------------------------------------------------------------ reports
 
     async def ensure_intact(self, register: Register, *, lately: bool = False) -> None:
-        """Called before git reads the repository. Normally returns at once, otherwise when the repository is repaired.
+        """Called before git reads the repository. Returns at once if it is intact, and otherwise waits for the repair.
         With ``lately``, a recent comparison is enough (``LATELY_S``).
 
         Raises:
@@ -217,7 +217,7 @@ class ReadRepair:
                 continue  # these files may be the ones that were repaired meanwhile
             problem = await self._joined((repository, None), partial(self._touched, register, suspicion))
             if problem is None:
-                return  # no result: git will report damage, if there is any
+                return  # the check had no result; git will report any damage
             if problem:
                 raise ReadUnavailable(f"{register.name} {problem}")
 
@@ -285,7 +285,7 @@ class ReadRepair:
 
 
 async def _logging_errors(repository: RepoId, check: Coroutine[Any, Any, str]) -> str | None:
-    """Logs errors, because the request may have ended. After an internal error, git may still be able to serve it."""
+    """Logs errors, since the request may have ended already. After an internal error, git may still serve the request."""
     try:
         return await check
     except Exception as error:

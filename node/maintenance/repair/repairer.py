@@ -3,7 +3,7 @@
     packs, refs, HEAD              ``files.py``
     history and refs, as rows      ``journal.py``
     an acceptor record             not repaired: the node has forgotten what it promised. It rejoins (R4)
-    pages of the journal's file    the node rejoins too, and rewrites the file before it learns anything
+    pages of the journal's file    the node rejoins too, and rewrites the file before it relearns any data
 
 If only the repository on disk is damaged, the replica continues to vote and to serve its refs, which come from the journal.
 Requests that need git to read the repository wait (``read_repair``). For other damage, or if a repair does not succeed at once,
@@ -240,7 +240,7 @@ class Repair:
             unsure: set[str] = set()
             for _ in range(ROUNDS):
                 packs = [finding.pack for finding in findings if finding.pack is not None]
-                lengths = any(finding.part == "repository" for finding in findings)  # in that case no pack was checked yet
+                lengths = any(finding.part == "repository" for finding in findings)  # if so, no pack has been checked yet
                 try:
                     await self._files.run(repository, findings, actions)
                 except (WrongKind, RepositoryAbsent):
@@ -301,9 +301,9 @@ class Repair:
             await self._registry.reload(repository, f"this replica is set aside: {aside}")
 
     async def _reinstate(self, repository: RepoId, actions: list[str], known: SetAside | None, *, files: bool = True) -> None:
-        """Makes the ``files`` durable, and returns the replica to service, where it also fetches the changes that it missed.
-        After an internal error, this happens only on request, as shown by ``known``. That is safe: the replica is reloaded from
-        the journal, as after a crash, and every promise that it made to another node was written first."""
+        """Syncs the files (if ``files``), and returns the replica to service, where it also fetches the changes that it missed.
+        A replica set aside by an internal error returns only on request, as ``known`` indicates. That is safe: the replica is
+        reloaded from the journal, as after a crash, and every promise that it made to another node was written first."""
         journal = self._storage.journal
         loaded = await journal.load(repository, self._env.config.voters)
         if files:

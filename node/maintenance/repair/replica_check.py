@@ -34,7 +34,7 @@ class GitLimitExceeded(NotChecked):
 
 
 class Pace:
-    """Limits the bytes per second of all checks together, as an average over each read."""
+    """Limits the combined read rate of all checks. Each read is delayed in proportion to its size."""
 
     def __init__(self, bytes_per_s: float, clock: Clock) -> None:
         self._bytes_per_s = bytes_per_s
@@ -128,7 +128,7 @@ class ReplicaChecker:
 
     async def _refs(self, repository: RepoId) -> tuple[Register, Sequence[Finding]]:
         """Returns a consistent snapshot of the on-disk value and the refs that differ from it. An unloaded replica cannot
-        change, so it stays unloaded. Otherwise a pass over all repositories would evict the replicas that clients use."""
+        change, so it is not loaded. Loading replicas during a full pass would evict the ones that clients use."""
         if self._registry.peek(repository) is None:
             loaded = await self._storage.journal.load(repository, self._config.voters)
             if loaded.aside or loaded.synced >= loaded.register.position.version:
@@ -148,7 +148,7 @@ class ReplicaChecker:
     async def _broken(
         self, register: Register, spend: Spend, named: Collection[str] | None = None, *, lengths: bool = True
     ) -> list[Finding]:
-        """Returns the damaged packs. Packs outside ``named``, if given, are skipped, or checked for length if ``lengths``."""
+        """Returns the damaged packs. If ``named`` is given, other packs are skipped; ``lengths`` still checks their size."""
         store, broken = self._storage.store, list[Finding]()
         self._storage.dirty.checked(register)
         listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]

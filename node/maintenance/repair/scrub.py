@@ -146,7 +146,7 @@ class Scrub:
         await self._repair.break_off()
 
     def begin(self, repository: RepoId | None) -> int:
-        """Starts a check of one repository, or of all. Returns the number of the pass, which calls share until it begins."""
+        """Schedules a check of one repository, or of all. Returns the number of the next pass, which serves all such calls."""
         if repository is None:
             self._all_wanted, self._thorough_at = True, float("-inf")
         else:
@@ -179,7 +179,7 @@ class Scrub:
         return report
 
     def denied(self, repository: RepoId, error: PermissionDenied) -> None:
-        """Handles a permission error in a check. This is not damage, so it raises an alarm and rechecks until it is fixed."""
+        """Handles a permission error, which is not damage. Raises an alarm, and rechecks until the permissions are fixed."""
         log.warning("not scrubbed", repository=repository, reason=str(error))
         self._denied[repository] = str(error)
         self._alarms.record(repository, str(error))

@@ -37,7 +37,7 @@ def sources(config: Config, peers: Peers, register: Register) -> list[NodeId]:
 
 
 def history_sources(cluster: ClusterView, repository: RepoId) -> list[NodeId]:
-    """Returns the peers, likely voters first and suspected nodes last. It reads no journal row, as that may be damaged."""
+    """Returns the peers, likely voters first and suspected nodes last. It reads no journal row, since rows may be damaged."""
     likely = cluster.catalog.wanted(repository)
     return sorted(cluster.nodes.others, key=lambda node: (node in cluster.peers.suspected, node not in likely))
 
@@ -58,7 +58,7 @@ async def voters_at(journal: Journal, cluster: ClusterView, repository: RepoId, 
 
 
 async def _voters_of_peers(cluster: ClusterView, repository: RepoId) -> VoterSet:
-    """Asks the peers for the voters. If the answer is outdated, a repair loses certificates, but no change."""
+    """Asks the peers for the voters. An outdated answer can make a repair drop certificates, but never changes."""
     for peer in history_sources(cluster, repository) if cluster.nodes.listed else ():
         with suppress(TransportError):
             if voters := (await cluster.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)).in_force:

@@ -49,7 +49,7 @@ def home(tmp_path: Path) -> Home:
 
 
 def is_operator(home: Home, secret: str, on: str = "node-1") -> bool:
-    """Returns whether the secret is an operator's on node ``on``, checked with the public keys that node-3 has."""
+    """Returns whether node ``on`` would accept the secret as an operator's. The check uses node-3's copy of the public keys."""
     config = Config.from_file(home.load().nodes[2].config)
     keys = Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
     return credential(secret, "berlin", NodeId(on), int(time.time()), keys.verify).operator == "node-1"

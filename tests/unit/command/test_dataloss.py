@@ -172,7 +172,7 @@ def test_a_log_that_is_reset_during_the_copy_is_copied_again(monkeypatch: pytest
     ("voters", "proposed", "unrestored", "certain"),
     [("125", "", "", True), ("156", "", "", False), ("125", "156", "", False), ("125", "", "2", False)],
 )
-def test_four_known_nodes_of_six_give_certainty_only_if_they_are_voters(voters, proposed, unrestored, certain):
+def test_the_result_is_certain_only_if_every_majority_includes_a_known_node(voters, proposed, unrestored, certain):
     held = replace(OLD, voters=VoterSet.of(f"node-{n}" for n in voters))
     held.next_voters = held.voters.successor((f"node-{n}" for n in proposed), 1) if proposed else None
     known = [

@@ -69,7 +69,7 @@ def test_a_script_on_a_real_terminal_is_not_prompted(home, monkeypatch, in_scrip
         "ssh rotate --finish",
     ],
 )
-def test_declining_sends_nothing(home, monkeypatch, capsys, command):
+def test_declining_the_prompt_sends_no_request(home, monkeypatch, capsys, command):
     type_on_terminal(monkeypatch, "n\n")
     with answering(Server()) as node:
         monkeypatch.setenv("GITQUORUM_NODE", node.url)

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 async def placed(tmp_path, capsys):
-    """Yields the site, a terminal on a node that lacks acme/site, and the tips by name. The name acme/web has been reused."""
+    """Yields the site, a terminal on a node that lacks acme/site, and each repository's tip. The name acme/web is reused."""
     with capture_logs():
         async with forwarding_site(tmp_path) as here:
             token = (await here.account("ada", admin=True)).token

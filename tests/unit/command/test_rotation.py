@@ -128,7 +128,7 @@ def machines(tmp_path, monkeypatch, capsys):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_rotation_can_be_killed_before_every_write_and_continued_on_another_machine(machines, monkeypatch, kind):
+def test_a_rotation_killed_at_any_write_can_be_continued_on_another_machine(machines, monkeypatch, kind):
     left = 0
 
     def run(number, step):
@@ -215,7 +215,7 @@ def test_no_secret_leaves_a_machine_whose_node_cannot_confirm_the_members(machin
     assert machines.wire == []
 
 
-def test_a_copy_of_a_folder_changes_no_running_node(machines, monkeypatch, tmp_path):
+def test_rotating_in_a_copy_of_a_folder_changes_no_running_node(machines, monkeypatch, tmp_path):
     before, machines.folders[4] = machines.keys("ssh"), shutil.copytree(machines.folders[1], tmp_path / "staging")
     monkeypatch.setattr(Config, "from_file", FROM_FILE)
     assert machines.run(4, "ssh rotate --now --yes") == Exit.UNAVAILABLE
@@ -291,7 +291,7 @@ def test_a_damaged_file_stops_a_rotation_until_it_is_overwritten(machines):
     assert machines.run(1, "ssh rotate") == Exit.OK
 
 
-def test_a_stopped_local_cluster_rotates_and_a_new_folder_gets_both_keys(tmp_path):
+def test_keys_of_a_stopped_local_cluster_can_be_rotated_and_a_new_folder_gets_both_keys(tmp_path):
     home = Home(tmp_path / "home")
     folders = [node.folder for node in init(home).nodes]
     running = HookKeys(folders[2] / "hook.key")

@@ -58,7 +58,7 @@ async def test_a_hook_that_is_added_on_a_node_whose_clock_is_ahead_misses_nothin
 
 @simulated
 async def test_a_first_push_is_not_hidden_by_a_later_change_with_an_earlier_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A push has an earlier time if it is large and was checked before the hook was added, or if its node's clock is slow."""
+    """A later push can have an earlier time if it is large and was checked before the hook was added, or if a clock is slow."""
     async with HookCluster() as world:
         await world.make("bob/web")
         before_ms = world[A].clock.wall_ms()
@@ -72,7 +72,7 @@ async def test_a_first_push_is_not_hidden_by_a_later_change_with_an_earlier_time
 
 
 @simulated
-async def test_pushes_are_merged_while_the_receiver_is_down() -> None:
+async def test_pushes_are_merged_into_one_event_while_the_receiver_is_down() -> None:
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")

@@ -34,7 +34,7 @@ async def test_another_node_continues_where_a_dead_sender_stopped() -> None:
 
 
 @simulated
-async def test_a_sender_that_lost_its_disk_repeats_nothing_and_sends_again() -> None:
+async def test_a_sender_that_lost_its_disk_resumes_sending_without_repeating_events() -> None:
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
@@ -227,7 +227,7 @@ async def test_retry_after_pauses_the_hook_on_every_node():
 
 
 @simulated
-async def test_410_pauses_the_hook_until_a_test_succeeds_and_loses_no_event():
+async def test_status_410_pauses_the_hook_without_losing_events_until_a_test_event_succeeds():
     async with HookCluster() as world:
         await pause_by(world, 410)
         box = world[world.sender(MANY[0])]

@@ -284,7 +284,7 @@ async def test_a_second_mark_cancels_the_first_sweep(tmp_path: Path) -> None:
         assert await swept(cluster) == names(*main)
 
 
-async def test_a_pack_cancelled_at_the_last_moment_leaves_the_stage(tmp_path: Path) -> None:
+async def test_a_pack_cancelled_at_the_last_moment_is_unstaged(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         await (replica := await cluster[A].replica()).write_out()
@@ -302,7 +302,7 @@ async def test_a_pack_cancelled_at_the_last_moment_leaves_the_stage(tmp_path: Pa
         assert [left_s < 900 for left_s in staged(cluster, A).values()] == [True]
 
 
-async def test_packs_are_joined_during_a_sweep_but_not_with_marked_ones(tmp_path: Path) -> None:
+async def test_a_repack_during_a_sweep_combines_only_unmarked_packs(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, join_packs=4, join_quiet_s=400.0, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         _, go_on = held_up(cluster[A].store.repacker, "sweep")
@@ -423,7 +423,7 @@ def staged(cluster: InProcessCluster, node: NodeId) -> dict[str, int]:
     }
 
 
-async def test_a_pack_that_a_late_peer_downloads_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
+async def test_a_pack_that_a_late_peer_downloads_is_unstaged_within_15_minutes(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, main := history(1))
@@ -445,7 +445,7 @@ async def test_a_pack_that_a_late_peer_downloads_leaves_the_stage_within_15_minu
         assert all(s < 900 for each in left.values() for s in each.values()), left
 
 
-async def test_a_pack_looked_up_for_a_promise_still_leaves_the_stage(tmp_path: Path) -> None:
+async def test_a_pack_that_was_looked_up_for_a_promise_is_still_unstaged(tmp_path: Path) -> None:
     """B's claim makes A look for the packs of its last accepted change, which is already written to the repository."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
@@ -457,7 +457,7 @@ async def test_a_pack_looked_up_for_a_promise_still_leaves_the_stage(tmp_path: P
         assert len(staged(cluster, A)) == 1
 
 
-async def test_a_repaired_pack_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
+async def test_a_repaired_pack_is_unstaged_within_15_minutes(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await with_garbage(cluster)
         register = await cluster.read(B)
@@ -483,7 +483,7 @@ async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> 
         await until(lambda: pack_files(folder) == files_of(register), every_s=0.02)
 
 
-async def test_a_swept_pack_overtaken_by_a_second_mark_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
+async def test_a_sweeps_pack_is_unstaged_within_15_minutes_if_a_second_mark_supersedes_it(tmp_path: Path) -> None:
     """The first sweep has already built its pack."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await with_garbage(cluster, os.urandom(100_000))

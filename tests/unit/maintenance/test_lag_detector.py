@@ -98,7 +98,7 @@ async def test_summaries_in_a_heartbeat_apply_only_to_the_journal_they_were_requ
 
 @pytest.mark.parametrize("read_s", [0, 4])
 @simulated
-async def test_heartbeats_bring_a_missed_push_and_do_not_wait_for_a_slow_disk(read_s: float) -> None:
+async def test_a_missed_push_is_detected_by_heartbeats_and_a_slow_disk_does_not_delay_them(read_s: float) -> None:
     async with Placed(6, anti_entropy_interval_s=3600.0) as cluster:
         await cluster.settle(2)
         asked = []
@@ -135,7 +135,7 @@ async def test_a_heartbeat_that_reveals_a_rollback_gets_no_summaries() -> None:
 
 
 @simulated
-async def test_no_node_stays_marked_as_behind_a_removed_node() -> None:
+async def test_a_node_is_no_longer_considered_behind_a_peer_once_that_peer_is_removed() -> None:
     async with Placed() as cluster:
         await cluster.settle(2)
         lost = cluster.lose(lambda sender, to, message: isinstance(message, Summaries) and to == cluster.leaver)
@@ -153,7 +153,7 @@ async def test_no_node_stays_marked_as_behind_a_removed_node() -> None:
 
 
 @simulated
-async def test_a_failed_first_query_does_not_leave_a_current_node_marked_as_behind() -> None:
+async def test_a_failed_first_query_does_not_leave_an_up_to_date_node_marked_as_behind() -> None:
     peer, followed = Peer(), MemoryJournal(B).followed
     lag_detector = LagDetector(peer, None, None, followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
@@ -171,7 +171,7 @@ async def test_a_failed_first_query_does_not_leave_a_current_node_marked_as_behi
 def test_an_unreadable_repository_does_not_block_following_the_others(
     fault: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise every heartbeat would request the same page, and no repository on that page or a later one would catch up."""
+    """If it did, every heartbeat would request the same page, and no repository on that page or a later one would catch up."""
     monkeypatch.setattr("node.service.cluster.peer_requests.SUMMARY_PAGE", 4)
 
     @simulated

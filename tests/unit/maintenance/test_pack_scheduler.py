@@ -256,7 +256,7 @@ async def test_access_records_are_repacked_too_and_stay_readable(tmp_path: Path)
         assert len(rights.packs) < len(names) <= len(wanted)
 
 
-def test_a_repack_yields_one_audit_row_but_no_event_or_data_loss() -> None:
+def test_a_repack_produces_one_audit_row_but_no_event_or_data_loss() -> None:
     first, second, joined = (pack_of(bytes([number]))[0] for number in range(3))
     change = replacing(nothing(), joined, first, second)
     span = events.Movement(0, 1)
@@ -285,7 +285,7 @@ async def test_after_a_move_only_the_new_voters_store_the_files_and_check_a_repa
         assert set() < {to for to, message in stages if message.repository == NAME.key} <= set(cluster.nodes)
 
 
-async def test_a_low_limit_on_pushes_does_not_stop_repacks(tmp_path: Path) -> None:
+async def test_a_low_push_size_limit_does_not_stop_repacks(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, pack_bytes_max=1024, **SOON) as cluster:
         await cluster.create()
         await pushes(cluster, (A,) * 4)

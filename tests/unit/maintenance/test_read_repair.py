@@ -279,7 +279,7 @@ async def test_client_input_echoed_by_git_is_not_mistaken_for_damage() -> None:
 
 @simulated
 async def test_checks_caused_by_disk_errors_never_wait_for_checks_caused_by_clients() -> None:
-    """Otherwise repeating a fetch in each of 64 large repositories would block all checks for damage."""
+    """If they did, repeating a fetch in each of 64 large repositories would block all checks for damage."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         value = await applied(cluster)
@@ -356,7 +356,7 @@ async def test_damage_found_by_two_checks_is_repaired_once() -> None:
 
 @simulated
 async def test_a_pack_of_a_deleted_repository_is_not_put_into_its_successor() -> None:
-    """Otherwise this node would accept a push that depends on objects which no other node has."""
+    """With that pack, this node would accept a push that depends on objects which no other node has."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
@@ -380,7 +380,7 @@ async def test_a_pack_of_a_deleted_repository_is_not_put_into_its_successor() ->
 
 @simulated
 async def test_a_refusal_for_unknown_objects_does_not_wait_for_a_full_check() -> None:
-    """Otherwise the client would get "is being repaired" for an intact repository."""
+    """Waiting for the check would give the client "is being repaired" for an intact repository."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
 

@@ -111,7 +111,7 @@ async def test_reads_are_routed_to_the_nearest_copy_and_writes_to_the_voters():
 
 
 @simulated
-async def test_read_replicas_adapt_when_their_count_the_nodes_or_the_repository_change():
+async def test_read_replicas_adapt_to_changes_in_their_count_in_the_nodes_and_in_the_repository():
     async with Regions() as cluster:
         for count, holders in ((2, cluster.far), (0, []), (1, [cluster.replica])):
             await cluster.place(read_replicas=count)

@@ -118,7 +118,7 @@ async def test_a_nearly_full_node_accepts_copies_for_a_drain_but_not_for_rebalan
 
 
 @simulated
-async def test_a_listed_repository_whose_creation_failed_leaves_a_draining_node():
+async def test_a_drain_also_moves_a_listed_repository_whose_creation_failed():
     async with Placed() as cluster:
         name = RepositoryName("acme", "unborn")
         cluster.lose(lambda _, to, message: isinstance(message, Claim) and message.repository == name.key)
@@ -132,7 +132,7 @@ async def test_a_listed_repository_whose_creation_failed_leaves_a_draining_node(
 
 
 @simulated
-async def test_rebalancing_moves_yield_to_clients_and_a_drain_does_not_wait_for_them(monkeypatch):
+async def test_rebalancing_yields_to_clients_but_a_drain_does_not_wait(monkeypatch):
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000)
     async with Placed(3) as cluster:
@@ -157,7 +157,7 @@ async def test_rebalancing_moves_yield_to_clients_and_a_drain_does_not_wait_for_
 
 @pytest.mark.parametrize("down", [False, True])
 @simulated
-async def test_the_pause_for_clients_is_bounded_and_skips_underreplicated_repositories(monkeypatch, down):
+async def test_moves_pause_for_clients_only_for_a_bounded_time_and_never_if_a_copy_is_missing(monkeypatch, down):
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000 if down else 8)
     async with Placed(3) as cluster:

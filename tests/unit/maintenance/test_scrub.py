@@ -145,7 +145,7 @@ async def test_a_repair_interrupted_by_a_crash_resumes_at_the_next_start() -> No
 
 @simulated
 async def test_a_change_that_replay_could_not_apply_is_repaired_without_any_request() -> None:
-    """Replay set the replica aside and it is not in memory. The scrub must not wait for the change to be applied."""
+    """Replay set the replica aside, and the replica is not loaded. The scrub must not wait for the change to be applied."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         runtime, journal = cluster[B].runtime, cluster[B].journal
@@ -247,7 +247,7 @@ async def test_a_node_that_rejoined_after_losing_a_record_no_longer_reports_dama
 
 
 @simulated
-async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins_once() -> None:
+async def test_a_damaged_journal_is_rebuilt_first_so_that_the_node_rejoins_only_once() -> None:
     """A node that rejoined into the damaged file would rejoin again on every pass until it was restarted."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -273,7 +273,7 @@ async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins_once() -> No
 
 @simulated
 async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable() -> None:
-    """Otherwise every pass would fail at its first query, and the damage would go unnoticed until a vote ran into it."""
+    """Without that check, every pass would fail at its first query, and the damage would go unnoticed until a vote hit it."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         integrity = cluster[B].journal.integrity
@@ -314,7 +314,7 @@ async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -
 
 @simulated
 async def test_no_repair_runs_during_a_rejoin() -> None:
-    """An operator's repair would otherwise work on rows that are being restored."""
+    """If an operator's repair ran, it would work on rows that are being restored."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         runtime = cluster[B].runtime
@@ -392,7 +392,7 @@ async def test_a_bug_in_one_repository_does_not_stop_the_scrub_of_others() -> No
 
 @simulated
 async def test_a_replica_stopped_by_an_internal_error_is_reported_at_restart_and_repaired() -> None:
-    """Otherwise the replica would stay set aside permanently, and be missing from the health report after a restart."""
+    """The replica must not stay set aside permanently, or be missing from the health report after a restart."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         handle = (await cluster[B].replica()).voter.handle
@@ -422,7 +422,7 @@ async def test_a_replica_stopped_by_an_internal_error_is_reported_at_restart_and
 
 @pytest.mark.parametrize("fault", [StorageError("git took too long"), ValueError("a fault of ours")])
 def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Exception) -> None:
-    """Otherwise one failed check would keep the replica set aside until the next full pass, six hours later."""
+    """Without a retry, one failed check would keep the replica set aside until the next full pass, six hours later."""
 
     @simulated
     async def run() -> None:
@@ -449,7 +449,7 @@ def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Excep
 
 @simulated
 async def test_a_repository_that_git_cannot_check_is_retried_with_growing_delays() -> None:
-    """Otherwise the repository would be read in full every ten minutes, indefinitely."""
+    """Without growing delays, the repository would be read in full every ten minutes, indefinitely."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -576,7 +576,7 @@ async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
 
 @simulated
 async def test_a_rejoin_interrupts_a_repair_which_then_resumes_afterwards() -> None:
-    """A concurrent repair would write the refs of a repository being restored, and readmit a replica the rejoin set aside."""
+    """A concurrent repair would write refs during the restore, and would readmit a replica that the rejoin had set aside."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]

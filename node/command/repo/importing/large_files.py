@@ -1,7 +1,7 @@
 """Collects the large files that the cluster lacks.
 
 git-lfs does the downloads, because it knows the user's passwords, proxies and SSH keys. But it does not decide which files are
-needed, and its exit code is ignored: the history says what is needed (``pointers.py``), and the disk says what has arrived. So
+needed, and its exit code is ignored. The needed files are found in the history (``pointers.py``), and then checked on disk. So
 a missing, old or oddly configured git-lfs can make an import fail, but cannot make it lose a file.
 """
 
@@ -32,7 +32,7 @@ def absent_from(url: str, name: str, pointers: Sequence[Pointer]) -> list[Pointe
     absent: set[str] = set()
     for first in range(0, len(pointers), BATCH_FILES):
         batch = pointers[first : first + BATCH_FILES]
-        # A question about uploads also reveals the files that the nodes have lost. An archived repository refuses it.
+        # An upload query also reveals the files that the nodes have lost. An archived repository allows only a download query.
         if (answer := _ask(url, name, "upload", batch)).ok:
             absent.update(each["oid"] for each in answer.body["objects"] if "actions" in each or "error" in each)
         elif answer.status == 403 and (answer := _ask(url, name, "download", batch)).ok:
@@ -87,7 +87,7 @@ def _endpoint(source: str) -> str:
 
 
 def _in_source_folder(source: str, pointer: Pointer) -> Path | None:
-    """Finds the file in a source on this machine."""
+    """Returns the large file's path in the source repository, if the source is on this machine and the file is intact."""
     path = Path(unquote(urlsplit(source).path) if source.startswith("file://") else source)
     storages = (path / "lfs", path / ".git" / "lfs") if path.is_absolute() else ()
     return next((pointer.file_in(storage) for storage in storages if _is_intact(storage, pointer)), None)

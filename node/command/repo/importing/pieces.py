@@ -30,15 +30,15 @@ class Sender:
     def __init__(
         self, url: str, name: str, git_dir: Path, output: Output, *, purpose: Literal["import", "restore"], live: bool = False
     ) -> None:
-        """The repository must exist. ``live`` means that it is complete already, and must not be marked as incomplete."""
+        """The repository must exist. ``live`` means that the repository is already complete, and must not be marked."""
         path = path_of(repository_name(name))
         if not (found := get(url, path)).ok:
             raise refuse(found, name)
         self.limits: Mapping[str, int] = found.body.get("limits", {})
         self.refs = refs_of(url, name)
-        """The repository's refs, including the changes made here."""
+        """The repository's refs, including the changes that this sender has made."""
         self.changes = 0
-        """The number of changes committed here."""
+        """The number of changes that this sender has committed."""
         self.missing_files = False
         """Whether the pushes may point to large files that the repository lacks (L4)."""
         self._url, self._name, self._output = url, name, output

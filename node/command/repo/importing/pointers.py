@@ -25,7 +25,7 @@ class Pointer:
         return f"{self.sha256} {self.path}".rstrip()
 
     def file_in(self, storage: Path) -> Path:
-        """The place of the file in a folder with the layout of ``.git/lfs``."""
+        """Returns the file's path in a folder that has the layout of ``.git/lfs``."""
         return storage / "objects" / self.sha256[:2] / self.sha256[2:4] / self.sha256
 
     def is_in(self, storage: Path) -> bool:

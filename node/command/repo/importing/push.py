@@ -1,7 +1,7 @@
 """Sends one atomic push that writes many refs.
 
-``git push`` would first compare the tags with each other, which takes minutes for 25,000 tags. This module only lists them,
-and sends a pack that is ready.
+``git push`` would first compare the tags with each other, which takes minutes for 25,000 tags. This module only lists the refs,
+and sends a prebuilt pack.
 Reference: gitprotocol-pack(5).
 """
 

@@ -28,8 +28,8 @@ _LACKS_OBJECTS = re.compile("missing necessary objects|did not receive expected 
 
 
 def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, str]]:
-    """Splits refs into batches of one push each. Branches come last, because a clone is empty without them. ``head`` is
-    the first branch, because the node would otherwise make another branch the default. Temporary refs come first."""
+    """Splits refs into batches of one push each. Temporary refs come first. Branches come last, because a clone is empty
+    without them. ``head`` is the first of the branches, because the node would otherwise make another branch the default."""
     portion: dict[str, str] = {}
     size = 0
     for ref in sorted(
@@ -61,7 +61,7 @@ def written(
 ) -> Iterator[None]:
     """Writes one batch, and yields after each change. If the nodes are too slow for so many refs, the batch is halved.
 
-    ``push`` describes the arguments."""
+    See ``push`` for the arguments."""
     attempt = partial(push, url, name, refs, pack, output, old=old, missing_files=missing_files)
     for tries_left in reversed(range(TRIES)):
         if _push(url, attempt, output, builds_on_earlier=pack is None or bool(old)):

@@ -11,7 +11,7 @@ from node.protocol.model.names import STANDARD_NAMESPACES
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The comparisons rest on what the cluster answered after the last write."""
+    """The result of an import. The comparisons use the state that the cluster reported after the last write."""
 
     repo_id: str
     source: str

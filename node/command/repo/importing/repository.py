@@ -44,9 +44,9 @@ from node.protocol.model.names import CONFLICTS_PREFIX
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
 
 QUICK_S, QUICK_BYTES = 5.0, 16 * 1024**2
-"""An import that is read within this time, is no larger than this and has no large files, is a single push without a mark."""
+"""An import needs only one push and no mark if it is read within this time, is within this size, and has no large files."""
 UNKNOWN_TIPS_MAX = 200
-"""How many refs that only the cluster knows are fetched, so that their history is not sent again."""
+"""The maximum number of refs fetched from the cluster because the local copy lacks them. Their history is then not resent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,8 +214,8 @@ class _Import:
         shutil.rmtree(empty.path, ignore_errors=True)
 
     def _download(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
-        """Returns the source's refs by their names in the cluster. What the cluster has, ``here``, is read from the cluster,
-        which is usually closer. If the cluster does not send it, the import only transfers more."""
+        """Returns the source's refs by their names in the cluster. The history of ``here``, the cluster's refs, is fetched from
+        the cluster, which is usually closer. If that fetch fails, the import still works, but transfers more data."""
         headers = [(f"http.{self._url}.extraHeader", f"{name}: {value}") for name, value in authorization(self._url).items()]
         cluster = Remote(clone_url(self._url, self._name), [*headers, *trust.git_settings(self._url)], quiet=True)
         if here and not self._folder.copy.exists():
@@ -263,7 +263,7 @@ class _Import:
 
     def _count_upload(self, version: int) -> None:
         if self._created_version is not None:
-            self._changes += version == self._created_version + self._changes + 1  # a larger step is another client's write
+            self._changes += version == self._created_version + self._changes + 1  # a larger jump means another client wrote
 
     def _write(self, sender: Sender, steps: Plan, head: str | None, *, moves_head: bool) -> str:
         """Returns why the default branch could not follow the source's, or an empty string."""
@@ -283,7 +283,7 @@ class _Import:
 
     @contextmanager
     def _unarchived(self, *, needed: bool) -> Iterator[None]:
-        """Opens an archived repository for the writes, but only if the job is in charge of that flag."""
+        """Unarchives the repository during the writes, but only if the job itself sets the ``archived`` flag."""
         may_be_archived = needed and self._job.archived is not None and self._created_version is None
         if not (may_be_archived and record(self._url, self._repository.key).get("archived")):
             yield
@@ -301,7 +301,7 @@ class _Import:
 
     @contextmanager
     def _cleaning_up(self, *, was_empty: bool) -> Iterator[None]:
-        """After a failure, keeps what a rerun can use, and says what is left."""
+        """After a failure, keeps the data that a rerun can use, and tells the user what was left behind."""
         try:
             yield
         except (CommandError, NodeSilent, OSError) as error:
@@ -331,7 +331,7 @@ class _Import:
                 self._output.warning(f"the download stays in {self._folder.path} for the next run")
 
     def _unmark(self) -> None:
-        """Lets clients use a repository that a refused import must not delete, unless refs of the source have arrived."""
+        """Removes the mark when a refused import must keep the repository. The mark stays if any source refs have arrived."""
         with suppress(CommandError, NodeSilent):
             sender = Sender(self._url, self._name, self._folder.copy, _Silent(), purpose="import")
             if self._sender is None or all(ref.startswith(TEMPORARY_PREFIXES) for ref in sender.refs):

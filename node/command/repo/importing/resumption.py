@@ -1,8 +1,8 @@
 """Recognizes the repository of an import that was interrupted, so that the same command can finish it.
 
 An import that needs several pushes marks the repository (``pieces.py``). An unmarked repository qualifies if it has exactly the
-source's refs, because then nothing is overwritten. It also qualifies if it was created with the source's default branch, which
-``repo create`` never specifies, its history only creates refs, and each ref still has the same value as in the source.
+source's refs, because then nothing is overwritten. It also qualifies if three conditions hold: it was created with the source's
+default branch (``repo create`` never sets one), its history only creates refs, and each ref still matches the source.
 """
 
 from collections.abc import Iterable, Mapping
@@ -25,7 +25,7 @@ def is_half(purpose: str, refs: Iterable[str]) -> bool:
 def check_resumable(
     url: str, repository: RepositoryName, head: str | None, there: Mapping[str, str], here: Mapping[str, str]
 ) -> None:
-    """Raises ``CommandError`` if the repository may not come from an import of this source."""
+    """Raises ``CommandError`` unless the repository is recognized as an import of this source."""
     if is_half("import", here) or here == there:
         return
     if head is not None and here.items() <= there.items():

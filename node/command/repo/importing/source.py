@@ -27,9 +27,9 @@ class Remote:
 
     url: str
     settings: Settings = ()
-    """They are passed in git's environment, where ``ps`` does not show them."""
+    """The settings are passed in git's environment, where ``ps`` does not show them."""
     quiet: bool = False
-    """If true, git neither prompts nor prints, and its last words become part of the error."""
+    """If true, git neither prompts nor prints, and the end of its output becomes part of the error."""
 
     def listing(self) -> str:
         return self.git("ls-remote", "--symref", "--", self.url)

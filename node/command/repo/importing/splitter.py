@@ -1,9 +1,9 @@
 """Splits a history into packs that each fit into one push.
 
 A node accepts a pack only if it has every object that the pack refers to. So the history is cut between commits, oldest first.
-If a single commit or tag is too large, its files go first, in trees that exist only for this purpose. The sizes on disk suggest
-where to cut. They are only estimates, because a delta whose base is in another piece grows, so a piece that turns out too large
-is halved.
+If a single commit or tag is too large, its files are sent first, in temporary trees. The cuts are chosen from the object sizes
+on disk. These are only estimates, because a delta grows if its base is in another piece. So a piece that turns out to be too
+large is halved.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -54,10 +54,10 @@ class Splitter:
         self._piece_bytes = min(pack_bytes_max * 3 // 4, PIECE_BYTES_MAX)
         self._scratch = scratch
         self._lacking: list[_Commit] = []
-        """The commits that ``whole`` has listed. ``pieces`` takes them over, because the walk is slow in a long history."""
+        """The commits that ``whole`` has listed. ``pieces`` reuses them, because walking a long history is slow."""
 
     def whole(self, tips: set[str]) -> Path | None:
-        """Returns one pack with all that the destination lacks of ``tips``, or ``None`` if that pack would be too large."""
+        """Returns one pack with the objects of ``tips`` that the destination lacks, or ``None`` if it would be too large."""
         if self._local.packed_bytes() > self._bytes_max:  # an estimate is cheaper than writing a pack that is too large
             self._lacking = self._commits(tips)
             if sum(commit.size_bytes for commit in self._lacking) > self._bytes_max:
@@ -100,7 +100,7 @@ class Splitter:
             yield from self._of_large_object(tips[0])
 
     def _of_large_object(self, tip: str) -> Iterator[Piece]:
-        """Sends the files of one commit, tag or tree first. A rerun builds the same trees, and skips the stored ones."""
+        """Sends a large commit, tag or tree, files first. A rerun builds the same temporary trees, and skips those stored."""
         objects = self._sizes(
             self._local.lines("rev-list", "--objects", "--no-object-names", "--stdin", given=self._range([tip]))
         )

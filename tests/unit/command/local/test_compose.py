@@ -107,7 +107,7 @@ def test_options_that_conflict_with_existing_files_are_reported(project: Path) -
 def test_a_symbolic_link_is_refused_and_its_target_is_untouched(
     project: Path, tmp_path_factory: pytest.TempPathFactory, name: str
 ) -> None:
-    """Root would otherwise overwrite the target or change its owner."""
+    """If the link were followed, root would overwrite its target or change the target's owner."""
     made(project)
     path = project / FOLDER / name
     elsewhere = tmp_path_factory.mktemp("elsewhere") / "moved"
@@ -132,7 +132,7 @@ def test_a_dangling_symbolic_link_is_refused_too(project: Path) -> None:
 )
 @pytest.mark.parametrize("second", [False, True])
 def test_an_invalid_line_in_env_is_reported(project: Path, line: str, second: bool) -> None:
-    """Otherwise Compose would advise running ``gitquorum init --compose``, which would report that nothing is missing."""
+    """If the line were ignored, Compose would advise ``gitquorum init --compose``, which would find nothing missing."""
     if second:
         made(project)
     (project / ".env").write_text(f"{line}\n")

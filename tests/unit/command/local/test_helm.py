@@ -32,7 +32,7 @@ def init(*words):
     return main(["init", "--helm", *words])
 
 
-def test_growing_keeps_the_founders_their_keys_and_the_users_values():
+def test_adding_nodes_preserves_the_founders_and_their_keys_and_the_users_helm_values():
     assert init("dev/git", "--url", "https://git.example.org/") == Exit.OK
     before, ca = {**json.loads(VALUES.read_text()), "mesh": "istio"}, Path("git-helm/keys/ca.pem").read_bytes()
     VALUES.write_text(json.dumps(before), encoding="utf-8-sig")

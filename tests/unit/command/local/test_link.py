@@ -112,7 +112,7 @@ def test_a_port_in_use_is_reported(home):
         (Selection(), "the link is not running", Exit.UNAVAILABLE),
     ],
 )
-def test_a_cut_that_is_not_possible_is_explained(home, selection, words, code):
+def test_an_invalid_request_to_cut_the_link_is_explained(home, selection, words, code):
     with pytest.raises(CommandError, match=words) as raised:
         link.set_cut(home, selection, Recorder(), cut=True)
     assert raised.value.code is code

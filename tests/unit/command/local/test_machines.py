@@ -160,7 +160,7 @@ def test_a_node_with_a_loopback_address_listens_only_there(tmp_path: Path) -> No
         assert f'host = "{host}"' in (tmp_path / name / "node.toml").read_text()
 
 
-def test_a_renewed_certificate_has_all_names_and_a_foreign_one_is_kept(capsys):
+def test_renewal_covers_all_host_names_and_does_not_replace_another_cas_certificate(capsys):
     assert init("https://192.0.2.1") == Exit.OK
     folder = Path("192.0.2.1")
     (folder / "node.toml").write_text('public_url = "https://git.example.org"\n' + (folder / "node.toml").read_text())

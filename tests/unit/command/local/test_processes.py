@@ -1,4 +1,4 @@
-"""Node processes: their logs and environment, and that no unrelated process is ever signalled."""
+"""Tests the logs and environment of node processes, and that no unrelated process is ever signalled."""
 
 import json
 import os

@@ -99,7 +99,7 @@ def test_up_refuses_options_that_differ_from_the_running_cluster(home: Home, opt
         assert refused.value.code is Exit.USAGE
 
 
-def test_a_named_broker_is_remembered_after_down(home: Home, options: UpOptions) -> None:
+def test_a_broker_chosen_by_the_user_is_remembered_after_down(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     down(home, Recorder())
     assert up(home, UpOptions(), Recorder())["broker"]["kind"] == "direct"

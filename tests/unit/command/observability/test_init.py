@@ -127,7 +127,7 @@ def test_neither_a_comment_nor_the_watchdog_counts_as_a_receiver() -> None:
     assert not names_a_receiver(plain.replace("- name: watchdog\n", "- name: watchdog\n" + hook))
 
 
-def test_one_of_three_machines_writes_the_files_for_all_three(shell: Shell, tmp_path: Path) -> None:
+def test_the_files_written_on_one_machine_cover_all_three_machines(shell: Shell, tmp_path: Path) -> None:
     init_machines(tmp_path, [f"https://git{number}.example.org" for number in (1, 2, 3)], "berlin", Recorder())
     here, config = ("-C", "git1.example.org"), Path("git1.example.org/node.toml")
     assert "has no metrics_port" in shell(*here, "init", "--observability", code=Exit.FAILED)

@@ -1,4 +1,4 @@
-"""HTTP requests to the server that is imported from, with paging and waits for its rate limits.
+"""Sends HTTP requests to the source server of an import. Follows pagination, and waits when it hits a rate limit.
 
 The token is sent only to URLs that are built from the user's argument. Redirects are not followed, and only the query of a
 ``Link`` header is used. Like git, the requests use the proxy that the environment names.
@@ -28,7 +28,7 @@ TIMEOUT_S = 60.0
 TRIES = 6
 PAGES_MAX = 2000
 LIMITED_S = 60.0
-"""The first wait for a rate limit that names no time, as GitHub recommends. Each further wait is twice as long."""
+"""The first wait after a rate limit response without a reset time, as GitHub recommends. Each further wait is twice as long."""
 WAIT_S_MAX = 3700.0
 """GitHub's limits are reset every hour."""
 MESSAGE_LENGTH_MAX = 300
@@ -52,7 +52,7 @@ class Response:
 
 
 class SourceApi:
-    """A thread-safe client. Setting ``stopping`` ends its waits with ``KeyboardInterrupt``."""
+    """A thread-safe client. Setting ``stopping`` interrupts any wait with ``KeyboardInterrupt``."""
 
     def __init__(self, token: str, output: Output, stopping: threading.Event) -> None:
         self.token, self._output, self._stopping = token, output, stopping

@@ -14,7 +14,7 @@ _TOKEN = f"""$(printf %s "${TOKEN_VARIABLE}" | LC_ALL=C tr -cd '!-~')"""
 
 
 def git_settings(host: Host) -> list[tuple[str, str]]:
-    """The first, empty helper keeps the user's own helpers from storing the token."""
+    """The empty helper at the start disables the user's own helpers, so that they cannot store the token."""
     parts, user = urlsplit(host.web), "x-access-token" if host.product == GITHUB else "oauth2"
     name = f"credential.{parts.scheme}://{parts.netloc}.helper"
     return [(name, ""), (name, f'!f() {{ test "$1" != get || printf "username={user}\\npassword=%s\\n" "{_TOKEN}"; }}; f')]

@@ -27,7 +27,7 @@ class Host:
     web: str
     api: str
     owner: str
-    """A subgroup of GitLab contains slashes."""
+    """The owner's name. For a GitLab subgroup, it contains slashes."""
 
     @property
     def lists(self) -> tuple[str, str]:
@@ -100,7 +100,7 @@ def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[
     failures = []
     for host in hosts:
         organization, user = host.lists
-        # Only 404 leads to the user's list. After a refusal, GitHub would list just the organization's public repositories.
+        # Fall back to the user's list only on 404. After a refusal, that list would show only public repositories on GitHub.
         if is_user := (first := api.get(organization)).status == 404:
             first = api.get(user)
         if first.status != 200 or not first.body.lstrip().startswith(b"["):

@@ -24,7 +24,7 @@ SHOWN_MAX = 3
 
 
 class Mover:
-    """Its methods run in several threads, each with a different move."""
+    """The methods run in several threads at once. Each thread works on a different ``Move``."""
 
     def __init__(
         self, url: str, wanted: Job, api: SourceApi, output: Output, stopping: threading.Event, *, with_settings: bool
@@ -69,7 +69,7 @@ class Mover:
         return False
 
     def compare(self, move: Move) -> None:
-        """Reads the refs of both sides again. The import has already checked which large files the cluster has."""
+        """Rereads the refs of the source and the cluster. The import has already checked which large files the cluster has."""
         assert move.report is not None
         if not (found := get(self._url, path_of(repository_name(move.name)))).ok:
             raise refuse(found, "it cannot be compared")

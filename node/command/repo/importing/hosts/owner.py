@@ -4,7 +4,7 @@
 2. Each repository is imported with its settings (``mover.py``). A failure does not stop the other imports.
 3. Both sides are read again and compared, because the source may have changed during a long run.
 
-Nothing about a run is stored. The next run finds in the cluster what remains to be done.
+Nothing about a run is stored. The next run inspects the cluster to find out what remains to be done.
 """
 
 import os

@@ -42,9 +42,9 @@ class Move:
 
 
 def plan(host: Host, repositories: list[Listed], owner: str) -> list[Move]:
-    """Names have two parts here, so GitLab's ``acme/tools/lint`` becomes ``acme/tools-lint``.
+    """Names in the cluster have two parts, so GitLab's ``acme/tools/lint`` becomes ``acme/tools-lint``.
 
-    If several repositories would get one name, all are refused. Otherwise a later run could update one from the other.
+    If several repositories map to the same name, all are refused, because a later run could update one from another's source.
     """
     moves, by_name = [], defaultdict[str, list[Move]](list)
     for each in repositories:
