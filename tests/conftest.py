@@ -70,7 +70,7 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Starts slow tests early, so that no worker is left running one at the end. Otherwise the order stays random."""
+    """Starts slow tests early, so that no worker is left running one at the end. The other tests stay in random order."""
     items.sort(key=_turn)
     if twins := [nodeid for nodeid, count in Counter(item.nodeid for item in items).items() if count > 1]:
         raise pytest.UsageError(f"several tests have the id {twins[0]}, and xdist would run only one of them")
@@ -86,7 +86,7 @@ def _turn(item: pytest.Item) -> int:
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
-    """Locks this file for each test: exclusively if it is marked ``alone``. The wait does not count toward its timeout."""
+    """Locks this file during each test, exclusively for a test marked ``alone``. The wait does not count toward the timeout."""
     with open(__file__) as file:
         fcntl.flock(file, fcntl.LOCK_EX if item.get_closest_marker("alone") else fcntl.LOCK_SH)
         return (yield)

@@ -1,6 +1,6 @@
-"""Stores the facts about its cluster that a node needs even without a journal. Implements ``ports.NodeFolder`` on disk.
+"""Stores what a node must know about its cluster even without a journal. Implements ``ports.NodeFolder`` on disk.
 
-    nodes.json       the last known list of nodes, with which the node and the commands find its peers
+    nodes.json       the last known list of nodes, which the node and the commands use to find the peers
     founding.json    the cluster that the node belongs to
 
 Both are in the data directory, with copies beside the private key as ``key.pem.nodes.json`` and ``key.pem.founding.json``. The
@@ -26,7 +26,7 @@ _writing = threading.Lock()
 
 
 def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | None:
-    """Returns the newer of the two lists, or ``None`` if both are missing or damaged. The next heartbeat replaces them."""
+    """Returns the newer of the two lists, or ``None`` if both are missing or damaged (the next heartbeat restores them)."""
     own, nodes = DiskFolder.of_data(data_dir).read()
     other, copy = DiskFolder.of_key(private_key).read() if private_key else (None, None)
     if copy is None or (own and other and foreign(own.founders, other.founders)):
@@ -51,7 +51,7 @@ class DiskFolder:
 
     @property
     def writable(self) -> bool:
-        """Containers often mount the key read-only."""
+        """Whether the folder can be written to. Containers often mount the key's folder read-only."""
         return os.access(self.nodes_file.parent, os.W_OK)
 
     def read(self) -> tuple[FoundingRecord | None, NodeList | None]:
@@ -81,7 +81,7 @@ class DiskFolder:
             return None
 
     def _read_founding(self) -> FoundingRecord | None:
-        """A damaged file no longer names the cluster, but still shows that there was one."""
+        """A damaged file no longer names the cluster, but still shows that the node belonged to a cluster."""
         try:
             blob, checksum = _read(self.founding_file, "founding")
             if sha256(blob).hexdigest() == checksum:

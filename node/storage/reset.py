@@ -27,7 +27,7 @@ class _Request(msgspec.Struct):
 
 
 def request_reset(data_dir: Path, *, may_found: bool, wanted_id: str = "") -> Path:
-    """Returns the folder that will hold the data. Raises ``OSError``."""
+    """Records the request, and returns the folder to which the reset will move the data. Raises ``OSError``."""
     earlier = _read(data_dir)
     folder = earlier.folder if earlier else time.strftime("%Y%m%d-%H%M%S", time.gmtime())
     while not earlier and (data_dir / FORMER / folder).exists():
@@ -40,7 +40,7 @@ def request_reset(data_dir: Path, *, may_found: bool, wanted_id: str = "") -> Pa
 
 
 def reset_if_requested(data_dir: Path, private_key: Path) -> Path | None:
-    """Returns the folder that holds the former data, if there was a request. Raises ``StorageError`` or ``OSError``."""
+    """Performs a requested reset, and returns the folder with the former data. Raises ``StorageError`` or ``OSError``."""
     if (request := _read(data_dir)) is None:
         return None
     lock, former = DataDirectoryLock.acquire(data_dir), data_dir / FORMER / request.folder
@@ -61,7 +61,7 @@ def reset_if_requested(data_dir: Path, private_key: Path) -> Path | None:
 
 
 def former_data(data_dir: Path) -> list[Path]:
-    """The folders of earlier resets that hold a repository, oldest first."""
+    """Returns the folders that earlier resets created, oldest first. Folders without a repository are omitted."""
     return [folder for folder in sorted(data_dir.glob(f"{FORMER}/*")) if any(folder.glob("[!.]*/*.git"))]
 
 

@@ -24,7 +24,7 @@ log = structlog.get_logger()
 
 
 class Job(asyncio.Future[T]):
-    """The result of work that cannot be cancelled. If an awaiting task is cancelled, that takes effect after the work ends."""
+    """The result of work that cannot be cancelled. Cancelling a task that awaits it takes effect only after the work ends."""
 
     hurry: Callable[[], None] | None = None
     """Called when a cancellation is attempted, to make the work end sooner."""
@@ -57,7 +57,7 @@ class Threads:
         return job
 
     def submit(self, function: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> None:
-        """Runs ``function`` in the background. If it fails, that is logged."""
+        """Runs ``function`` in the background. A failure is logged."""
         self._submit(partial(function, *args, **kwargs)).add_done_callback(_log_failure)
 
     def close(self) -> None:
@@ -95,7 +95,7 @@ def _log_failure(done: Future[object]) -> None:
 
 
 async def wait_shielded(work: "asyncio.Future[T]") -> None:
-    """Waits for ``work`` to finish even if cancelled, so ``work`` must be bounded. The caller then re-raises the cancellation.
+    """Waits for ``work``, which must be bounded, even if the caller is cancelled. The caller then re-raises the cancellation.
 
     An exception from ``work`` is ignored, because no caller is left to handle it.
     """

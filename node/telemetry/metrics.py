@@ -1,7 +1,7 @@
 """Every metric of a node: name, kind, labels and meaning. ``docs/metrics.md`` is made from this table.
 
 Alerts and dashboards depend on the names. The values of each label are listed here, so that every series starts out at 0.
-Otherwise Prometheus would miss the first event, which creates the series.
+If a series appeared only with its first event, Prometheus would miss that event.
 """
 
 from collections.abc import Mapping

@@ -1,6 +1,6 @@
 """The metrics port: ``/metrics``, ``/livez`` and ``/readyz``, without a credential.
 
-It shares nothing with the client port, so it answers even if that port is overloaded or not open yet (W2). Nothing is secret
+It is independent of the client port, so it answers even if that port is overloaded or not open yet (W2). It serves no secrets
 (W3), and no token is required, because a node without a majority cannot validate tokens.
 """
 

@@ -1,7 +1,7 @@
 """Converts a transaction's record to OpenTelemetry spans, in OTLP's JSON. All functions are pure.
 
 The root span is the transaction. Its children are the phases, and ``prepare`` has a child per voter. Unlike protobuf's JSON,
-OTLP's uses hexadecimal ids and numeric enumerations (https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding).
+OTLP's JSON uses hexadecimal ids and numeric enums (https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding).
 """
 
 import re
@@ -67,7 +67,7 @@ def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Js
 
 
 def _voters(record: TransactionRecord, at_ms: float, prepare_ms: float) -> Iterator[Json]:
-    """Yields a span per voter. Peers' spans start after the coordinator's write. Without a reply, a span fills the phase."""
+    """Yields a span per voter. A peer's span runs from the coordinator's write to the reply, or else to the phase's end."""
     own_ms = next((vote.after_ms or 0.0 for vote in record.votes if vote.node == record.node), 0.0)
     for vote in record.votes:
         before_ms = 0.0 if vote.node == record.node else own_ms

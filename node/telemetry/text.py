@@ -20,7 +20,7 @@ Series = dict[tuple[str, ...], float | Histogram]
 
 
 class Reading(NamedTuple):
-    """The value of one series. ``labels`` has the values of the metric's labels, in their order."""
+    """The value of one series. ``labels`` lists the label values, in the order in which the metric declares its labels."""
 
     name: str
     value: float | Histogram

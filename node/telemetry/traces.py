@@ -1,4 +1,4 @@
-"""Sends transactions to ``otlp_url`` as spans. All failed or slow ones are sent, and the fraction ``trace_share`` of the rest.
+"""Sends transactions to ``otlp_url`` as spans. All failed or slow ones are sent; the rest are sampled at ``trace_share``.
 
 No push waits for this (W4). A finished transaction is only queued. One task sends the queued traces, one request at a time.
 Traces that overflow the queue or that the receiver refuses are dropped and counted. ``tx show`` still has their records.
@@ -56,12 +56,12 @@ class Traces:
         self._any.set()
 
     def link(self, txn: str, traceparent: str) -> None:
-        """Links a queued transaction to its client's ``traceparent`` header. This never affects whether it is sent."""
+        """Links a queued transaction to its client's ``traceparent`` header. The header never affects sampling."""
         if (trace := self._waiting.get(txn)) is not None:
             trace.link = link_of(traceparent)
 
     async def run(self) -> None:
-        """Sends traces until cancelled, without redirects, cookies or a proxy from the environment."""
+        """Sends traces until cancelled. Follows no redirects, keeps no cookies, and ignores the environment's proxy."""
         timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
         async with aiohttp.ClientSession(timeout=timeout, cookie_jar=aiohttp.DummyCookieJar()) as session:
             while await self._any.wait():
@@ -74,7 +74,7 @@ class Traces:
                 self._note(await self._post(session, spans), len(traces))
 
     async def _latest(self, record: TransactionRecord) -> TransactionRecord:
-        """Adds the votes that arrived after the response to the record. Keeps the outcome that the client was told."""
+        """Returns the record, updated with any late votes. The outcome stays the one that the client was told."""
         if record.outcome is not OutcomeKind.COMMITTED:
             return record
         try:

@@ -169,5 +169,5 @@ def test_page_works_without_javascript(tabs: tuple[Page, Page], scene: Scene, na
     for page in tabs:
         visit(page, scene, VISITS[name])
         ways.append(set(page.evaluate(WAYS)))
-    assert ways[0] <= ways[1]  # the cluster's page may have grown meanwhile
+    assert ways[0] <= ways[1]  # the cluster page may gain entries between the two visits
     assert tabs[1].locator("button[type=button]:visible").count() == 0

@@ -1,4 +1,4 @@
-"""Tests the script's features, using the keyboard. ``test_every_page.py`` checks that Tab reaches everything."""
+"""Tests the pages' JavaScript features, using the keyboard. ``test_every_page.py`` checks that Tab reaches everything."""
 
 import json
 import re
@@ -125,7 +125,7 @@ def test_gitquorum_open_signs_in_without_leaving_its_secret_in_the_browser_histo
         assert not [entry for entry in history if "gqo_" in entry["url"]]
 
 
-def test_signing_in_without_javascript_returns_to_the_page(browser: Browser, scene: Scene) -> None:
+def test_signing_in_without_javascript_returns_to_the_requested_page(browser: Browser, scene: Scene) -> None:
     with tab(browser, scene.url, java_script_enabled=False) as page:
         page.goto("/ada/empty")
         tab_to(page, page.locator("main").get_by_role("link", name="Sign in"))

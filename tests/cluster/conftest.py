@@ -41,8 +41,8 @@ _GROUPS = {"rabbitmq": "rabbitmq", "own_rabbitmq": "rabbitmq", "direct": "direct
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Groups the tests that share a cluster, so that they run sequentially in one process while others run elsewhere. Tests
-    marked ``alone`` form their own group. If they ran at the end of another group, they would keep its process waiting."""
+    """Groups the tests that share a cluster, so that each group runs sequentially in one worker process. Tests
+    marked ``alone`` form their own group. At the end of another group, they would keep that group's worker waiting."""
     for item in items:
         fixtures = set(getattr(item, "fixturenames", ()))
         if {"cluster", "clusters"} <= fixtures:  # some modules define a ``cluster`` of their own
@@ -85,7 +85,7 @@ def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         source = {"rabbitmq": found.first, "own": found.own}.get(name)
         if name not in ("direct", "ssh") and source is None:
             pytest.skip(found.missing())
-        if name in started and started[name].broken:  # otherwise every later test would wait a minute for it, and fail
+        if name in started and started[name].broken:  # without this, every later test would wait a minute and fail
             started.pop(name).close()
         if name not in started:
             kind = SshCluster if name == "ssh" else Cluster
@@ -130,7 +130,7 @@ def broker(brokers: Brokers) -> Broker:
 
 @pytest.fixture
 def killable_broker(tmp_path: Path) -> Iterator[Broker]:
-    """A broker of this test's own, which it may kill."""
+    """A private broker, which the test may kill."""
     source = sources().own
     if source is None:
         pytest.skip(sources().missing())

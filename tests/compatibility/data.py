@@ -17,7 +17,7 @@ ARCHIVE_BYTES_MAX = 500_000
 MISSED_CHANGES = 270
 """A node that has missed more than 256 changes requests a snapshot."""
 TRASH_DAYS = 3650
-"""The longest possible retention, because the trash in the fixtures is erased when the retention expires."""
+"""Set to the maximum, because the trash in the fixtures is erased when the retention period ends."""
 
 
 def record(cluster, target):

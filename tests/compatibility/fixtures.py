@@ -2,7 +2,7 @@
 
     clean.tar.xz    three nodes, stopped by ``gitquorum down``; with a backup, if the release had backups
     killed.tar.xz   the same cluster later: node-3 is hundreds of changes behind, and the others were killed in a push
-    grown.tar.xz    if the release could grow: another cluster, which node-1 founded alone. node-2 and node-3 were added, node-4
+    grown.tar.xz    for releases that can add nodes: a cluster that node-1 founded alone. node-2 and node-3 were added, node-4
                     was added and removed, and node-5 is in a second region, with an outpost that has a push to send home
 
 Each archive has ``.gitquorum/``, and ``expected.json`` with the release's own description of the data. The keys and tokens
@@ -111,12 +111,12 @@ def richest(release):
 
 
 def marked_if_grown(mark):
-    """Returns all releases as test parameters. Those with a grown cluster take far longer, and get the mark."""
+    """Returns all releases as test parameters. Applies ``mark`` to those with a grown cluster, which take far longer."""
     return [pytest.param(release, marks=mark if richest(release) == "grown" else ()) for release in RELEASES]
 
 
 def unpack(release, state, folder):
-    """Unpacks a stopped cluster into ``folder/.gitquorum``, and gives it free ports unless it has grown."""
+    """Unpacks a stopped cluster into ``folder/.gitquorum``, and gives it free ports. A grown cluster keeps its ports."""
     folder.mkdir(parents=True, exist_ok=True)
     run(["tar", "--no-same-owner", "-xpf", "-"], os.environ, folder, stdin=_archive(release, state))
     expected = json.loads((folder / "expected.json").read_text())

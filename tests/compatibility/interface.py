@@ -1,4 +1,4 @@
-"""Describes the interface of a gitquorum as a set of facts. A later release may add facts, and must keep all earlier ones.
+"""Describes the interface of a release as a set of facts. A later release may add facts, but must keep all earlier ones.
 
 declared.txt   commands, flags, settings, metrics, log events, chart values, the documented function
 observed.txt   the OpenAPI document, and the results of ``calls.txt``: exit codes, statuses, headers, fields and their types

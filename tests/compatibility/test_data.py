@@ -30,7 +30,7 @@ def clients():
 
 @pytest.mark.parametrize("release", marked_if_grown(pytest.mark.slow))
 @pytest.mark.xdist_group("webhook port")
-def test_a_stopped_cluster_starts_with_everything_and_replicates_a_push(release, tmp_path):
+def test_a_stopped_cluster_starts_with_all_its_data_and_replicates_a_push(release, tmp_path):
     with receiver.receiving() as deliveries, closing(unpack(release, "clean", tmp_path)) as cluster:
         cluster.settings = receiver.SETTINGS
         start(cluster)
@@ -41,7 +41,7 @@ def test_a_stopped_cluster_starts_with_everything_and_replicates_a_push(release,
 @pytest.mark.long
 @pytest.mark.parametrize("release", GROWN)
 @pytest.mark.xdist_group("webhook port")
-def test_a_grown_cluster_keeps_everything_before_and_after_it_is_finalized(release, tmp_path):
+def test_a_grown_cluster_keeps_all_its_data_before_and_after_it_is_finalized(release, tmp_path):
     with receiver.receiving() as deliveries, closing(unpack(release, "grown", tmp_path)) as cluster:
         cluster.settings = receiver.SETTINGS
         expected = cluster.expected["repositories"]

@@ -67,11 +67,11 @@ def test_the_name_of_every_log_event_is_still_in_the_source():
 @pytest.mark.cluster
 @pytest.mark.xdist_group("webhook port")
 @pytest.mark.parametrize("release", marked_if_grown(pytest.mark.long))
-def test_requests_commands_and_webhooks_return_what_the_release_returned(release):
+def test_requests_commands_and_webhooks_give_the_same_results_as_in_earlier_releases(release):
     need("ssh-keygen", "git-lfs")
     earlier = interface.recorded(release, "observed")
     made = {fact.partition(" => ")[0] for fact in earlier}
     calls = [call for call in interface.CALLS if call in made]
-    with tempfile.TemporaryDirectory() as folder:  # on a disk, because a node cannot tell whether memory is encrypted
+    with tempfile.TemporaryDirectory() as folder:  # on a real disk, because a node cannot detect encryption on tmpfs
         gone = interface.missing(earlier, interface.observed(unpack(release, richest(release), Path(folder)), release, calls))
     assert not gone, "\n".join(gone)

@@ -60,7 +60,7 @@ class Operator:
         return self._wallet.operator()
 
     def word(self) -> str:
-        """Returns the secret that signs a browser in."""
+        """Returns the secret with which a browser signs in."""
         return self._wallet.operator(PAGE)
 
     def own(self, url: str) -> str:

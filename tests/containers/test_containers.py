@@ -54,7 +54,7 @@ def test_a_container_serves_the_page(containers: Containers, work: Work) -> None
     assert all(map(read, files))
 
 
-def test_a_container_that_was_killed_misses_nothing(containers: Containers, work: Work) -> None:
+def test_a_killed_container_catches_up_after_a_restart(containers: Containers, work: Work) -> None:
     name = containers.create()
     containers.node(2).kill()
     tip = work.commit("without node-2")
@@ -136,7 +136,7 @@ def test_a_push_that_never_ends_does_not_delay_shutdown_beyond_the_deadline(cont
     assert containers.refs(2, name) == {}
 
 
-def test_pushes_while_a_node_is_stopped_are_kept_or_refused(containers: Containers, work: Work) -> None:
+def test_pushes_to_a_stopping_node_are_either_kept_or_refused(containers: Containers, work: Work) -> None:
     """Pushes repeatedly to the node that gets SIGTERM. Every acknowledged push must be in the other nodes' history."""
     name = containers.create()
     url, node = containers.url(1, name), containers.node(1)
@@ -166,7 +166,7 @@ def test_pid_1_reaps_orphans_and_a_container_runs_one_node_process(containers: C
     rows: list[str] = []
 
     def reaped() -> bool:
-        """Must be polled: every child is briefly a zombie, and the node's children share its command line until exec."""
+        """Must be polled: a child is briefly a zombie when it exits, and has the node's command line until it calls exec."""
         rows[:] = [" ".join(row) for row in node.top()["Processes"]]
         nodes = sum("gitquorum serve" in row and "tini" not in row for row in rows)
         return nodes == 1 and not any("sleep" in row or "defunct" in row for row in rows)

@@ -109,7 +109,7 @@ class Tally:
     mark: str = field(default_factory=lambda: f"x{secrets.token_hex(6)}")
     committed: list[str] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
-    """The IDs of refused pushes. git is not told these IDs, so the test knows only one."""
+    """The IDs of refused pushes. git never sees these IDs, so the test reads just one from the cluster page."""
     refusals: int = 0
     pushed_s: float = 0.0
     answers: int = 0
@@ -196,7 +196,7 @@ def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: 
 
 
 def _push(cluster: Lab, pusher: int, name: str, tally: Tally, done: Event, per_s: float) -> None:
-    """Pushes on a schedule, catching up when late. Some pushes are meant to be refused: the cluster page lists those too."""
+    """Pushes on a schedule, catching up when late. Some pushes are invalid on purpose: the cluster page lists refusals too."""
     ref, old, began_at = f"refs/heads/{tally.mark}-{pusher}", ZERO, time.monotonic()
     with closing(cluster.client(1 + pusher % 3, name, 60)) as client:
         for number in count():

@@ -2,7 +2,7 @@
 
 ``perform`` rereads and verifies the acceptor record (``rows.py``), runs the operation on it (``protocol.acceptor``), and
 stores the result with all related rows. This module neither begins nor ends a transaction (``group_commit.py`` does). It makes
-only one check, for which the record is not enough: whether the digest of an old version matches the history (V3).
+only one check, which needs more than the record: whether the digest of an old version matches the history (V3).
 
 A small pack is kept as long as it is used by an accepted change above the synced version, or by a committed change that is not
 synced yet.
@@ -89,7 +89,7 @@ class OpWrite:
         return verdict, after
 
     def _known(self, db: sqlite3.Connection, position: Position) -> WriteVerdict:
-        """Handles a commit of a known version. A different digest raises an alarm (V3). A missing certificate is stored."""
+        """Handles a repeated commit of a version. Reports a differing digest (V3), or stores a missing certificate."""
         row = versions.at(db, self.op.repository, position.version)
         if row is not None and row.digest != position.digest:
             row.check_change()
@@ -133,7 +133,7 @@ def add_history(
 
 
 def check_step(before: AcceptorRecord, after: AcceptorRecord) -> None:
-    """Checks the invariants between consecutive records, on every write. Each record checks its own invariants."""
+    """Checks the invariants that relate consecutive records, on every write. A record validates its own fields."""
     if after.promised < before.promised or after.accepted_ballot < before.accepted_ballot:
         raise StorageError(f"invariant: a promised or accepted ballot would drop ({before} → {after}); nothing was written")
     if after.committed.version < before.committed.version:
@@ -158,7 +158,7 @@ def store_certificate(db: sqlite3.Connection, certificate: Certificate) -> None:
 
 
 def keep_notes(db: sqlite3.Connection, notes: Notes) -> list[JournalDamaged]:
-    """Writes all deferred notes. Marks never decrease and never exceed the committed version. If a row is damaged, its mark is
+    """Writes all deferred notes. A synced version never decreases or exceeds the committed version. A note for a damaged row is
     skipped and the damage is returned; the other notes are still written."""
     damaged: list[JournalDamaged] = []
     for repository, version in notes.synced.items():

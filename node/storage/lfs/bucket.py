@@ -30,7 +30,7 @@ from node.storage.lfs.incoming import PIECE_BYTES
 
 CONNECT_S = 5.0
 SILENCE_S = 25.0
-"""git-lfs gives up after 30 s."""
+"""Must stay below git-lfs's timeout of 30 s."""
 ANSWER_BYTES_MAX = 4 * 1024**2
 RETRY_PAUSES_S = (0.1, 0.4, 1.0)
 
@@ -56,7 +56,7 @@ class S3Bucket:
         self._session: aiohttp.ClientSession | None = None
 
     async def check(self) -> None:
-        """Probes the bucket. While it works, the probe only reads, since each write adds a version in a versioned bucket."""
+        """Probes the bucket. A healthy bucket is only read, because in a versioned bucket each write would add a version."""
         if not self.problem:
             with suppress(BucketFailed):
                 return await self._read_probe()
@@ -110,7 +110,7 @@ class S3Bucket:
                 yield piece
 
     async def has(self, file: LargeFile) -> bool:
-        """Without ``s3:ListBucket``, S3 answers 403 for a missing key. ``check`` distinguishes that from bad credentials."""
+        """Without ``s3:ListBucket``, S3 answers 403 for a missing key. ``check`` detects bad credentials separately."""
         async with self._request("HEAD", self._key(file), expected=(200, 403, 404)) as answer:
             if answer.status == 403:
                 await self.check()
@@ -183,7 +183,7 @@ class S3Bucket:
         sent = {**request.headers, "Accept-Encoding": "identity", **({"Content-Length": str(file.size_bytes)} if file else {})}
         if self._session is None:  # the session must be created inside the event loop that uses it
             timeout = aiohttp.ClientTimeout(connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S)
-            connector = aiohttp.TCPConnector(limit=0)  # one connection per client, so ``connections_max`` bounds them
+            connector = aiohttp.TCPConnector(limit=0)  # no limit: each client uses one, and ``connections_max`` caps clients
             self._session = aiohttp.ClientSession(connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar())
         return await self._session.request(method, URL(url, encoded=True), data=body, headers=sent, allow_redirects=False)
 

@@ -5,7 +5,7 @@
     DATA_DIR/.lfs/arriving/           being written
     DATA_DIR/.lfs/journal             identifies the journal that records which files are needed
 
-Only the journal knows which repository has which file. Only the event loop uses the sets; worker threads access the files.
+Only the journal knows which repository has which file. The event loop owns the in-memory state; threads do the I/O.
 """
 
 import errno
@@ -37,7 +37,7 @@ _NAME = re.compile(rf"[0-9a-f]{{64}}(?:\{DAMAGED})?")
 
 
 class DiskFiles:
-    """Implements ``ports.FileStore``. The folder is created for the first file, and ``close`` ends the threads."""
+    """Implements ``ports.FileStore``. The folder is created when the first file arrives. ``close`` stops the threads."""
 
     def __init__(self, data_dir: Path, rescued: Path, spare_bytes: Callable[[], int]) -> None:
         self._folder = data_dir / FOLDER
@@ -51,7 +51,7 @@ class DiskFiles:
         self._unnamed_at: dict[str, dict[str, float]] = {}
         """When each file was first found unreferenced, by prefix and name."""
         self._dying: Collection[str] = ()
-        """The files that are being removed. They count as absent even while they exist."""
+        """The files that are being removed. They count as absent even while they are still on disk."""
 
     def _path(self, name: str) -> Path:
         return self._folder / name[:2] / name

@@ -27,7 +27,7 @@ class DiskIncomingFile:
         self._spare_bytes = spare_bytes
         self._hash = sha256()
         self._descriptor: int | None = None
-        """Stays open from the first byte on, because only then is ``fsync`` sure to report an earlier write error."""
+        """Stays open from the first write on, because ``fsync`` on a new descriptor may miss an earlier write error."""
 
     async def append(self, piece: bytes) -> None:
         if self._spare_bytes() <= 0:
@@ -78,7 +78,7 @@ class DiskIncomingFile:
             for folder in self._target.parents[:3]:
                 fsync(folder)
         except OSError:
-            if new:  # remove the file: the next fsync would succeed even if it is not durable
+            if new:  # remove the file, because a later fsync would succeed without making it durable
                 self._target.unlink(missing_ok=True)
             raise
 
@@ -89,6 +89,6 @@ class DiskIncomingFile:
 
 
 def _discard(descriptor: int, part: Path) -> None:
-    with suppress(OSError):  # otherwise the file is removed at the next start
+    with suppress(OSError):  # if this fails, the next start removes the file
         part.unlink()
     os.close(descriptor)

@@ -1,6 +1,6 @@
 """Real git clients push to one node and read from another, covering every protocol, kind of push, refusal and size.
 
-Tests also run over SSH wherever its stateful protocol takes a different code path from HTTP.
+A test also runs over SSH if the stateful SSH protocol takes a different code path than HTTP does.
 """
 
 import io
@@ -327,7 +327,7 @@ def test_names_that_differ_only_in_case_refer_to_the_same_repository(cluster: Cl
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": work.tip()}
 
 
-def test_ref_name_cannot_be_both_a_directory_and_a_file(cluster: Cluster, pushed: str, work: Work) -> None:
+def test_a_ref_name_cannot_be_both_a_ref_and_a_directory_of_refs(cluster: Cluster, pushed: str, work: Work) -> None:
     refused = work.git("push", cluster.url(2, pushed), "main:refs/heads/main/below", ok=False)
     assert "cannot create 'refs/heads/main/below': 'refs/heads/main' exists" in refused.err
     work.git("push", "--quiet", cluster.url(2, pushed), "main:a/b")

@@ -42,7 +42,7 @@ pytestmark = pytest.mark.cluster
 MAIN = "refs/heads/main"
 MIB = 1024**2
 LARGE = os.urandom(200_000)
-"""Makes a pack too large to be sent inline (64 KiB), so that every node handles it on a different code path."""
+"""Makes a pack too large to be sent inline (64 KiB), so that the nodes use their code path for large packs."""
 
 
 # ---------------------------------------------------------------- nothing is left
@@ -119,7 +119,7 @@ def with_dot_git(filling: bytes) -> tuple[bytes, str]:
 
 
 def delta_bomb(filling: bytes) -> tuple[bytes, str]:
-    """Builds a tiny delta that expands to 500 MiB. In a large pack it expands to 2 GiB, which exceeds git's memory limit."""
+    """Builds a tiny delta that expands to 500 MiB. For a large pack, it expands to 2 GiB, beyond git's memory limit."""
     base = blob(bytes(65536))
     copies = 8000 if len(filling) < 65536 else 32_000
     bomb = ref_delta(base, varint(65536) + varint(65536 * copies) + b"\x80" * copies)
@@ -435,7 +435,7 @@ class Forger:
         return answer
 
     def take_epoch(self) -> None:
-        """Adopts the impersonated node's journal epoch, as a peer reports it. Messages from any other epoch are ignored."""
+        """Adopts the impersonated node's journal epoch, as reported by a peer. Nodes ignore messages from other epochs."""
         (tagged,) = self.post(1, "ping", self.sealed(Ping(), 1)).json["letters"]
         self.epoch = JournalEpoch(**tagged["body"]["seen"])
 
@@ -475,7 +475,7 @@ def standing(cluster: Cluster, name: str) -> tuple[Position, str]:
 
 @pytest.fixture
 def aimed(cluster: Cluster, work: Work) -> tuple[Cluster, str]:
-    """Creates a repository with one branch. Nodes accept only queries over HTTP if there is a broker, else all messages."""
+    """Creates a repository with one branch. Over HTTP, nodes with a broker accept only queries; others accept all messages."""
     name = cluster.create(label="forged")
     work.commit()
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")

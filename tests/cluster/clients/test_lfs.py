@@ -1,4 +1,4 @@
-"""Large files, locks and forks on a real cluster, with the real git-lfs. It signs in over SSH, or with a token."""
+"""Large files, locks and forks on a real cluster, with the real git-lfs. git-lfs signs in over SSH or with a token."""
 
 import os
 import re
@@ -48,7 +48,7 @@ def test_a_pushed_file_is_still_served_after_one_node_has_died(ssh: SshCluster, 
     ssh.start(3)
     wait(lambda: on_disk(ssh, 3, logo).exists() and ssh.get(3, "/health").body["ssh"] == "open", PATIENCE_S, "node-3 has it")
     assert (cloned(ssh.url(3, name), tmp_path / "copy").path / "logo.psd").read_bytes() == logo
-    ssh.cli("repo", "mirror", name, str(tmp_path / "mirror.git"), "--node", "2")  # with http.extraHeader
+    ssh.cli("repo", "mirror", name, str(tmp_path / "mirror.git"), "--node", "2")  # authenticates with http.extraHeader
     assert [path.read_bytes() for path in tmp_path.glob("mirror.git/lfs/objects/*/*/*")] == [logo]
 
 

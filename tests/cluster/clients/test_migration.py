@@ -1,4 +1,4 @@
-"""A whole organization moves from a real Gitea, changes there, and is updated. The clones are complete without Gitea."""
+"""Migrates an organization from a real Gitea, changes it in Gitea, and migrates it again. Clones then work without Gitea."""
 
 import os
 import shutil
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.long]
 
 REPOSITORIES = max(3, int(os.environ.get("GITQUORUM_TEST_REPOSITORIES", "20")))
 SETTINGS = "LFS_START_SERVER = true\n[api]\nMAX_RESPONSE_ITEMS = 2"
-"""Even three repositories need two pages."""
+"""Limits Gitea's page size, so that even three repositories need two pages."""
 
 
 def call(server: Gitea, method: str, path: str, **body: object) -> None:
@@ -38,7 +38,7 @@ def add_large_file(work: Work, name: str) -> bytes:
 
 
 @pytest.mark.timeout(1200)
-def test_an_organization_moves_from_gitea_and_is_updated(tmp_path: Path) -> None:
+def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path) -> None:
     need("git-lfs")
     if not (program := shutil.which("gitea")):
         pytest.skip("gitea is not in PATH; conda-forge has it")

@@ -283,7 +283,7 @@ def test_every_node_can_report_a_transaction(rabbitmq: Cluster, work: Work) -> N
 # ---------------------------------------------------------------- failures
 
 
-def test_without_a_majority_local_reads_are_marked_and_other_requests_are_refused(cluster: Cluster, work: Work) -> None:
+def test_without_a_majority_only_local_reads_are_served_and_are_marked_as_local(cluster: Cluster, work: Work) -> None:
     name = cluster.create(label="rest")
     oid = work.commit()
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")

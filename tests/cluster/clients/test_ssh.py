@@ -99,7 +99,7 @@ def test_plink_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Work,
 
 @pytest.mark.slow
 def test_libgit2_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Work, tmp_path: Path) -> None:
-    """libgit2 keeps its side open until it gets the report, so the node must detect the pack's end by its checksum (S5)."""
+    """libgit2 keeps the channel open until it gets the report, so the node must detect the pack's end by its checksum (S5)."""
     need("/usr/lib/python3/dist-packages/pygit2")
     command = ["/usr/bin/python3", "-c", LIBGIT2, ssh.url(2, name), ssh.url(3, name), str(ssh.folder / "id")]
     run([*command, "clone"], git_environment(), tmp_path)

@@ -71,7 +71,7 @@ def test_broker_faults_benchmark_has_no_refused_or_lost_pushes() -> None:
         assert (seen[fault]["refused"], seen[fault]["lost"]) == (0, 0)
 
 
-def test_real_benchmark_measures_every_row_for_every_server(tmp_path: Path) -> None:
+def test_the_benchmark_named_real_measures_every_row_for_every_server(tmp_path: Path) -> None:
     work = Work.init(tmp_path / "work")
     for _ in range(10):
         work.commit()

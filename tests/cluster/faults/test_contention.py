@@ -1,4 +1,4 @@
-"""Two clones push different commits to the same branch through two nodes in the same moment.
+"""Two clones push different commits to the same branch through two nodes at the same moment.
 
 In every round, one clone wins, the other gets git's usual error, and neither waits beyond the deadline. The number of rounds
 is ``GITQUORUM_TEST_ROUNDS``; figures are printed with ``-s``.
@@ -37,7 +37,7 @@ class Tally:
     waits: list[float] = field(default_factory=list)
     """The duration of every push, in seconds."""
     wins: list[int] = field(default_factory=list)
-    """The node through which each round was won."""
+    """For each round, the node that received the winning push."""
     words: dict[str, int] = field(default_factory=dict)
 
     def __str__(self) -> str:

@@ -29,7 +29,7 @@ GIT_S = 1.0
 
 
 def clear(ran: Ran) -> str:
-    """Returns the line that explains a refused push, after checking that there is one and no traceback."""
+    """Returns the line that explains a refused push. Asserts that this line exists and that there is no traceback."""
     assert ran.code != 0, ran.said
     assert "Traceback" not in ran.said
     lines = [line for line in ran.err.splitlines() if "remote rejected" in line or line.startswith("remote: ")]
@@ -70,7 +70,7 @@ def where(cluster: Cluster, name: str, oid: str) -> set[int]:
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_two_nodes_accept_pushes_one_refuses_and_restarted_nodes_catch_up(cluster: Cluster, work: Work) -> None:
+def test_pushes_succeed_with_two_nodes_and_fail_with_one_and_restarted_nodes_catch_up(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     url = cluster.url(1, name)
     work.commit()
@@ -216,7 +216,7 @@ def test_unanswered_push_is_unknown_until_tx_show_reports_its_outcome(cluster: C
     for _ in range(3):
         if "nothing was sent" not in clear(refused):
             break
-        # Git was so slow after its hook that node 1 already suspected both peers. This test is about a different case.
+        # Git was so slow after its hook that node 1 already suspected both peers. That is not the case under test.
         cluster.resume(2)
         cluster.resume(3)
         cluster.wait_ready()

@@ -49,7 +49,7 @@ def served(cluster: Cluster, node: int, name: str, timeout_s: float = PATIENCE_S
     [("rabbitmq", "before-decision"), ("direct", "before-commit-sent")],
     indirect=["cluster"],
 )
-def test_strong_reads_during_a_takeover_never_go_back_and_end_at_the_new_value(
+def test_strong_reads_during_a_takeover_are_monotonic_and_end_at_the_new_value(
     cluster: Cluster, work: Work, fault: str
 ) -> None:
     """The coordinator dies after collecting a quorum of votes. During the takeover, reads may return only the last acknowledged
@@ -127,7 +127,7 @@ def cut_off(cluster: Cluster, node: int) -> Iterator[None]:
 
 @pytest.mark.slow
 @over("rabbitmq", "direct")
-def test_under_a_partition_strong_reads_are_refused_and_local_ones_served_and_marked(cluster: Cluster, work: Work) -> None:
+def test_a_partitioned_node_refuses_strong_reads_and_serves_local_reads_marked_as_local(cluster: Cluster, work: Work) -> None:
     """Checks git and REST, both before and after the isolated node suspects its peers."""
     name = cluster.create()
     first = work.commit()

@@ -1,4 +1,4 @@
-"""Checks on real nodes that running ``up`` again completes a killed ``up``, and that no request fails in a rolling restart."""
+"""Checks on real nodes that a second ``up`` finishes the work of a killed one, and that a rolling restart fails no request."""
 
 import itertools
 import os
@@ -38,7 +38,7 @@ defaults
   timeout client 1m
   timeout server 1m
 """
-"""Like docs/scaling.md, but without health checks, so a stopping node gets connections for as long as it accepts them."""
+"""As in docs/scaling.md, but without health checks, so a stopping node gets connections for as long as it accepts them."""
 
 
 @pytest.mark.parametrize("wanted", [{"nodes": 2}, {"regions": "us:1,eu:1"}], ids=["growth", "regions"])

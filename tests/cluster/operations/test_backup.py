@@ -173,13 +173,13 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
     site.wallet = CredentialStore(Home(site.cluster.home))
     with acting_with(site.wallet):
         site.do("PATCH", "/access", {"new": desk})
-        del rights["eve"]["keys"]  # the new admin has this key, and a key has only one holder (S3)
+        del rights["eve"]["keys"]  # the new admin has this key, and a key can belong to only one account (S3)
         with pytest.raises(CommandError, match="that this cluster never had"):
             backup(site.url, path, 1, output)
 
         def interrupted(*arguments: Any, **options: Any) -> Iterator[None]:
             yield from ref_batches.written(*arguments, **options)
-            if len(arguments[2]) == 2:  # the mark of an incomplete repository comes first, in a push of its own
+            if len(arguments[2]) == 2:  # the first push only marks the repository as incomplete
                 raise KeyboardInterrupt
 
         with monkeypatch.context() as changed:

@@ -1,4 +1,4 @@
-"""Tests a closed cluster, as ``gitquorum up`` creates it: all commands work for its operator, and none anonymously."""
+"""Tests a closed cluster, as ``gitquorum up`` creates it: commands work for the operator and fail without credentials."""
 
 import re
 from collections.abc import Iterator
@@ -33,7 +33,7 @@ def closed(started: Cluster) -> Cluster:
 
 
 @pytest.mark.slow
-def test_every_command_works_for_an_operator_and_none_anonymously(closed: Cluster) -> None:
+def test_every_command_works_for_an_operator_and_fails_without_credentials(closed: Cluster) -> None:
     closed.cli("selfcheck")
     assert closed.status()["ready"]
     for command in ("doctor", "verify", "dataloss", "repo list", "user list", "repair gitquorum/selfcheck --node 2"):
@@ -98,7 +98,7 @@ def test_git_forgets_a_wrong_password_but_keeps_one_that_the_node_cannot_verify(
 
 @pytest.mark.slow
 def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster) -> None:
-    """This works even after the node's access rights have expired. Plain git fails, as it sends a password only after a 401."""
+    """Works even after the node's cached permissions expire. Plain git fails then, as it sends a password only after a 401."""
     closed.cli("repo", "create", "ada/app")
     work, copy = Work.init(closed.folder / "app"), closed.folder / "app.git"
     work.commit("first")

@@ -63,7 +63,7 @@ def own(tmp_path: Path) -> Iterator[Cluster]:
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_up_down_up_and_purge(own: Cluster, work: Work) -> None:
+def test_a_cluster_can_be_started_stopped_restarted_and_purged(own: Cluster, work: Work) -> None:
     assert "start one with: gitquorum up" in told(_cli(own, "status"), Exit.NOT_FOUND)
     first = own.up()
     assert "3 nodes ready to write after" in first.err
@@ -271,7 +271,7 @@ def test_exit_codes_distinguish_aborted_from_unknown(direct: Cluster, work: Work
     name = f"command/doubt-{time.monotonic_ns()}"
 
     def edit_here() -> Ran:
-        """Runs the command in this process. While a new process starts, node 1 may suspect its peers and then send nothing."""
+        """Runs the command in this process. A new process starts so slowly that node 1 may suspect its peers and not send."""
         capsys.readouterr()
         with timed() as seconds:
             code = main(["-C", str(direct.home), "repo", "edit", name, "--default-branch", "main", "--node", "1"])
@@ -303,7 +303,7 @@ def test_exit_codes_distinguish_aborted_from_unknown(direct: Cluster, work: Work
     direct.agree_on_absence(f"{name}-2")
 
 
-def test_the_installed_script_is_the_same_command(direct: Cluster) -> None:
+def test_the_installed_gitquorum_script_runs_a_command(direct: Cluster) -> None:
     script = Path(sys.executable).with_name("gitquorum")
     if not script.exists():
         found = shutil.which("gitquorum")

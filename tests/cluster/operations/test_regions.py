@@ -104,10 +104,10 @@ def test_no_bounded_read_is_too_old_when_the_link_is_cut_and_the_clocks_jump(reg
 
 
 @pytest.mark.long
-def test_every_policy_keeps_the_commits_of_both_ends(regions):
+def test_every_conflict_policy_keeps_the_commits_of_both_regions(regions):
     assert not outposts(regions, "always", branches=2, cuts=1, cut_s=3.0, up_s=0.5, rate=4.0).bad
 
 
 @pytest.mark.long
-def test_recovery_names_the_pushes_that_were_lost_with_home(regions):
+def test_recovery_names_the_pushes_that_were_lost_with_the_home_region(regions):
     assert not recovery(regions, load_s=1.0, new_nodes=1).bad

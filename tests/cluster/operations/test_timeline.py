@@ -16,7 +16,7 @@ pytestmark = pytest.mark.cluster
 
 PAGE = (ROOT / "docs/troubleshooting.md").read_text().partition("### A push is slow")[2].partition("\n#")[0]
 TRIES = 8
-"""On a busy machine another node may really be the slowest, and ``tx show`` then names that one."""
+"""The test retries, because on a busy machine another node may really be the slowest, and ``tx show`` then names that node."""
 
 
 @pytest.mark.slow

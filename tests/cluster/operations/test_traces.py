@@ -22,7 +22,7 @@ def test_an_aborted_push_arrives_as_spans_with_a_link_to_its_client(direct: Clus
     work.commit()
     with receiver() as jaeger:
         tracing = {"GITQUORUM_OTLP_URL": jaeger.url, "GITQUORUM_TRACE_SHARE": "1"}
-        # Node 1 must not suspect node 3, even if git is slow after its hook. Otherwise it would send nothing to abort.
+        # Node 1 must not suspect node 3, even if git is slow after its hook: it would refuse the push instead of aborting it.
         direct.start_with({**tracing, "GITQUORUM_QUORUM": "all", "GITQUORUM_SUSPECT_AFTER_S": "15"}, 1)
         direct.agree(name)
         created = direct.post(1, "/repos", {"repo_id": f"{name}-2"}, {"traceparent": TRACEPARENT}).body["transaction_id"]

@@ -6,7 +6,7 @@ The test differs from a first run only in these ways:
   written, and the developer's own cluster is neither found nor disturbed.
 - Nodes listen on a free range of ports: the Makefile's ``PORT`` is set, and the ports in the commands are replaced.
 - The test has its own home and temporary folders. Git is configured with a name and an email address, and the user is ada.
-- The user has an SSH key. ``ssh`` reads the home folder from the password file, so a wrapper points it to the test's folder.
+- The user has an SSH key. ``ssh`` looks up the home folder in /etc/passwd, so a wrapper points it to the test's folder.
 """
 
 import os
@@ -47,7 +47,7 @@ def clone(tmp_path: Path) -> Iterator[Path]:
 
 
 @pytest.mark.slow
-def test_the_tutorial_prints_what_it_shows(clone: Path) -> None:
+def test_the_tutorial_prints_the_documented_output(clone: Path) -> None:
     if server_script() is None:
         pytest.skip("rabbitmq-server is not installed")
     need("ssh", "git-lfs")

@@ -1,6 +1,6 @@
 """Tries each operation that a node's broker user is denied, over plain AMQP, and checks the error code.
 
-A node's user cannot read another node's queue or publish in its name. Operations that are still allowed are tested too. The
+A node's user cannot read another node's queue or publish as that node. Operations that are still allowed are tested too. The
 tables in ``docs/broker.md`` list the same operations.
 """
 
@@ -268,7 +268,7 @@ for connection in held:
 
 @contextmanager
 def holding(url: str, connections: int) -> Iterator[None]:
-    """Holds that many connections open at once, in a separate process."""
+    """Keeps the given number of connections open, in a separate process."""
     command = [sys.executable, "-c", HOLD, url, str(connections)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as holder:
         assert holder.stdin is not None
@@ -320,8 +320,8 @@ async def test_a_node_connects_although_passive_declares_need_the_configure_perm
     assert "exchange gitquorum" in checked
 
 
-def test_a_node_that_leaks_connections_or_channels_is_stopped_and_its_peers_are_not(broker: Broker) -> None:
-    """Uses the ghost's user, which no other test uses, because closed connections and channels are still counted briefly."""
+def test_a_node_that_leaks_connections_or_channels_hits_a_limit_that_spares_its_peers(broker: Broker) -> None:
+    """Connects as ``GHOST``, a user that no other test uses, because closed connections and channels still count briefly."""
     refused, leaks = f"({NOT_ALLOWED})", broker.url(GHOST)
     assert in_the_end(lambda: refused_when_opening(leaks, channels=NODE_CHANNELS_MAX), "") == ""
     words = in_the_end(lambda: refused_when_opening(leaks, channels=NODE_CHANNELS_MAX + 1), refused)

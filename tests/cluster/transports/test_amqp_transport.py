@@ -159,7 +159,7 @@ async def test_a_deleted_queue_is_declared_again(cluster: AmqpCluster) -> None:
 
 
 async def test_nodes_sharing_a_user_declare_the_same_topology_as_the_definitions(cluster: AmqpCluster) -> None:
-    """Definitions are not loaded into a broker that is given only by its URL."""
+    """When only a broker's URL is configured, no definitions are loaded, so the nodes must declare the topology."""
 
     def shape() -> tuple[dict[str, Any], set[tuple[str, str, str]], dict[str, str]]:
         queues = {q["name"]: q["arguments"] for q in cluster.broker.api(f"queues/{VHOST}")}

@@ -84,13 +84,13 @@ async def test_dead_lettered_message_keeps_its_headers_alongside_those_of_rabbit
 
 
 def test_messages_of_a_running_cluster_match_the_document(own_rabbitmq: Cluster, work: Work) -> None:
-    """Three nodes take turns, and two are paused for one push. This causes the checked message kinds, whatever the timing."""
+    """Pushes through each node in turn, once with two nodes paused. That produces all checked message kinds at any speed."""
     name = own_rabbitmq.create(label="asyncapi")
     for node in (1, 2, 3, 1):
         work.commit()
         work.git("push", own_rabbitmq.url(node, name), "HEAD:main")
     work.commit()
-    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # pause late: once it suspects them, node 1 sends nothing to abort
+    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # pause late, or node 1 suspects them and sends no prepare
     work.git("push", own_rabbitmq.url(1, name), "HEAD:main", ok=False)
     own_rabbitmq.resume(2)
     own_rabbitmq.resume(3)

@@ -59,7 +59,7 @@ async def drained(peers: HttpPeers, message: Download = DOWNLOAD, stall_s: float
     return b"".join([chunk async for chunk in peers.download(TWO, message, stall_s=stall_s)])
 
 
-async def test_a_vote_reaches_a_peer_that_cannot_be_connected_to(cluster: DirectCluster) -> None:
+async def test_a_vote_reaches_a_peer_that_accepts_no_connections(cluster: DirectCluster) -> None:
     """The vote travels in the response to the request."""
     one, two = await cluster.start(ONE, listens=False), await cluster.start(TWO)
     for number in range(1, 4):
@@ -225,7 +225,7 @@ async def test_a_stopping_node_releases_held_responses_and_answers_503(cluster: 
     server = cluster.servers[TWO]
     waiting = asyncio.create_task(server.serve("mail", sealed(claim())))
     await asyncio.sleep(0)
-    async with asyncio.timeout(PATIENCE_S):  # shorter than the time for which a response is held
+    async with asyncio.timeout(PATIENCE_S):  # expires before a held response would time out
         await two.transport.stop()
         assert (await waiting).body == b""
         answer = await server.serve("mail", sealed(claim()))

@@ -90,7 +90,7 @@ def test_a_prepare_stays_in_the_queue_after_it_is_read(own_rabbitmq: Cluster, ma
     )
 
 
-def test_the_whole_conversation_of_a_push_can_be_followed(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
+def test_all_messages_of_a_push_can_be_inspected(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
     name = own_rabbitmq.create(label="inspect")
     work.commit()
     work.git("push", own_rabbitmq.url(2, name), "HEAD:main")

@@ -68,7 +68,7 @@ def test_a_broker_that_cannot_start_says_why_and_leaves_nothing_running(server: 
     assert not mine
 
 
-def test_a_foreign_process_with_the_remembered_pid_is_not_touched(server: PrivateRabbitmq) -> None:
+def test_an_unrelated_process_that_reuses_the_saved_pid_is_not_touched(server: PrivateRabbitmq) -> None:
     with subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)"]) as stranger:
         server.folder.mkdir()
         (server.folder / "broker.pid").write_text(str(stranger.pid))

@@ -1,4 +1,4 @@
-"""The data directory of one node, written by release c5eb477 and killed with a push in doubt.
+"""The data directory of one node, written by release c5eb477. The node was killed with a push in doubt.
 
 To record it again: python -m tests.compatibility.migration.sample OLD/.venv/bin/gitquorum
 """

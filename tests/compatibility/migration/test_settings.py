@@ -37,14 +37,14 @@ def cluster_in(*folders):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_node_on_loopback_stays_open(config, encoding):
+def test_a_node_on_loopback_keeps_open_access(config, encoding):
     config.write_text(config.read_text(), encoding=encoding)
     assert [migrate_settings(config), migrate_settings(config)] == [True, False]
     assert Config.from_file(config).access == "open"
     assert config.stat().st_mode & 0o777 == 0o600
 
 
-async def test_a_node_stays_closed_if_configured_as_closed_or_if_its_data_is_newer(config, monkeypatch):
+async def test_a_node_keeps_access_control_if_it_is_configured_or_the_data_is_newer(config, monkeypatch):
     monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
     assert not migrate_settings(config)
     await open_journal(config.with_name("data")).close()
@@ -53,7 +53,7 @@ async def test_a_node_stays_closed_if_configured_as_closed_or_if_its_data_is_new
 
 
 @pytest.mark.parametrize("line", ['host = "0.0.0.0"', 'public_url = "https://proxy.example.org"'])
-def test_a_node_on_a_network_changes_nothing_and_suggests_settings_that_work(config, line):
+def test_a_node_on_a_network_is_not_migrated_and_suggests_settings_that_work(config, line):
     config.write_text(config.read_text().replace('host = "127.0.0.1"', line))
     before = files(config.parent)
     with pytest.raises(JournalRefused) as refused:
@@ -81,7 +81,7 @@ def test_up_changes_nothing_if_an_old_repository_has_the_name_of_the_access_repo
     assert files(tmp_path) == before
 
 
-def test_init_compose_names_the_missing_lines(config, tmp_path):
+def test_init_compose_names_the_lines_missing_from_an_old_configuration(config, tmp_path):
     assert "plaintext = true" in missing_in_compose(cluster_in(tmp_path))[1]
     config.write_text(f"plaintext = true\n{config.read_text()}")
     assert not missing_in_compose(cluster_in(tmp_path))

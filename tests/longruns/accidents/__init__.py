@@ -1,1 +1,1 @@
-"""Tests recovery from operator errors. Each seed damages a cluster, which only the commands that doctor prints may repair."""
+"""Tests recovery from operator errors. Each seed damages a cluster, then repairs it only with commands that doctor prints."""

@@ -56,7 +56,7 @@ def _find_failing_seed(name, seeds):
 
 
 def _interrupt(*_):
-    """Unwinds the running seed, which stops its cluster. A command would catch ``KeyboardInterrupt`` and ``SystemExit``."""
+    """Aborts the seed and its cluster. Raises neither ``KeyboardInterrupt`` nor ``SystemExit``, because commands catch both."""
     raise BaseException("terminated")
 
 

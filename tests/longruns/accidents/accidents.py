@@ -1,7 +1,7 @@
 """The accidents that operators and hardware cause in a cluster. Each method returns whether its accident happened.
 
 Two cases are left out. There is no total loss, because some member always keeps its disk. And a disk is rolled back, or a
-founder rebuilt, only if a reachable peer has seen its later state, because otherwise that is undetectable (docs/limits.md).
+founder rebuilt, only if a reachable peer has seen its later state, since nothing else can detect the rollback (docs/limits.md).
 """
 
 import re
@@ -44,7 +44,7 @@ class Accidents:
         return self._command("node", "drain", self._rng.choice(self._deployment.nodes).id)
 
     def remove(self):
-        """Removes a node. Half of the time it keeps running, as it would on a separate machine."""
+        """Removes a node. In half of the cases the node keeps running, as it would on a separate machine."""
         node, before = self._rng.choice(self._deployment.nodes), self._deployment.home.load()
         if len(self._ready()) < len(before.nodes) or not self._command("node", "drain", node.id, "--watch"):
             return False
@@ -155,7 +155,7 @@ class Accidents:
         late = running if self._rng.random() < 0.5 else self._rng.sample(running, self._rng.randint(1, len(running)))
         self._start_unmounted(late)
         self.push(self._rng.choice(late))
-        # Mounting the volume rolls back a node that has rejoined meanwhile, which a pause between two mounts allows.
+        # During a pause between two mounts, a node may rejoin. Mounting its volume afterwards rolls that node back.
         self.data_lost |= self._mount(late) or len(late) < len(running)
         return True
 
@@ -186,7 +186,7 @@ class Accidents:
         time.sleep(2 * NOTICED_S)
 
     def _mount(self, nodes):
-        """Returns whether it paused while most of the nodes had their volumes, but not all."""
+        """Mounts the volumes one by one. Returns whether there was a pause while most nodes, but not all, had their volumes."""
         paused = False
         for mounted, node in enumerate(nodes, 1):
             processes.kill(node)
@@ -293,7 +293,7 @@ class Accidents:
         return found["voters"][:2] if found else []
 
     def _victims(self, most, preferred=()):
-        """Picks nodes to damage, always sparing one that has its data."""
+        """Picks nodes to damage. At least one node with intact data is always spared."""
         if not (intact := list(self._intact())):
             return []
         survivor = self._rng.choice([node for node in intact if node.id not in preferred] or intact)

@@ -1,4 +1,4 @@
-"""Removes one fix from the product, to show that the test detects its absence. ``seed`` fails without the fix."""
+"""Removes one fix from the product, to show that the test detects its absence. ``Fix.seed`` fails without the fix."""
 
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
@@ -44,7 +44,7 @@ FIXES = {
             rewritten(recall, "recall", ("newest = key_nodes if", "newest = nodes or key_nodes if")),
         ],
     ),
-    # A founder stops serving when a peer proves that the founder signed a growth that is missing from its data.
+    # A founder stops serving when a peer proves that the founder once signed a cluster growth that its data does not record.
     "vouchers": Fix(70, [replaced(Vouchers, "issue", lambda *_: UNSET)]),
     # Recovery finds a repository by its ID, because another repository may have taken over its name.
     "recovery-by-id": Fix(60, [rewritten(RecoveryService, "_find", ("name.key if by_id else ", ""))]),

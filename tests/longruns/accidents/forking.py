@@ -1,4 +1,4 @@
-"""Starts real nodes by forking a process that has imported the server already. Importing takes most of a node's start."""
+"""Starts real nodes by forking a process that has imported the server already. Imports take most of the startup time."""
 
 import json
 import multiprocessing

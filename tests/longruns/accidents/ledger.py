@@ -28,7 +28,7 @@ class Push:
     versions: dict[str, float]
     """For each repository ID, a version that includes the push. A recovery gives the repository another ID."""
     announced: bool = False
-    """Whether doctor announced its possible loss before a command accepted the loss."""
+    """Whether doctor warned that this push might be lost, before a command accepted the loss."""
 
 
 class Ledger:

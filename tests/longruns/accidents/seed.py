@@ -53,7 +53,7 @@ WEIGHTS = {
     "lose_nodes": 4,
 }
 LAST = "found_second_cluster"
-"""This accident ends a round, because it may leave two clusters. A client could not know which one it talks to."""
+"""This accident ends a round, because it may leave two clusters, and a client could not tell them apart."""
 SETTINGS = {"outpost_after_s": 2, "client_requests_per_s": 0}
 IN_MEMORY = "/dev/shm" if shutil.disk_usage("/dev/shm").free > 2 * 1024**3 else None
 PATIENCE_S = 90.0

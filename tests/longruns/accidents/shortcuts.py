@@ -20,7 +20,7 @@ _verify = lru_cache(4096)(VerifyKey.verify)
 
 @contextmanager
 def shortcuts(settings):
-    """``settings`` are the settings that the environment overrides."""
+    """``settings`` stands in for environment variables: its values override every configuration file."""
 
     def from_file(path):
         values = read_toml(path) | settings

@@ -59,7 +59,7 @@ class Simulation:
             processes: {"running": self._running, "start": self._start, "kill": self._kill, "stop": self._stop},
             link: {"_apply": self._apply_link},
             _Upstream: {"simulation": self},
-            # These checks concern only the machine that runs the test.
+            # Stub out the checks that concern only the machine that runs the test.
             sockets: {"is_free": lambda *_: True},
             account: {"renew": lambda _: None},
             up: {"check_environment": lambda: None, "POLL_S": POLL_S},

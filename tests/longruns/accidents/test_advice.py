@@ -151,7 +151,7 @@ def test_a_repository_whose_voters_were_all_rolled_back_continues_from_the_newes
     deployment.must("kill", nodes[0].id)
     deployment.must("kill", nodes[1].id)
     deployment.must("link", "restore")
-    for node in nodes:  # each rejoins on an empty disk, which makes its copy an old one
+    for node in nodes:  # each node rejoins on an empty disk, so its saved copy becomes outdated
         shutil.rmtree(node.data)
         processes.start(node)
     time.sleep(10)
@@ -196,7 +196,7 @@ def test_a_drain_fails_on_a_full_disk_and_the_full_node_can_be_removed(operator)
     operator.assert_healthy()
 
 
-def test_a_growth_that_was_interrupted_is_finished(operator):
+def test_an_interrupted_cluster_growth_can_be_finished(operator):
     operator.up()
     with patch.object(grow, "admit", side_effect=KeyboardInterrupt):
         assert operator.deployment.run("up", "--nodes", 4).code

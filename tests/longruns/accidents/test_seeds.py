@@ -9,7 +9,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("seed", [0, 2, 70, 74, 206, 344])
-def test_doctors_advice_repairs_what_operators_have_done(seed):
+def test_doctors_advice_repairs_the_damage_from_operator_errors(seed):
     report = run(seed)
     assert not report.violation, "\n".join(report.trace)
     assert any(name.startswith("advice") for name in report.counts)
@@ -17,7 +17,7 @@ def test_doctors_advice_repairs_what_operators_have_done(seed):
 
 @pytest.mark.long
 @pytest.mark.parametrize("fix", FIXES)
-def test_a_seed_fails_without_each_fix(fix):
+def test_removing_any_fix_makes_its_seed_fail(fix):
     assert not run(FIXES[fix].seed).violation
     with FIXES[fix].removed():
         assert run(FIXES[fix].seed).violation

@@ -39,7 +39,7 @@ REPOSITORIES = tuple(RepositoryName("alice", f"r{number}") for number in range(3
 BRANCHES = 4
 SMALL_PACKS, LARGE_PACKS = 24, 4
 STEPS_MAX, DELAY_S_MAX = 24, 0.06
-"""The power is cut after a random number of request events plus a random delay, which suits both slow and fast machines."""
+"""The power is cut after a random number of request events plus a random delay. This works on both slow and fast machines."""
 LIFE_S_MAX = 8.0
 PATIENCE_S = 60.0
 PREFIX = "gitquorum-power-"
@@ -180,7 +180,7 @@ class Cuts:
     def _child(
         self, function: Callable[[Callable[..., None]], Any], cut_after: tuple[int, float] | None
     ) -> list[dict[str, Any]]:
-        """Runs ``function`` in a child process. ``cut_after`` is the number of messages and the delay before a power cut."""
+        """Runs ``function`` in a child process. ``cut_after`` is (message count, delay), after which the power is cut."""
         ours, theirs = socket.socketpair()
         pid = os.fork()
         if pid == 0:

@@ -116,7 +116,7 @@ async def _upload(script: Script, node: Subject) -> bool:
 
 
 async def _fork(script: Script, node: Subject) -> bool:
-    """Completes an interrupted fork, or creates another one if there is none."""
+    """Completes an interrupted fork. If no fork was interrupted, creates a new one."""
     for number in range(1, PUSHES_MAX):
         name = RepositoryName("alice", f"project-{number}")
         if (await node.replica(name.key)).register.refs:
@@ -165,7 +165,7 @@ async def _remove_obsolete(node: Subject) -> None:
 
 
 async def _join(script: Script, node: Subject) -> bool:
-    """Repacks (K2, K5) and removes the obsolete packs (K4). May settle the same repack, left in doubt before the restart."""
+    """Repacks (K2, K5) and removes the obsolete packs (K4). May instead settle a repack that the restart left in doubt."""
     replica, (joining, _) = await node.replica(), packing_parts(node.runtime)
     try:
         if len(replica.register.packs) > 1:

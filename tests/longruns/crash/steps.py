@@ -37,7 +37,7 @@ PROMISES = ("committed", "pushed", "promised", "accepted")
 PASSING = ("enospc", "full")
 """Faults from which the node must recover without a restart."""
 FEW = 3
-"""The minimum number of points in a share."""
+"""The minimum number of points that ``--share`` selects."""
 
 
 @dataclass
@@ -184,7 +184,7 @@ class Place:
 
 
 def judge(fault: Fault, seen: Seen, alone: bool) -> list[str]:
-    """Checks what the process itself reported. With ``alone``, its second operation is new, so it must write to the journal."""
+    """Checks what the process reported. With ``alone``, the second operation is a new one, which must write to the journal."""
     told = seen.told
     kinds = [one["kind"] for one in told]
     states = [one for one in told if one["kind"] == "state"]

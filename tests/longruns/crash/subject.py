@@ -57,7 +57,7 @@ HURRY = {"SYNC_DELAY_S": 0.01, "APPLY_PAUSE_S_MAX": 0.1, "SYNC_PAUSE_S_MAX": 0.1
 """Shorter pauses for the applier, in seconds, because the node is run thousands of times."""
 
 PATIENCE_S, HINDERED_S = 30.0, 3.0
-"""Timeouts for events that must happen, and for events that a fault may prevent. No check depends on the latter."""
+"""Timeouts for events that must happen, and for events that a fault may prevent. No check depends on the second timeout."""
 
 
 def hurry() -> None:

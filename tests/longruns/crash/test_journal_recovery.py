@@ -1,4 +1,4 @@
-"""A used data directory must never found a cluster again, even if journal recovery is killed at any step."""
+"""A node with a used data directory must never bootstrap a new cluster, even if journal recovery is killed at any step."""
 
 import asyncio
 import shutil
@@ -29,7 +29,7 @@ async def state(data):
 
 @pytest.fixture
 def data(tmp_path):
-    """Returns the data directory of a killed member, whose only repository exists only in the journal."""
+    """Returns the data directory of a killed member, with one repository that exists only in the journal."""
 
     async def run():
         journal = open_(tmp_path / "running")
@@ -57,7 +57,7 @@ async def test_an_empty_journal_in_a_used_directory_makes_the_node_rejoin(data, 
     assert await state(data) is MemberState.REJOINING
 
 
-async def test_a_node_killed_during_its_first_start_may_still_found_a_cluster(data):
+async def test_a_node_killed_during_its_first_start_may_still_bootstrap_a_cluster(data):
     replace_by_blank(data, data.parent / "elsewhere")
     assert await state(data) is MemberState.NEW
 

@@ -97,7 +97,7 @@ NEEDS_ROOM = frozenset(
 SYNCS = frozenset(("fsync", "fdatasync"))
 KINDS = ("kill", "eio", "enospc", "full", "gone")
 KEPT = "kept"
-"""The name of a sibling folder that preserves the folder's content from the moment when it vanished."""
+"""The name of a sibling folder, which keeps a copy of the watched folder as it was when it vanished."""
 
 
 @dataclass(frozen=True)
@@ -320,7 +320,7 @@ class _Watch:
                     seccomp.fail(listener, call, errno.ENOSPC)
 
     def _vanish(self, number: int) -> None:
-        """Injects the fault "gone". Nothing changes meanwhile, because every write waits for this process."""
+        """Injects the fault "gone". The folder cannot change meanwhile, because every write waits for this supervisor."""
         folder = Path(self._folder)
         shutil.copytree(folder, folder.with_name(KEPT), symlinks=True)
         if number % 3 == 0:

@@ -128,7 +128,7 @@ def grow(release):
 
 
 def shrink_and_grow(release):
-    """Gives the last pod a new node, and checks that it refuses the removed node's volume."""
+    """Replaces the last pod's node, and checks that the pod refuses to start on the removed node's volume."""
     before = release.template
     release.execute(0, "node", "drain", "git-3", "--watch")
     release.execute(0, "node", "remove", "git-3", "--yes")

@@ -2,8 +2,8 @@
 
     .venv/bin/python -m tests.longruns.kubernetes.chart_updates OLD_CHART
 
-``OLD_CHART`` is the chart of release 0.3.0. The script installs it, shows that it has this bug, and upgrades that release
-to this chart. It acts as the kubelet: it reports pods as ready or not, and runs the updater with its service account's token.
+``OLD_CHART`` is the chart of release 0.3.0. The script installs it, shows that it takes two pods down, and upgrades it
+to this chart. The script acts as the kubelet: it reports pod readiness, and runs the updater with its service account's token.
 It needs ``helm`` and the programs of ``control_plane.py`` on PATH.
 """
 
@@ -42,7 +42,7 @@ class Release:
         plane.run(*GITQUORUM, "init", "--helm", "dev/git")
 
     def helm(self, chart, *settings):
-        """Installs or upgrades the release. If the chart asks for a command first, runs it and tries again."""
+        """Installs or upgrades the release. If the chart requires a command to be run first, runs it and retries."""
         options = ("-f", "git-helm/values.json", *(f"--set={each}" for each in settings), *self.helm_options)
         self.restarted, self.most_down = [], 0
         with tempfile.TemporaryDirectory() as copy:

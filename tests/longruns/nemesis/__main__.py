@@ -1,6 +1,6 @@
 """``python -m tests.longruns.nemesis --minutes M --seed S --faults all --json``: injects faults into real processes.
 
-Exit code 0: no violation was found, and every fault fired. 1: a check failed; the data is kept, and its path is printed.
+Exit code 0: no violation found, and every fault fired. Exit code 1: a check failed; the data is kept, and its path is printed.
 """
 
 import argparse

@@ -34,7 +34,7 @@ from tests.support.cluster.brokers import ADMIN
 HOLD_S = (1.0, 5.0)
 SHORT_HOLD_S = (0.3, 4.0)
 DEATH_WAIT_S = 25.0
-"""How long an armed node may take to reach its fault point."""
+"""How long a node may take to reach the fault point that is enabled on it."""
 ALARM_WAIT_S = 10.0
 REPAIR_TIMEOUT_S = 120.0
 READERS = 3
@@ -42,7 +42,7 @@ CLONE_TIMEOUT_S = 20.0
 REJOIN_TIMEOUT_S = 180.0
 """Allows for network faults that cut the node off from a majority, and for the data that it has to copy."""
 HISTORY_WAIT_S = 15.0
-"""How long a fault that destroys a disk waits for the other nodes to have complete history, before it is skipped."""
+"""How long a disk-destroying fault waits for the other nodes to have complete history. After that, the fault is skipped."""
 
 
 @dataclass
@@ -123,7 +123,7 @@ async def _paused(scene: Scene, *numbers: int) -> int:
 
 
 def dies_at(point: FaultPoint) -> Act:
-    """Returns a fault that restarts a node so that it dies at ``point``, on the first push that reaches it."""
+    """Returns a fault that restarts a node with ``point`` enabled. The node dies when the first push reaches that point."""
 
     async def act(scene: Scene) -> int:
         number = scene.rng.choice(scene.cluster.at_home)
@@ -137,7 +137,7 @@ def dies_at(point: FaultPoint) -> Act:
         with suppress(subprocess.TimeoutExpired):
             await asyncio.to_thread(process.wait, DEATH_WAIT_S)
         struck = node.log().count(said) - before
-        await cluster.kill(number)  # a dead node leaves git processes and connections; a live one is still armed
+        await cluster.kill(number)  # cleans up after a dead node, or disarms a node that is still alive
         await scene.hold(0.0, 3.0)
         await cluster.start(number)
         return struck
@@ -252,7 +252,7 @@ async def _spare_disk(scene: Scene) -> int:
 
 
 def _moved(had: dict[str, int], has: dict[str, int]) -> bool:
-    """Whether a node has certainly written between two listings. With access control, an isolated node lists nothing."""
+    """Whether a node certainly wrote between two listings of its versions. With access control, an isolated node lists none."""
     return any(had[name] < has[name] for name in had.keys() & has.keys())
 
 

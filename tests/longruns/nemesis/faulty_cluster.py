@@ -129,7 +129,7 @@ class FaultyCluster:
     token: str = ""
     """An admin's token, once it has been created."""
     placed: bool = False
-    """Whether there are five nodes, with the lists enabled and three copies of each repository."""
+    """Whether there are five nodes, with the repository and node lists enabled, and three copies of each repository."""
     regions: bool = False
     """Whether there are more nodes in a second region. Clients and faults treat them like any other member."""
     settings: Mapping[str, str] = field(default_factory=dict)
@@ -241,7 +241,7 @@ class FaultyCluster:
             return {"id": peer.name, "url": url, "public_keys": [peer.key]}
 
         settings = read_toml(node.place.config)
-        for name in ("replicas", "trash_days"):  # either setting would enable the lists
+        for name in ("replicas", "trash_days"):  # either setting would enable the repository and node lists
             settings.pop(name, None)
         port, password = self.network.link(node.name, BROKER).port, self.passwords[node.name]
         settings |= {
@@ -255,7 +255,7 @@ class FaultyCluster:
         write_private_text(node.place.config, settings_toml(settings, "the nemesis"))
 
     async def new_machine(self) -> Node:
-        """Starts a node that is not listed yet."""
+        """Starts a node that is not in the cluster's node list yet."""
         number, first = len(self.nodes) + 1, self.nodes[1].place
         place = self._home.local_node(f"node-{number}", free_port_range(1))
         node = self.nodes[number] = Node(number, place, make_files(place))
@@ -391,7 +391,7 @@ class FaultyCluster:
         node.paused = False
 
     async def ready(self, number: int, timeout_s: float = READY_TIMEOUT_S) -> None:
-        """Waits until the node serves requests. It does not wait for a quorum, which other nodes may lack as well."""
+        """Waits until the node serves requests. Does not wait for a quorum, because other nodes may be down."""
         node = self.nodes[number]
         give_up_at = time.monotonic() + timeout_s
         while not _serves(*await self.get(number, "/readyz")):
@@ -426,7 +426,7 @@ class FaultyCluster:
         return int(health["incarnation"]) if health else 0
 
     async def without_broker(self, patience_s: float) -> list[int]:
-        """Waits until every node uses the broker, which successful pushes do not prove. Returns the nodes that time out."""
+        """Waits until every node uses the broker (pushes can succeed without it). Returns the nodes that time out."""
         give_up_at = time.monotonic() + patience_s
         while True:
             seen = {number: ((await self.get(number, "/health"))[1] or {}).get("broker") or {} for number in self.members}
@@ -445,7 +445,7 @@ class FaultyCluster:
             await asyncio.sleep(0.3)
 
     async def versions(self, number: int) -> dict[str, int]:
-        """Returns the node's local version of every repository. With placement, covers only recent ones that it votes on."""
+        """Returns the node's local version of each repository; with placement, only of recent repositories that it votes on."""
         _, page = await self.get(number, "/repos?limit=1000")
         found = {each["repo_id"]: each["version"] for each in (page or {}).get("repositories", ())}
         if not self.listed:
@@ -536,7 +536,7 @@ class FaultyCluster:
     def _definitions(self) -> dict[str, Any]:
         """Returns the product's broker definitions, plus an administrator for the faults."""
         data = definitions([NodeId(f"node-{number}") for number in self.members], self.passwords, 1000)
-        if self.placed:  # the broker may be down when a node is added
+        if self.placed:  # define all future nodes now, since the broker may be down when one is added
             names = [NodeId(f"node-{number}") for number in range(1, NUMBERS_MAX + 1)]
             full = definitions(names, self.passwords, 1000)
             data |= {part: full[part] for part in ("users", "permissions", "topic_permissions", "parameters")}

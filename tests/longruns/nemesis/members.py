@@ -1,4 +1,4 @@
-"""Adds, drains and removes nodes while the other faults strike. The cluster has four to six members at home."""
+"""Adds, drains and removes nodes while the other faults strike. The cluster has four to six members in the home region."""
 
 import asyncio
 import time
@@ -21,7 +21,7 @@ async def add(scene: Scene) -> int:
     await _insist(scene, "POST", "/-/nodes", {"node_id": node.name, "url": cluster.listed_url(node), "public_key": node.key})
     await cluster.ready(node.number)
     cluster.enlist(node.number)
-    if cluster.far:  # restart them with settings that use the inter-region link, which the listed address bypasses
+    if cluster.far:  # restart the far nodes to use the inter-region link, which the new node's listed address bypasses
         async with cluster.fault_groups["nodes"]:
             await cluster.restart(*cluster.far)
     return 1
@@ -43,7 +43,7 @@ async def drain(scene: Scene) -> int:
 
 
 async def remove(scene: Scene) -> int:
-    """The draining node is removed, and killed for good as soon as the cluster allows it."""
+    """Removes the draining node, and kills it permanently as soon as the cluster allows the removal."""
     cluster, give_up_at = scene.cluster, time.monotonic() + DRAIN_S
     while cluster.draining and time.monotonic() < give_up_at:
         async with cluster.fault_groups["nodes"]:  # otherwise another fault might wait for this node to return

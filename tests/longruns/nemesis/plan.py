@@ -1,7 +1,7 @@
 """Chooses the order of faults from a seed. The choice is reproducible, but the timing is not.
 
 Two groups of faults run concurrently, one on nodes and disks and one on the broker and network, so that a node may
-die during a partition. Each goes through a shuffled list of its kinds and then reshuffles it, so even a short run covers every
+die during a partition. Each group runs all of its fault kinds in random order before repeating, so a short run covers every
 kind. With placement, a third group changes the members.
 """
 
@@ -22,7 +22,7 @@ PAUSE_S = (1.0, 5.0)
 MEMBERS_PAUSE_S = (5.0, 20.0)
 
 EXTRA_S = 180.0
-"""How long a run may be extended for kinds that have not taken effect yet."""
+"""How long a run may be extended to retry the fault kinds that have not taken effect yet."""
 
 
 @dataclass

@@ -4,7 +4,7 @@ from tests.longruns.nemesis.faults import Kind, Scene
 from tests.longruns.nemesis.proxy import Way
 
 CUT_S = (2.0, 20.0)
-"""The range of cut durations. It spans the ten seconds after which an outpost accepts pushes."""
+"""The range of cut durations. It includes cuts both shorter and longer than the 10 s after which an outpost accepts pushes."""
 
 
 async def cut_region(scene: Scene) -> int:

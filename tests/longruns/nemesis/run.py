@@ -39,7 +39,7 @@ MAINTENANCE = {
 }
 """Maps each maintenance event to a duration in seconds. At the normal pace, a run of that length must log the event."""
 FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "900"}
-"""Settings for a slower pace. Otherwise nearly every push renews a bitmap on every copy."""
+"""Settings for a slower pace. Without them, nearly every push would rebuild a bitmap on every replica."""
 OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), "outposts/cut-off": ("cut-off", "keep-both")}
 Say = Callable[[str], None]
 

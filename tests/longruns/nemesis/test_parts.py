@@ -77,7 +77,7 @@ def test_a_problem_document_is_mapped_to_the_right_outcome(status: int, document
     assert _refused(status, json.dumps(document).encode()).outcome is outcome
 
 
-def test_a_202_is_unknown() -> None:
+def test_status_202_is_mapped_to_an_unknown_outcome() -> None:
     told = _of_rest(202, {}, b'{"transaction_id": "t"}')
     assert (told.outcome, told.transaction) == (Outcome.UNKNOWN, "t")
 

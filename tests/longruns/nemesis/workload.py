@@ -1,6 +1,6 @@
 """The clients' workload: pushes, reads, deletions and creations on a changing set of repositories.
 
-All clients build on the newest value that any of them has seen, so two often replace the same value. Some deliberately push on
+All clients build on the newest value that any of them has seen, so their pushes often conflict. Some deliberately push on
 old values. A repository is retired after a fixed number of operations, which keeps each history short enough to check as a
 whole. One active repository is repeatedly deleted and recreated. Another has a single client and is used for much longer, so
 that its history gets old enough to be compressed (K7).
@@ -108,7 +108,7 @@ class Repositories:
 
 
 class Person:
-    """An HTTP client that chooses random operations. Number 0 has the long-lived repository to itself."""
+    """An HTTP client that chooses random operations. Client 0 is the only user of the long-lived repository."""
 
     def __init__(self, number: int, seed: int, urls: Mapping[int, str], repositories: Repositories, recorder: Recorder) -> None:
         self._rng = Random(f"{seed}/person/{number}")
@@ -151,7 +151,7 @@ class Person:
         return await self.client.push(node, repository.name, updates, commits[-1].pack)
 
     async def _push_on_old(self, repository: Repository, node: int) -> Operation:
-        """Pushes on an old value, which has most likely been replaced."""
+        """Pushes on top of an old ref value, which has most likely been replaced."""
         update = self._rng.choice(repository.old)
         return await self._push(repository, node, {update.ref: update.old})
 

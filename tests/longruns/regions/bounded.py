@@ -91,7 +91,7 @@ class _Run:
         self._wait_for_an_answer("before the cut")
         with self.cluster.cut():
             self.cut_at = time.monotonic()
-            # Jump backward first, before the bound expires. An age computed from the wall clock alone would stay below it.
+            # Jump backward before the bound expires: an age computed from the wall clock alone would then never reach it.
             for offset_s in (0, -HOUR_S, 0, HOUR_S):
                 self._jump(nodes, offset_s, min(self.bound_s, self.cut_s) / 4 if offset_s == 0 else self.cut_s / 4)
             time.sleep(max(0.0, self.cut_at + self.cut_s - time.monotonic()))

@@ -1,6 +1,6 @@
 """Pushes to the same branches from both regions while the link is cut repeatedly. Each policy has its own repository.
 
-Afterwards both ends must be equal, and every acknowledged commit must be in a branch or a conflict ref at home. With
+Afterwards the two regions must agree, and every acknowledged commit must be in a branch or a conflict ref at home. With
 ``manual``, a person merges the conflicts before each cut and at the end.
 """
 

@@ -29,13 +29,13 @@ def test_a_quorum_may_be_written_as_a_number(tmp_path: Path) -> None:
     assert Config.from_file(write(tmp_path, "quorum = 3")).write_quorum == 3
 
 
-def test_paths_are_relative_to_the_file_and_fault_points_have_names(tmp_path: Path) -> None:
+def test_paths_are_relative_to_the_config_file_and_fault_points_are_set_by_name(tmp_path: Path) -> None:
     config = Config.from_file(write(tmp_path, 'fault_points = ["after-accept"]'))
     assert config.data_dir == tmp_path / "data"
     assert config.fault_points == (FaultPoint.AFTER_ACCEPT,)
 
 
-def test_a_retired_key_that_is_still_in_use_is_refused(tmp_path: Path) -> None:
+def test_a_key_listed_as_both_current_and_retired_is_refused(tmp_path: Path) -> None:
     path = write(tmp_path)
     *_, key = path.read_text().splitlines()
     path.write_text(path.read_text() + key.replace("public_keys", "retired_keys"))
@@ -108,7 +108,7 @@ def test_remote_connections_need_tls_or_the_plaintext_setting(tmp_path: Path, li
         ('members = [{id = "node-1", url = "https://git1.example.org", public_keys = ["k"]}]', "https://git1.example.org"),
     ],
 )
-def test_an_open_node_must_be_local_to_one_machine(tmp_path: Path, line: str, what: str) -> None:
+def test_a_node_with_open_access_must_be_local_to_one_machine(tmp_path: Path, line: str, what: str) -> None:
     path = write(tmp_path, 'access = "open"', "plaintext = true", line)
     if "members" in line:
         path.write_text(path.read_text().partition("[[members]]")[0])

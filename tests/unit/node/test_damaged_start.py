@@ -134,7 +134,7 @@ async def test_f4_a_pack_written_before_its_commit_is_intact_after_a_power_cut(t
 
 
 async def test_a_deletion_is_synced_before_the_journal_records_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise a power cut could bring back the old folder, which would be mistaken for the recreated repository."""
+    """Without the sync, a power cut could bring back the old folder, which would be mistaken for the recreated repository."""
     folder, synced = await lived(tmp_path), list[str]()
     node = subject(tmp_path, "second")
     await node.start()

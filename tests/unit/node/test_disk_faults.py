@@ -261,7 +261,7 @@ async def test_replay_rewrites_files_even_if_they_can_be_read_back(objects: Disk
     assert [path.name for path, inode in inodes.items() if path.stat().st_ino == inode] == []
 
 
-def test_a_partial_write_continues_and_a_failed_write_leaves_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_short_write_is_resumed_and_a_failed_write_leaves_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = os.write
     monkeypatch.setattr(os, "write", lambda descriptor, content: real(descriptor, content[:3]))
     rewrite_all(tmp_path / "whole", tmp_path / "whole.lock", b"0123456789")

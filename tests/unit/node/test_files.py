@@ -30,7 +30,7 @@ def resave(request):
     return save
 
 
-def test_configuration_keys_and_certificates_keep_their_meaning(tmp_path, resave):
+def test_configuration_keys_and_certificates_parse_the_same_in_every_encoding(tmp_path, resave):
     home = Home(tmp_path)
     (node,) = init(home, nodes=1).nodes
     certificate, tls_key = certify(tmp_path)

@@ -1,4 +1,4 @@
-"""Startup costs the same with many idle repositories as with few. The scrub finds what startup skips."""
+"""Startup costs the same with many idle repositories as with few. The scrub finds the problems that startup skips."""
 
 import asyncio
 import os

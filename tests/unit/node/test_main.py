@@ -72,7 +72,7 @@ def test_the_folder_can_also_be_set_in_the_environment(
     assert json.loads(capsys.readouterr().out)["directory"] == str(home.folder)
 
 
-def test_init_twice_fails_and_advises_another_folder(home: Home, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_second_init_fails_and_suggests_another_folder(home: Home, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(home, "init") == Exit.OK
     assert run(home, "init") == Exit.FAILED
     assert "--directory" in capsys.readouterr().err

@@ -118,7 +118,7 @@ async def test_a_node_starts_after_crashing_while_catching_up_on_a_deleted_repos
 
 
 @simulated
-async def test_catch_up_continues_when_pack_holders_fail() -> None:
+async def test_catch_up_continues_when_peers_fail_to_serve_a_pack() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -361,7 +361,7 @@ async def test_setting_a_replica_aside_answers_its_waiters_immediately() -> None
 
 
 @simulated
-async def test_following_peers_continues_after_an_error() -> None:
+async def test_a_node_keeps_following_its_peers_after_an_error() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster[C].crash()
@@ -437,7 +437,7 @@ async def test_random_crashes_lose_no_acknowledged_push_and_apply_no_aborted_one
                     continue
                 {COMMITTED: committed, OutcomeKind.ABORTED: aborted}.get(outcome.kind, set()).add(number)
                 if outcome.kind is not COMMITTED:
-                    await asyncio.sleep(0.3)  # refusals are immediate; pause so an outage does not use up the numbers
+                    await asyncio.sleep(0.3)  # refusals are immediate; without a pause, one outage would use up all pushes
 
         async def crash() -> None:
             for _ in range(6):

@@ -56,7 +56,7 @@ def test_a_damaged_record_still_shows_that_the_node_had_a_cluster(node):
         assert folder.read()[0] == FoundingRecord()
 
 
-async def test_the_list_of_another_cluster_is_ignored_although_it_is_newer(node):
+async def test_the_node_list_of_another_cluster_is_ignored_even_if_it_is_newer(node):
     data, key = node
     await DiskFolder.of_key(key).save_nodes(newer := NodeList(9, NODES.nodes, NODES.founders))
     assert load_nodes(data, key) == newer

@@ -55,7 +55,7 @@ async def test_the_port_serves_three_paths(number: int, line: bytes, status: int
     assert (got, answer[-len(end) :]) == (status, end)
 
 
-async def test_endless_headers_end_the_connection(number: int) -> None:
+async def test_a_connection_that_sends_endless_headers_is_closed(number: int) -> None:
     assert await say(number, b"GET /metrics HTTP/1.1\r\nX: " + b"a" * 100_000) == (0, b"")
 
 

@@ -20,7 +20,7 @@ def figures(cluster: InProcessCluster, node: NodeId = A) -> Figures:
 
 
 @simulated
-async def test_a_healthy_node_reports_health_even_after_an_idle_hour() -> None:
+async def test_an_idle_node_still_reports_itself_healthy_after_an_hour() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1)
@@ -128,7 +128,7 @@ async def test_an_alarm_is_counted_without_the_name_of_its_repository() -> None:
 
 
 @simulated
-async def test_sizes_are_measured_only_for_a_scrape_and_named_only_if_configured() -> None:
+async def test_sizes_are_measured_only_after_a_scrape_and_show_names_only_if_configured() -> None:
     async with InProcessCluster(metrics_names=True) as cluster:
         count = usage.PAGE + 5
         for number in range(count):

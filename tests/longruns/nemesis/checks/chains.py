@@ -91,7 +91,7 @@ def check_chains(operations: Sequence[Operation], histories: Mapping[int, Sequen
 
 
 def check_histories(histories: Mapping[int, Sequence[Change]]) -> list[Violation]:
-    """Checks the histories without the operations. If the lists are enabled, a recreated repository restarts its versions."""
+    """Checks the histories alone. With the repository list enabled, a recreated repository restarts its version numbers."""
     return _divergence(histories) + replay(max(histories.values(), key=len, default=()))[1]
 
 

@@ -26,7 +26,7 @@ from tests.longruns.nemesis.history import ZERO, Operation, Outcome
 from tests.support.cluster.harness import GIT, git_environment, refs_of
 
 SETTLED_TIMEOUT_S = 60.0
-"""The time to settle after the last fault. An in-doubt change takes two deadlines, and detecting a dead broker up to 18 s."""
+"""The time to settle after the last fault. Settling a change takes two deadlines; detecting a dead broker takes up to 18 s."""
 
 HISTORY_TIMEOUT_S = 150.0
 """The additional time for history to be filled in. A node whose downloads have failed pauses for up to 30 s."""
@@ -215,7 +215,7 @@ def _look_at_read_replicas(cluster: FaultyCluster, seen: FinalChecks, name: str,
     voter = next(iter(seen.replicas[name].values()))
     flaws = {number: list(_flaws(bare, voter, acknowledged)) for number, bare in folders.items() if bare.is_dir()}
     seen.read_replicas += len(flaws)
-    if all(flaws.values()):  # a second copy, made while the first node was down, may be out of date
+    if all(flaws.values()):  # one correct copy is enough: a second one, made during an outage, may be stale
         seen.corrupt.append(f"{name} has no correct read replica: {flaws}")
 
 

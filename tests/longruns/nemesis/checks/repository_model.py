@@ -1,7 +1,7 @@
 """The sequential model of a repository (a ref table, or nothing), and a run's operations as calls on it.
 
-Aborted, rejected and unsent operations change nothing and are left out, so a read of a value that they carried cannot be
-explained. A refusal is never a violation: the server may refuse for its own reasons, such as being behind.
+Aborted, rejected and unsent operations change nothing and are left out, so a read that returns one of their values is
+a violation. A refusal is never a violation: the server may refuse for its own reasons, such as being behind.
 """
 
 import math

@@ -88,13 +88,13 @@ def test_each_violation_is_found(lines: str, chain: list[Change], expected: list
     assert faults(lines, chain) == expected
 
 
-def test_nodes_that_differ_are_divergent() -> None:
+def test_nodes_with_different_histories_are_reported_as_divergent() -> None:
     other = Change(3, "e3", "d2", "update", MAIN_B.requests)
     assert Fault.DIVERGENT in faults(EPOCH, CHAIN, [created(), MAIN_A, other])
     assert faults(EPOCH, CHAIN, CHAIN[:2]) == [Fault.DIVERGENT]
 
 
-def test_a_gap_in_versions_or_digests_is_a_broken_chain() -> None:
+def test_a_gap_in_versions_or_digests_is_reported_as_a_broken_chain() -> None:
     gap = Change(4, "d4", "d3", "update", MAIN_B.requests)
     loose = Change(3, "d3", "other", "update", MAIN_B.requests)
     assert [each.fault for each in replay([created(), MAIN_A, gap])[1]] == [Fault.BROKEN, Fault.BROKEN]

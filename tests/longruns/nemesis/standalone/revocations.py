@@ -3,7 +3,7 @@
     python -m tests.longruns.nemesis.standalone.revocations --count 1000 --seed 1 --json
 
 Each client creates a token, uses it, revokes it, and keeps trying to read and push with it on every node. A request is judged
-by its start time. ``served_after_s`` reports how long revoked tokens still worked, which shows that the test can detect this.
+by its start time. ``served_after_s`` reports how long revoked tokens still worked, proving that the test detects such use.
 """
 
 import argparse
@@ -39,7 +39,7 @@ class Seen:
 
     revoked: int = 0
     served_after: list[float] = field(default_factory=list)
-    """For each revocation, the seconds from its acknowledgement to the last request that the token was still accepted for."""
+    """For each revocation, the seconds from its acknowledgement to the last request that succeeded with the token."""
     violations: list[str] = field(default_factory=list)
     faults: Counter[str] = field(default_factory=Counter)
     answers: Counter[int] = field(default_factory=Counter)

@@ -10,7 +10,7 @@ from tests.longruns.nemesis.standalone.busy_day import LoadOptions, busy_day
 @pytest.mark.cluster
 @pytest.mark.slow
 @pytest.mark.long
-def test_no_clone_fails_while_packs_are_joined_and_swept(tmp_path: Path) -> None:
+def test_no_clone_fails_while_packs_are_repacked_and_swept(tmp_path: Path) -> None:
     dose = LoadOptions(
         pushes=120,
         pushers=3,

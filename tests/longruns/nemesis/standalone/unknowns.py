@@ -8,7 +8,7 @@ In each round one node receives a push to each of a few repositories, and answer
 
 Then that node is killed and loses its disk. In every other round another client pushes first. Each client queries the address
 that it was given, on a random node, and retries only while the answer is ``unknown``. Later another push advances each
-repository. All nodes must then give the same answer, and have the pushed ref exactly if it was ``committed``.
+repository. All nodes must then give the same answer, and must have the pushed ref if and only if that answer is ``committed``.
 """
 
 import argparse

@@ -4,7 +4,7 @@
 
 Every third kill also erases the node's disk, once all nodes have all files (L6). In the end every node must serve every
 acknowledged file. If ``GITQUORUM_LFS_STORE`` and the other bucket settings are in the environment, the files go to that bucket.
-``--bucket`` starts an in-memory bucket, which in turn is killed, slows down, fills up and corrupts data.
+``--bucket`` starts an in-memory bucket, which suffers one fault after another: a kill, slowness, lack of space and corruption.
 """
 
 import argparse

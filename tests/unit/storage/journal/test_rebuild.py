@@ -1,4 +1,4 @@
-"""A journal with damaged pages that reindexing cannot repair is rebuilt. If the rebuild fails, the journal is abandoned."""
+"""Damaged pages that reindexing cannot repair cause a rebuild of the journal. If the rebuild fails, the file is abandoned."""
 
 import asyncio
 import sqlite3
@@ -174,7 +174,7 @@ async def test_closing_the_journal_interrupts_an_exclusive_job(
 
 
 async def test_a_rebuild_still_queued_at_close_is_not_started(tmp_path: Path, journal: SqliteJournal) -> None:
-    """A rebuild first marks the file as incomplete, so the next start would discard the journal if it were interrupted."""
+    """A rebuild first marks the file as incomplete, so the next start would discard a half-rebuilt journal."""
     began, go_on = Event(), Event()
 
     def slow(_: sqlite3.Connection) -> None:
@@ -205,7 +205,7 @@ async def test_a_rebuild_still_queued_at_close_is_not_started(tmp_path: Path, jo
 
 
 async def test_rows_dropped_by_a_rebuild_no_longer_count_in_the_sequence(journal: SqliteJournal) -> None:
-    """Otherwise every heartbeat would announce a dropped row's number, and peers would keep asking for it."""
+    """If they counted, heartbeats would announce a dropped row's number, and peers would keep asking for that row."""
     assert journal.sequence == 1
     await journal.mark_rejoining("damaged", 1)
     await damage(journal, "UPDATE registers SET sum = sum + 1 WHERE repository = ?", REPO)

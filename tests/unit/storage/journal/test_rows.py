@@ -46,7 +46,7 @@ def open_(data_dir: Path) -> SqliteJournal:
 
 
 async def filled(data_dir: Path) -> SqliteJournal:
-    """Returns a journal of two repositories: one with history, refs, a small pack and a change in doubt, one with a promise."""
+    """Returns a journal of two repositories. One has history, refs, a small pack and an in-doubt change; one has a promise."""
     journal = open_(data_dir)
     journal.keep_transaction(TransactionRecord(TxnId("t-2"), REPO, "update", ME, "tester", 1))
     for change, packs in ((FIRST, ()), (SECOND, (INLINE,))):
@@ -200,7 +200,7 @@ async def test_invalid_utf8_text_marks_its_row_as_damaged(tmp_path: Path) -> Non
         await journal.close()
 
 
-async def test_a_divergent_digest_is_trusted_only_in_an_intact_row(tmp_path: Path) -> None:
+async def test_a_wrong_digest_in_a_damaged_row_counts_as_damage_not_divergence(tmp_path: Path) -> None:
     journal = await filled(tmp_path)
     try:
         await damage(journal, "UPDATE history SET digest = ? WHERE version = 1", "0" * 64)

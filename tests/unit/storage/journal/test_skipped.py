@@ -39,7 +39,7 @@ async def skip_to(journal: Journal, version: int) -> WriteVerdict:
     return (await journal.write(op, at_ms=1, certificate=certificate(change), packs=small))[0]
 
 
-async def test_a_snapshot_raises_the_committed_version_only(journal: Journal) -> None:
+async def test_a_snapshot_advances_the_committed_version_and_never_lowers_it(journal: Journal) -> None:
     before = await journal.load(REPO, MEMBERS)
     assert await skip_to(journal, 6) is WriteVerdict.DONE
     after = await journal.load(REPO, MEMBERS)

@@ -172,7 +172,7 @@ async def test_the_in_use_mark_is_stored_in_the_database_file_not_only_in_the_lo
         assert db.execute("SELECT node FROM identity").fetchone() == (ME,)
 
 
-async def test_a_journal_that_failed_and_was_closed_starts_again(tmp_path: Path) -> None:
+async def test_a_journal_that_was_closed_after_a_failure_can_be_reopened(tmp_path: Path) -> None:
     """SQLite has checkpointed and removed the log, but the in-use mark could not be cleared."""
     journal = await written(tmp_path)
     with_repository(tmp_path)
