@@ -96,7 +96,7 @@ async def serve(options: Options, client: socket.socket, line: socket.socket) ->
 
 
 class _Connection(asyncssh.SSHServerConnection):
-    """Adds back-pressure: asyncssh fills the client's window even if the socket is full, and PuTTY's window is 2 GB."""
+    """Adds back-pressure, because asyncssh fills the client's window (2 GB for PuTTY) even if the socket is full."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: Options, has_room: asyncio.Event) -> None:
         super().__init__(loop, options)
@@ -109,7 +109,7 @@ class _Connection(asyncssh.SSHServerConnection):
         self._has_room.set()
 
     async def reload_config(self) -> None:
-        """Does nothing, since no setting depends on the user name. The default starts a thread to reload the settings."""
+        """Does nothing, since no setting depends on the user name. The inherited method would start a thread to reload them."""
 
 
 class Server(asyncssh.SSHServer):
@@ -142,7 +142,7 @@ class Server(asyncssh.SSHServer):
         return True
 
     async def validate_public_key(self, username: str, key: asyncssh.SSHKey) -> bool:
-        """This is also called for keys that are merely offered, so it wraps ``verify`` to record which key signed (S1)."""
+        """asyncssh also calls this for keys that are only offered, so ``verify`` is wrapped to record the signing key (S1)."""
         fingerprint, verify = fingerprint_of(key.public_data), key.verify
 
         def noting(data: bytes, sig: bytes) -> bool:

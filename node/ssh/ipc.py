@@ -10,7 +10,7 @@ TEXT_MAX = 1000
 """The maximum length, in characters, of any text that is sent to or received from a client."""
 
 SIGN_IN_S = 120
-"""The same timeout as in sshd: the user may have to compare the host key and type a passphrase."""
+"""The login timeout, as in sshd. The user may need this time to verify the host key and type a passphrase."""
 KEYS_MAX = 20
 """How many keys a client may offer. An SSH agent may hold a dozen keys."""
 COMMANDS_MAX = 10
@@ -36,8 +36,8 @@ class Proved(msgspec.Struct, frozen=True, tag=True):
 
 
 class Command(msgspec.Struct, frozen=True, tag=True):
-    """A command to run, sent with two sockets. One carries the command's input and output. The other returns the ``Exit``, and
-    closes when the client disconnects."""
+    """A command to run, sent with two sockets. The first socket carries the command's input and output. The second returns the
+    ``Exit`` message, and closes when the client disconnects."""
 
     line: str
     protocol: str

@@ -37,7 +37,7 @@ async def relay(line: socket.socket, has_room: asyncio.Event, process: Process) 
         for task in (up, down):
             task.cancel()
         for task in (up, down):
-            # Either side may disconnect at any moment. A client may also send a signal, which ends its input here.
+            # Either side may disconnect at any moment. A signal from the client is treated as the end of its input.
             with suppress(asyncio.CancelledError, OSError, asyncssh.Error, asyncssh.SignalReceived, asyncssh.BreakReceived):
                 await task
 
@@ -46,7 +46,7 @@ async def _up(process: Process, data: socket.socket) -> None:
     loop = asyncio.get_running_loop()
     try:
         while piece := await process.stdin.read(ALL_BYTES):
-            with suppress(ConnectionError):  # the node refused the command, but the client may keep sending to the end
+            with suppress(ConnectionError):  # the node refused the command, but the client may send the rest of its input
                 await loop.sock_sendall(data, piece)
     finally:
         data.shutdown(socket.SHUT_WR)

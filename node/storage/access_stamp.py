@@ -1,6 +1,6 @@
 """Stores the time at which a majority last confirmed the access rights, in case the node restarts during a partition.
 
-Nothing is synced. An older, torn or missing file only makes the node refuse clients sooner.
+Nothing is synced. If the file is stale, torn or missing, the node merely starts refusing clients sooner.
 """
 
 import asyncio

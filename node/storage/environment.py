@@ -1,7 +1,7 @@
 """What a node needs from its machine: Linux, Python, SQLite and git.
 
-A node checks these before it opens its data directory, because a missing feature looks like damage later: an old SQLite reports
-a sound journal as malformed. ``gitquorum up`` and ``gitquorum doctor`` run the same checks.
+A node checks these requirements before it opens its data directory, because a missing feature would later look like damage: an
+old SQLite reports an intact journal as malformed. ``gitquorum up`` and ``gitquorum doctor`` run the same checks.
 """
 
 import platform

@@ -1,4 +1,4 @@
-"""The first step of a push: refuses refs with a bad name, refs that are named twice, and those beyond the limit."""
+"""The first step of a push: refuses refs that have an invalid name, appear twice, or exceed the limit on refs per push."""
 
 from collections import Counter
 from collections.abc import Sequence

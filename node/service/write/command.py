@@ -7,10 +7,10 @@ from node.protocol.model.ids import ZERO_OID, Oid
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """One ref of a push, from ``old`` to ``new``."""
+    """A request to move one ref from ``old`` to ``new``."""
 
     ref: str
-    """The ref name as the client sent it, not checked yet. Bytes that are not UTF-8 are surrogates."""
+    """The ref name as the client sent it, not checked yet. Bytes that are not UTF-8 are represented as surrogates."""
     old: Oid
     new: Oid
 

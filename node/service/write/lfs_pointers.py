@@ -1,5 +1,5 @@
-"""Finds a push's LFS pointers to missing files (L4). A repository that has had a large file refuses such a push. Any other
-repository accepts it with a warning, because the files may follow."""
+"""Finds the LFS pointers in a push whose files are missing (L4). A repository that has ever stored a large file refuses such a
+push. Any other repository accepts the push with a warning, because the files may be uploaded later."""
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Protocol
@@ -14,9 +14,9 @@ from node.replica.registry import Registry
 from node.service.write.revalidation import Revalidation
 
 OPTION = b"missing-files"
-"""``git push -o missing-files`` lets such a push through, without a warning."""
+"""``git push -o missing-files`` allows a push whose large files are missing, and suppresses the warning."""
 MOVE_BYTES = 8 * 1024**2
-"""From this size, a pack takes much longer to receive than to search."""
+"""For a pack of at least this size, searching for pointers takes much less time than receiving the pack."""
 
 
 class Adopter(Protocol):
@@ -26,7 +26,7 @@ class Adopter(Protocol):
 
 
 def looks_like_a_move(register: Register, updates: Sequence[RefUpdate], quarantine: Quarantine) -> bool:
-    """Whether git should search the push only for the sake of a warning. An ordinary push must not wait for that search."""
+    """Whether the push looks like a migration, so that a warning justifies a search by git. Ordinary pushes must not wait."""
     return not register.refs or len(updates) > 2 or sum(pack.size_bytes for pack in quarantine.packs) >= MOVE_BYTES
 
 
@@ -39,9 +39,9 @@ async def lacking_files(
     *,
     with_git: bool,
 ) -> set[Digest]:
-    """Returns the files that the repository lacks even after ``adopt`` has added those of its relatives. Pointers that the
-    repository already has are ignored, because git adds delta bases to a pack. Without ``with_git``, only a pack that can be
-    read in memory is searched."""
+    """Returns the large files that are still missing after ``adopt`` has added the files of related repositories. Pointers that
+    are already in the repository are ignored, because git adds delta bases to a pack. If ``with_git`` is false, the pack is
+    searched only if it can be read in memory."""
     if not (pointers := await quarantine.pointers(with_git=with_git)):
         return set()
     register = (await registry.get(name.key)).register
@@ -53,7 +53,7 @@ async def lacking_files(
     staying = [each.pack for each in register.packs.values() if each.version > register.marked]
     known = await quarantine.known(lacking, staying)
     files = {file for oid, file in lacking.items() if oid not in known}
-    if adopt and files:  # only new pointers count, because another client may have planted an old one that names a private file
+    if adopt and files:  # only new pointers count: another client may have planted an old pointer to a private file
         register = await adopt(register, files)
     return {file for file in files if file not in register.files}
 

@@ -1,4 +1,4 @@
-"""Transaction lookups for clients: a transaction's record, or its outcome at the URL returned with an ``unknown`` outcome.
+"""Lets clients look up a transaction's record, or look up its outcome at the URL that comes with an ``unknown`` outcome.
 
 Looking up a hidden transaction must take the same steps as looking up a missing one, so rights are checked within the lookup.
 
@@ -46,9 +46,9 @@ class Outcomes:
         self._settling = Settling(env, journal, cluster)
 
     async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
-        """Returns a record from this node or any peer, preferring a settled one. Only its sender and the repository's readers
-        may see it, by this node's current rights. ``earlier`` is as in ``Inspector.history``, but the deletion itself and
-        unwritten requests stay visible. Looking up a hidden record takes the same steps as looking up a missing one."""
+        """Returns a record from this node or any peer, preferring settled records. Only the sender and the repository's current
+        readers may see it. ``earlier`` works as in ``Inspector.history``, except that the deletion itself and unwritten
+        requests stay visible. Looking up a hidden record takes the same steps as looking up a missing one."""
         self._registry.check()
         record = await self._records.find(txn, partial(self._shown, by, earlier=earlier))
         if record is not None:  # only a voter has the history, and can tell if the record is from a deleted repository
@@ -56,7 +56,7 @@ class Outcomes:
         return record
 
     async def _shown(self, by: Credential, record: TransactionRecord, *, earlier: bool = False) -> bool:
-        """Whether the client may see the record, as a reader or as its sender (as for an access edit). No peer is queried."""
+        """Whether the client may see the record: it must be a reader or the sender (e.g. of access edits). Queries no peer."""
         if not self._access.open:
             decision = self._access.judge(by, Right.READ, record.repository)
             if decision.answer is not Ruling.ALLOWED and decision.who.name != record.actor:
@@ -78,7 +78,7 @@ class Outcomes:
         async def counts(record: TransactionRecord) -> bool:
             return record.repository == base.repository or await self._shown(by, record)
 
-        on = SELF if base.repository == REGISTER.key else base.repository  # every account changes its own tokens there
+        on = SELF if base.repository == REGISTER.key else base.repository  # every account may edit its tokens in that register
         decision = await self._access.decide(by, Right.READ, on)
         if decision.answer is Ruling.UNKNOWN:
             raise AccessRefused(decision)
@@ -99,7 +99,7 @@ class Outcomes:
         return Ruling.ALLOWED in rulings
 
     async def _checked(self, txn: TxnId, base: Base, fate: Fate, counts: Shown) -> TransactionRecord | None:
-        """Build the answer. A visible transaction in history is never reported as aborted, even if the base is wrong."""
+        """Builds the answer. A visible transaction found in history is never reported as aborted, even if ``base`` is wrong."""
         if fate.kind is OutcomeKind.UNKNOWN:
             return _bare(txn, base, fate.kind, reason=fate.reason)
         found = await self._journal.find(txn) if fate.kind is OutcomeKind.ABORTED else None

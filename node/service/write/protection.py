@@ -1,4 +1,4 @@
-"""Checks the refs of a push whose objects are valid, against the repository's rules and then the operator's program.
+"""Once a push's objects are validated, checks its refs against the repository's rules, and then runs the operator's program.
 
 ``access/protect.py`` evaluates the rules. git checks ancestry only for branches that this client may not rewind.
 """
@@ -39,7 +39,7 @@ class ProtectionVerdict(NamedTuple):
 
     refusals: Refusals
     grounds: object
-    """The access records that were used. They must still be the same when the push reaches the front of the queue."""
+    """The access records on which the verdict is based. They must be unchanged when the push reaches the front of the queue."""
     head: RefName | None
     """The default branch as this node knew it. The node may be behind, so the coordinator checks it again."""
 
@@ -57,7 +57,7 @@ class Protector:
             waiting=config.writes_waiting_max,
             wait_s=JUDGED_S,
         )
-        """This is separate from the limit on packs, because the program may be slow, and access edits also use packs."""
+        """This limiter is separate from the limit on packs, because the program may be slow and access edits also use packs."""
         self._registry = registry
         self._access = access
 
@@ -77,7 +77,7 @@ class Protector:
         quarantine: Quarantine,
         revalidation: Revalidation,
     ) -> ProtectionVerdict:
-        """Check a push. Rules may just have changed, so a refusal needs fresh records. ``say`` gets the program's output."""
+        """Checks a push. Before refusing, refreshes the rules in case they just changed. ``say`` gets the program's output."""
         judged = (
             ProtectionVerdict({}, None, None)
             if self._open

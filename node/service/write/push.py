@@ -1,6 +1,6 @@
 """Runs a push from its first byte to its outcome. Every transport for git clients calls it; it knows nothing of HTTP.
 
-    select     take out bad names and duplicates                            ``bad_refs.py``
+    select     remove bad names and duplicates                              ``bad_refs.py``
     receive    git checks the pack in a quarantine                          ``storage/git/receive/quarantine.py``
     examine    each new value exists, and its ref may point at it           ``storage/git/receive/ref_targets.py``
     protect    the repository's rules and the operator's program allow it   ``protection.py``
@@ -12,8 +12,8 @@
 If a step refuses a command, the other commands continue, unless the push is atomic. Before ``submit``, nothing is visible or
 sent, and a client that disconnects leaves nothing behind. From then on the outcome does not depend on the client.
 
-The right to push is checked three times: before anything is read from the client; after ``receive``, which the client can drag
-out; and when the push reaches the front of the queue.
+The right to push is checked three times: before anything is read from the client; after ``receive``, which a client can
+prolong; and when the push reaches the front of the queue.
 """
 
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -55,9 +55,9 @@ from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Writes
 
 MARKS_MAX = 3
-"""How many times a push is submitted if new sweeps keep starting while it is queued."""
+"""The maximum number of times that a push is submitted. It is resubmitted if a new sweep starts while it is queued."""
 ACCESS_VERSION_LEVEL = 3
-"""From this cluster level, a push to an outpost records ``Request.access_version``."""
+"""At this cluster level and above, a push to an outpost records ``Request.access_version``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,7 @@ class PushRequest:
     access_version: int | Unset = UNSET
     """See ``Request.access_version``."""
     by: Credential | None = None
-    """The client, whose rights decide which relatives may supply large files. It is ``None`` for the node's own pushes."""
+    """The client. Its rights decide which related repositories may supply large files. ``None`` for the node's own pushes."""
     say: Callable[[str], None] = lambda text: None
     source_bytes: int = 0
     """See ``ObjectStore.receive``."""
@@ -99,11 +99,11 @@ class _Push:
     head: RefName | None = None
     """The default branch at the time when the protection rules were applied."""
     deleted_at_version: int = 0
-    """The repository's last deletion when the pack was checked. A later deletion removes objects that the pack refers to."""
+    """The version of the last deletion when the pack was checked. A later deletion removes objects that the pack refers to."""
     marked: int = 0
-    """The repository's last mark at that time (K3)."""
+    """The repository's last garbage collection mark when the pack was checked (K3)."""
     dropped: int = 0
-    """The repository's last drop of large files at that time (L5)."""
+    """The repository's last removal of large files when the pack was checked (L5)."""
     has_files: bool = False
     """Whether the repository ever had a large file, so that pointers must be checked (L4)."""
     unswept: bool = False
@@ -179,12 +179,12 @@ class Pushes:
         await pusher.admit()
         version: int | Unset = UNSET
         if isinstance(name, Resolved) and name.outpost and self._storage.journal.levels.current.active >= ACCESS_VERSION_LEVEL:
-            version = self._catalog.version  # there must be no await between the decision and this line
+            version = self._catalog.version  # there must be no await between the access check and this line
         request = PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores, version)
         return await self.run(replace(request, by=by, say=say), pusher, txn)
 
     async def run(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
-        """Runs a push whose ``pusher`` has been admitted once."""
+        """Runs a push whose ``pusher`` has already passed the first access check."""
         forwarded, txn = txn is not None, txn or self._env.entropy.txn_id()
         client = type(pusher) is ClientPusher
         updates, refusals = select(request.commands, self._storage.journal.levels.current.active, client=client)
@@ -219,7 +219,7 @@ class Pushes:
         return replica
 
     async def _receive(self, push: _Push) -> Quarantine:
-        """Receives the pack. A small pack is kept so that git can recheck it. Before a large pack, this node catches up."""
+        """Receives the pack. Keeps a small pack so that git can recheck it. Catches up before reading a large pack."""
         pack, clock = push.request.pack, self._env.clock
         start, small = await _beginning(pack)
         push.watch.since = clock.now()
@@ -309,7 +309,7 @@ class Pushes:
         return replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections)) if push.refusals else outcome
 
     async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
-        """Returns the large files that the push points to, and that neither the repository nor a readable relative has (L4)."""
+        """Returns the push's large files that are neither in the repository nor in a readable related repository (L4)."""
         name, by = push.request.name, push.request.by
         if OPTION in push.request.options or not (push.has_files or by):
             return set()
@@ -324,7 +324,7 @@ class Pushes:
             return set()  # only a warning is lost, and ``lfs/missing.py`` still reports the files
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
-        """Adds the objects that the push needs but no ref reaches, because a sweep keeps only reachable objects (K3)."""
+        """Adds to the pack the unreachable objects that the push needs, because a sweep keeps only reachable objects (K3)."""
         replica = await self._registry.get(push.request.name.key)
         register = replica.register
         await replica.write_out_objects()

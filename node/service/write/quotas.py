@@ -1,8 +1,8 @@
 """Quotas, which limit the bytes that one repository, or all repositories of one owner, may store.
 
 Usage is the size of one copy of the packs, their indexes and the large files that the journal lists. The node that receives a
-write checks the quota, and includes its own writes in progress. It sees other nodes' writes only once they are committed and it
-has recounted, so concurrent writes through several nodes can exceed a quota. A node always recounts before it refuses.
+write checks the quota, and counts its own writes in progress. Other nodes' writes are counted only after they are committed and
+this node recounts, so concurrent writes through several nodes can exceed a quota. A node always recounts before it refuses.
 
 Methods take a repository's ID or an owner's name. Quotas apply to current names, and the trash counts toward its owner's quota.
 """
@@ -27,12 +27,12 @@ from node.service.access.authorizer import Access
 
 COUNT_AGE_S_MAX = 1.0
 REST_TIMES = 10
-"""The result of a slow count is reused for the count's duration multiplied by this factor."""
+"""The result of a slow count is cached. Its lifetime is the duration of the count multiplied by this factor."""
 PAGE = 500
 
 
 class QuotaUsage(NamedTuple):
-    """``limit_bytes`` is ``None`` without a quota."""
+    """The usage under one quota. ``limit_bytes`` is ``None`` if no quota is set."""
 
     used_bytes: int
     limit_bytes: int | None
@@ -48,7 +48,7 @@ class _Tally:
     reserved_bytes: int = 0
     """The bytes of writes that are in progress."""
     written_bytes: int = 0
-    """The bytes of writes that have ended, with any outcome, since the last count began."""
+    """The bytes of the writes that have finished since the last count began, whether or not they were committed."""
     counting: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
@@ -73,7 +73,7 @@ class QuotaService:
         return {name: limit for name in names if (limit := quota_of(records.get(name))) is not None}
 
     async def reserve(self, repository: str, size_bytes: int) -> AbstractContextManager[None]:
-        """Reserve space for a write. Enter the result at once, and exit it when the write ends. See ``check`` for errors."""
+        """Reserves space for a write. Returns a context to enter at once and exit after the write. Raises like ``check``."""
         await self.check(repository, size_bytes)
         return _reserved([self._tallies[name] for name in self.limits(repository)], size_bytes)
 
@@ -112,7 +112,7 @@ class QuotaService:
         return await self._sum(sorted(ids), exact=exact)
 
     async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
-        """Sum the repositories' sizes. For one with outposts, use the largest size reported by its home or an outpost."""
+        """Sums the repositories' sizes. For a repository with outposts, uses the maximum reported by its home or an outpost."""
         catalog = self._cluster.catalog
         outposts = [outpost.id for each in map(catalog.get, ids) if each for outpost in each.outposts]
         found = await self._cluster.locator.find_all([*ids, *outposts], sizes=True)
@@ -125,7 +125,7 @@ class QuotaService:
         return sum(sizes.values())
 
     async def _count_here(self, name: str) -> int:
-        """Count from this node's journal. Until the list of repositories is complete, every node stores all of them."""
+        """Count from this node's journal. Until the list of repositories is complete, every node stores every repository."""
         journal, total, after = self._storage.journal, 0, f"{name}/"
         if "/" in name:
             return sum((await journal.sizes([RepoId(name)])).values())

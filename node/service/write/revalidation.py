@@ -18,7 +18,7 @@ from node.replica.host import ReplicaHost
 from node.service.read.reads import Consistency, Reads
 
 CATCH_UP_S = 1.0
-"""How long one push waits, in all, for this node to catch up."""
+"""The total time that one push may wait for this node to catch up."""
 
 log = structlog.get_logger(__name__)
 
@@ -50,7 +50,7 @@ class Revalidation:
         self._on_disk = await replica.write_out_objects()
 
     async def recover_from(self, refusal: str) -> bool:
-        """Try to repair or catch up after git reported ``refusal``. Return whether this node gained anything that it lacked.
+        """Tries to repair or catch up after git reported ``refusal``. Returns whether this node obtained any missing data.
 
         Raises:
             ReadUnavailable: this node's copy is damaged, and not repaired yet.
@@ -60,7 +60,7 @@ class Revalidation:
         return damaged or await self.moved()
 
     async def moved(self) -> bool:
-        """Catch up, and return whether this node has a newer version than at the last call or the start of the push."""
+        """Catches up. Returns whether this node's version has advanced since the previous call, or since the push began."""
         before, began_at = self._position, asyncio.get_running_loop().time()
         with suppress(RepositoryAbsent):  # the repository was deleted meanwhile, so the first refusal stands
             await self._catch_up()

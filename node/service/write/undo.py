@@ -44,7 +44,7 @@ async def reflog(
 ) -> tuple[list[ReflogEntry], int | None]:
     """Returns the updates up to version ``until``, newest first, and the ``until`` of the next page.
 
-    ``ref`` is a full or short name, or empty to match all refs. No version spans two pages, so a page may exceed ``limit``.
+    ``ref`` is a full or short name; an empty string matches all refs. Versions are never split, so a page may exceed ``limit``.
     """
     name, created = RepositoryName.parse(register.name), register.deleted_at_version + 1
     until = min(until, register.position.version)

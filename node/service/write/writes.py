@@ -40,7 +40,7 @@ STALE_POLL_S = 1.0
 
 
 async def always() -> None:
-    """Admits every write. Used for the node's own writes, whatever the repository's name or state."""
+    """Admits every write, regardless of the repository's name or state. Used for the node's own writes."""
 
 
 class Writes:
@@ -188,7 +188,7 @@ class Writes:
     # ------------------------------------------------------------ shared with pushes
 
     async def pushed_with(self, name: RepositoryName, key: str, version: int) -> Outcome | None:
-        """Returns the committed push with this key, or ``None`` if there is none up to ``version``. Raises
+        """Returns the committed push with this key, or ``None`` if no version up to ``version`` contains such a push. Raises
         ``HistorySkipped``."""
         journal = self._storage.journal
         written, skipped = await journal.history(name.key, version - 1, 1), await journal.skipped(name.key)
@@ -244,7 +244,7 @@ class Writes:
                     deadline_at = self._env.clock.now() + config.timing.of(request).prepare_s
                     # Limit the wait: the request occupies a slot that others need, and its authorization grows stale.
                     patient_until = deadline_at + config.prepare_timeout_s
-                    replica = await self._registry.get(name.key)  # fetch it again: it may have been closed during the wait
+                    replica = await self._registry.get(name.key)  # look it up again: it may have closed during the wait
                     details = atomic, created, inline_bytes, patient_until, after, judged_head
                     outcome = await replica.submit(Submitted(kind, request, deadline_at, *details, listed=listed), watch)
                     if outcome.reason != LABELED_MEANWHILE or admit is always:
@@ -256,8 +256,8 @@ class Writes:
         return replace(outcome, reason=self._cluster.peers.explain(outcome.reason)) if outcome.reason else outcome
 
     async def stale(self, name: RepositoryName, request: Request, atomic: bool, watch: Stopwatch) -> Outcome | None:
-        """Returns the rejection of a large push that conflicts with the committed state, or ``None``. A rejected pack is not
-        copied to any node. This node may be behind, so a majority has to confirm the conflict."""
+        """Returns a rejection if a large push conflicts with the committed state, and ``None`` otherwise. A rejected pack is
+        not copied to any node. This node may be behind, so a majority has to confirm the conflict."""
         pending = Pending.of(Submitted(ChangeKind.UPDATE, request, self._env.clock.now(), atomic))
         if form((await self._registry.get(name.key)).register, [pending]).included:
             return None

@@ -18,12 +18,12 @@ QUARANTINE = ".quarantine"
 STAGE = ".stage"
 TRASH = ".trash"
 RESCUED = ".rescued"
-"""Holds replicas whose history diverged from the cluster's. They are out of service, and kept for an operator."""
+"""The folder for replicas whose history diverged from the cluster's. They are out of service, and kept for an operator."""
 HOME = ".git-home"
 """These private folders cannot clash with an owner's folder, because an owner's name never begins with a dot."""
 
 REMEMBERED_MAX = 4096
-"""How many repositories' counters and names are cached. An evicted repository is treated as after a restart."""
+"""The number of repositories whose counters and names are cached. Evicting a repository has the same effect as a restart."""
 
 
 class Locations:

@@ -1,8 +1,8 @@
 """Limits the total memory of the git processes that serve pushes and fetches.
 
 The kernel limits each process (``process.py``). Limiting the total needs a cgroup, which a node may not be allowed to create.
-So a thread sums the usage of the running processes. If the total is too high, it kills the largest, whose client is told to
-retry. Between two checks, the total can exceed the limit by as much as git allocates in that time.
+So a thread sums the usage of the running processes. If the total is too high, it kills the largest process, whose client is
+told to retry. Between two checks, the total can exceed the limit by as much as git allocates in that time.
 """
 
 import os
@@ -35,7 +35,7 @@ class Watched(Protocol):
 
 
 class MemoryWatch:
-    """Kills the largest processes when their total memory exceeds the limit. Thread-safe. Its thread exits when none remain."""
+    """Kills the largest processes when total memory exceeds the limit. Thread-safe. The thread exits with the last process."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max

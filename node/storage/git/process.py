@@ -44,7 +44,7 @@ END_GRACE_S = 2.0
 EXIT_POLL_S = 0.002
 
 SLOWEST_BYTES_PER_S = 100_000
-"""Work on a whole repository gets one more second of CPU time for this many bytes of packs."""
+"""For work on a whole repository, the CPU limit grows by one second per this many bytes of packs."""
 
 REASON_LENGTH_MAX = 600
 _PATH = re.compile(r"(?:'|\")?/[^\s'\"]*/([^\s/'\"]+)(?:'|\")?")
@@ -98,7 +98,7 @@ class Git:
         self.seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         """The run times of git processes, by command."""
         self.home = home
-        """The empty HOME of every git process, and a git directory without refs for processes that need only objects."""
+        """The empty HOME of every git process. It is also a git directory without refs for processes that need only objects."""
         self._running: dict[object, Path] = {}
         """The folder of each process that may read objects. An entry exists from before the process starts until it exits."""
         self._binary = found
@@ -124,7 +124,7 @@ class Git:
     def environment(self, settings: Mapping[str, str], extra: Mapping[str, str]) -> dict[str, str]:
         """The whole environment of a process. ``settings`` are git configuration that no file on disk can override."""
         settings = {
-            # Trust the folder whichever user owns it: it may be a volume that is mounted into a container.
+            # Trust the folder regardless of its owner: it may be a volume that is mounted into a container.
             "safe.directory": "*",
             # This program writes no commit graph, and git would trust the parents listed in an incorrect graph.
             "core.commitGraph": "false",
@@ -180,12 +180,12 @@ class Git:
         return spawned
 
     def reading(self, repository: Path) -> set[object]:
-        """Returns the processes that may be reading the repository (K4). Those that run in ``home`` may read any."""
+        """Returns the processes that may be reading the repository (K4). A process in ``home`` may read any repository."""
         return {key for key, folder in self._running.copy().items() if folder in (repository, self.home)}
 
     async def start(self, spawn: Callable[P, "Spawned"], *args: P.args, **kwargs: P.kwargs) -> "GitProcess":
-        """Calls ``spawn`` (which uses this class's ``spawn``) in a thread, then connects the pipes to the loop. If the caller
-        is cancelled or this fails, no process is left behind."""
+        """Calls ``spawn``, which must use ``Git.spawn``, in a thread, then connects the pipes to the loop. If the caller is
+        cancelled or the start fails, no process is left behind."""
         spawning = asyncio.ensure_future(self.threads.run(spawn, *args, **kwargs))
         try:
             spawned = await asyncio.shield(spawning)
@@ -229,7 +229,7 @@ class Spawned:
 
     @property
     def group(self) -> int | None:
-        """The id of its process group, until it is reaped."""
+        """The ID of the process group, or ``None`` once the process has been reaped."""
         return self.process.pid if self.process.returncode is None else None
 
     def reads_in(self, folder: Path) -> None:
@@ -333,11 +333,11 @@ class GitProcess:
 
     @property
     def running(self) -> bool:
-        """Whether it still accepts input and has not ended its output."""
+        """Whether the process still accepts input and has not closed its output."""
         return not self._stdin.transport.is_closing() and not self._reader.at_eof()
 
     async def end(self) -> None:
-        """Ends the process if it still runs, and releases the pipes."""
+        """Terminates the process if it is still running, and releases the pipes."""
         self.release()
         await self._threads.finish(self.spawned.end)
 

@@ -6,7 +6,7 @@ git (``files-backend.c``), which reads loose files before ``packed-refs``. So a 
 first, and the loose file of a packed ref is removed last. Temporary files end in ``.lock``, so git never mistakes them for
 refs, and they are removed at startup.
 
-A few updates are written as loose files. Many updates, or deleting a packed ref, rewrite ``packed-refs`` from the whole table.
+A small batch is written as loose files. A large batch, or the deletion of a packed ref, rewrites ``packed-refs`` in full.
 Nothing is fsynced here: ``Touched`` collects every changed file and directory for ``sync``.
 """
 
@@ -66,7 +66,7 @@ class RefFiles:
         self._touched = touched
 
     def update(self, changed: Mapping[RefName, Ref | None], table: Mapping[RefName, Ref]) -> int:
-        """Writes the ``changed`` refs from ``table``; a value of ``None`` deletes. Returns the number of loose refs written."""
+        """Writes the ``changed`` refs from ``table``; ``None`` marks a deletion. Returns the number of loose refs written."""
         deleted = [ref for ref, value in changed.items() if value is None]
         many = len(changed) > LOOSE_UPDATES_MAX or not all(map(storable, changed))
         if many or self._packed(deleted):

@@ -34,7 +34,7 @@ from node.storage.git.refs import RefFiles, Touched
 from node.storage.git.write_tracker import WriteTracker
 
 LOOSE_REFS_MAX = 256
-"""The number of new loose refs after which all refs are packed again."""
+"""All refs are packed again after this many new loose refs have been written."""
 
 
 class Repositories:
@@ -51,7 +51,7 @@ class Repositories:
         """The ``pack_base`` of the last applied pack, by repository."""
 
     def apply(self, changes: Sequence[Change], after: Register, sources: Sources) -> None:
-        """Writes consecutive changes that lead to ``after`` (V6). A deletion is passed alone, with its name in ``after``."""
+        """Writes consecutive changes that lead to ``after`` (V6). A deletion must be passed alone; ``after`` gives the name."""
         with self.writes.writing(after.name):
             if changes[0].kind is ChangeKind.DELETE:
                 self._remove(after.name)
@@ -85,7 +85,7 @@ class Repositories:
             self._packs[register.name] = self._packs.get(register.name, 0) + len(packs)
 
     def clear(self, register: Register) -> None:
-        """Removes the remains of a deleted repository of this name, except for packs that ``register`` also lists."""
+        """Removes the remains of a deleted repository with the same name, but keeps the packs that ``register`` lists."""
         with self.writes.writing(register.name):
             if (name := self.locations.spelled(register.repository)) is None:
                 return
@@ -103,7 +103,7 @@ class Repositories:
                         touched.entry(path)
 
     def write_small_packs(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """Writes packs ahead of their changes, so that git can see them (F2). ``sync`` skips them until ``apply`` has run."""
+        """Writes packs before their changes are applied, so that git sees them (F2). They are synced only after ``apply``."""
         with self.writes.writing(name):
             folder = self.locations.need(name)
             for pack, inline in packs:
@@ -246,7 +246,7 @@ class Repositories:
         return count
 
     def added_enough_packs(self, name: str, many: int) -> bool:
-        """Returns whether at least ``many`` packs were added since this last returned true."""
+        """Returns whether at least ``many`` packs were added since this method last returned true."""
         with self.writes.lock(name):
             came = self._packs.get(name, 0) >= many
             if came:

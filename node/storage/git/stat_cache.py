@@ -1,4 +1,4 @@
-"""Caches the stat result of each file in a repository, from when this program last wrote or verified the file.
+"""Caches the stat result that each file in a repository had when this program last wrote or verified the file.
 
 git does not report a missing file until it needs it, and does not verify the data that it copies out of a pack.
 So before a git process starts for a repository, the stat of each of its files is compared with the cache. If another program
@@ -24,7 +24,7 @@ from pathlib import Path
 from node.ports.object_checker import INDEX_OVER_PACKS, Suspicion
 
 FILES_MAX = 50_000
-"""The limit for all repositories together, about 10 MB. The least recently checked repository is evicted first."""
+"""The maximum number of cached files in total (about 10 MB). The least recently checked repository is evicted first."""
 
 GONE = 0
 UNKNOWN = -1
@@ -43,7 +43,7 @@ FOLDERS = (".", "objects/pack", "refs")
 
 def signature(path: str | Path) -> int:
     """Returns a value that changes when the file does, or ``GONE`` if it cannot be read. For a folder only the mode counts,
-    because its times change with every file in it."""
+    because its timestamps change whenever a file is added or removed."""
     try:
         found = os.lstat(path)
     except OSError:
@@ -134,7 +134,7 @@ class StatCache:
             self._files -= len(self._known.pop(name, _StatEntry({})).files)
 
     def _note(self, stat_entry: _StatEntry, now: dict[str, int]) -> None:
-        """Stores signatures, then evicts the least recently checked repositories. The most recent one is never evicted."""
+        """Stores signatures, then evicts the least recently checked repositories. Never evicts the most recent repository."""
         self._files -= len(stat_entry.files)
         for file, seen in now.items():
             if seen == GONE:

@@ -115,7 +115,7 @@ class DiskObjects:
         return await intake.receive(head, rest, urgent=urgent)
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
-        """Returns the packs that are absent. The others count as needed by ``change`` until it is applied or discarded."""
+        """Returns the absent packs. The packs that are present are held for ``change`` until it is applied or discarded."""
         large = [pack for pack in change.packs if self._stage.small.get(pack.sha256) is None]
         # Hold the packs before looking for them: a pack that is found must not be condemned before this returns.
         self._stage.hold(change, change.packs)
@@ -126,7 +126,7 @@ class DiskObjects:
     def _absent(self, change: Change | Needs, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:
         # The register's key is the repository's name in lower case; its folder may be spelled with capitals.
         name = self._repositories.locations.spelled(change.repository)
-        leaving = self._stage.leaving  # read this before the disk, so that a concurrent removal is not missed (K4)
+        leaving = self._stage.leaving  # read before checking the disk, so that no concurrent removal is missed (K4)
         going = leaving.names if leaving and leaving.repository == name else frozenset()
         unstaged = (pack for pack in packs if not self._stage.has(pack))
         return tuple(
@@ -172,7 +172,7 @@ class DiskObjects:
         sources = Sources(small, self._stage.folder)
         await self._threads.finish(self._repositories.apply, changes, after, sources)
         self._stage.release(*changes)
-        self._stage.release_up_to(after.repository, after.position.version)  # a promise also holds packs on disk
+        self._stage.release_up_to(after.repository, after.position.version)  # promises can hold packs too
         if changes[-1].kind is ChangeKind.DELETE:
             self._threads.submit(self._repositories.empty_trash)
 

@@ -1,4 +1,4 @@
-"""Serializes a repository's writers and records the files they wrote, to sync them later and to detect outside changes.
+"""Serializes a repository's writers. Records the files that they wrote, for later syncing and to detect outside changes.
 
 Runs in worker threads. Locks are striped by name: each repository has exactly one lock, which it may share with others.
 """
@@ -19,7 +19,7 @@ from node.storage.git.stat_cache import StatCache
 LOCKS = 64
 
 SYNCS_MAX, SYNCS_EACH = 32, 8
-"""The maximum number of sync threads, and the files per thread. 2,000 files took 0.46 s with 8 threads, and 0.24 s with 32."""
+"""The maximum number of sync threads, and files per thread. Syncing 2,000 files took 0.46 s on 8 threads, 0.24 s on 32."""
 
 
 class WriteTracker:
@@ -32,11 +32,11 @@ class WriteTracker:
         self._touched: dict[str, Touched] = {}
         self.stat_cache = StatCache()
         self.early: dict[str, set[Digest]] = {}
-        """Packs that ``Repositories.write_small_packs`` has written, and ``apply`` need not write again."""
+        """Packs that ``Repositories.write_small_packs`` has already written, so that ``apply`` can skip them."""
 
     @contextmanager
     def writing(self, name: str) -> Iterator[None]:
-        """Allows one writer at a time, and afterwards records its files in the stat cache."""
+        """Admits one writer at a time, and afterwards records the written files in the stat cache."""
         with self.lock(name):
             try:
                 yield

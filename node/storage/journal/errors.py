@@ -13,7 +13,7 @@ FATAL = DAMAGE | {sqlite3.SQLITE_IOERR, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_
 """After these errors, the page cache may differ from the disk, because fsync reports a lost write only once."""
 
 NO_TEXT = "its schema is not valid text"
-"""The reason given for a corrupt schema, which SQLite quotes in an error message that Python cannot decode."""
+"""The reason reported for a corrupt schema. SQLite's own message quotes the corrupt bytes, so Python cannot decode it."""
 
 NO_MEMORY = "there is not enough memory to read the journal"
 _NO_MEMORY = re.compile(rf"out of memory|error code[= ]({sqlite3.SQLITE_NOMEM}|{sqlite3.SQLITE_IOERR_NOMEM})\b")

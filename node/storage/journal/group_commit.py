@@ -1,4 +1,4 @@
-"""Group commit: one thread writes, and all writes that wait at one moment share one transaction and one fsync.
+"""Group commit: one thread writes, and all writes that are queued at the same time share one transaction and one fsync.
 
 This module handles connections, savepoints and failures. It treats a write as an opaque function of the connection. New writes
 accumulate while a transaction is being synced. So the more writers there are, the fewer fsyncs each of them costs.
@@ -47,7 +47,7 @@ Work = Callable[[sqlite3.Connection], T]
 WAITING_MAX = 10_000
 WAITING_BYTES_MAX = 256 * 1024**2
 LINGER_S = 0.25
-"""How long notes and ``later`` writes wait to join another transaction before they get their own."""
+"""How long notes and ``later`` writes wait to join another transaction before a transaction is started for them."""
 RETRY_S = 1.0
 """Replaces ``LINGER_S`` after a failed transaction."""
 ALONE_S_MAX = 900.0
@@ -124,7 +124,7 @@ class GroupCommit:
         return self._queue(_Write(work, 0 if later else size_bytes, asyncio.Future(), alone=False, later=later))
 
     def alone(self, work: Work[T]) -> "asyncio.Future[T]":
-        """Like ``submit``, but outside of any transaction; ``work`` may begin its own. If it fails, the journal has failed."""
+        """Like ``submit``, but ``work`` runs outside a transaction and may begin one. Errors are fatal to the journal."""
         return self._queue(_Write(work, 0, asyncio.Future(), alone=True, later=False))
 
     def _queue(self, write: _Write) -> "asyncio.Future[Any]":
@@ -192,7 +192,7 @@ class GroupCommit:
         self._transaction(self._gather())
 
     def _gather(self) -> Sequence[_Write]:
-        """Waits for a due write or the linger timeout. Returns the queued writes, up to the next ``alone`` job."""
+        """Waits until a write is due or the linger time ends. Returns the queued writes, up to the next ``alone`` job."""
         while True:
             try:
                 self._wake.get(not self._closing, self._patience_s)
@@ -291,7 +291,7 @@ class GroupCommit:
         return results
 
     def _check_files(self) -> None:
-        """Raises ``StorageError`` if the transaction is durable in a file that will never be read again."""
+        """Raises ``StorageError`` if the transaction was written to a file that will never be read again."""
         if reason := self._moved():
             self.lose(reason)
             raise StorageError(reason)
@@ -332,7 +332,7 @@ class GroupCommit:
         self._notify([(write, None, problem) for write in writes])
 
     def _put_back(self, failed: Sequence[_Write]) -> Sequence[_Write]:
-        """Requeues ``later`` writes at the front (J2). Returns the other writes, and ``alone`` jobs that would jump ahead."""
+        """Requeues ``later`` writes at the front (J2). Returns the rest, plus any ``alone`` jobs that would jump the queue."""
         staying, refused = [write for write in failed if write.later], [write for write in failed if not write.later]
         with self._lock:
             while staying and self._writes and self._writes[0].alone:

@@ -214,7 +214,7 @@ class SqliteJournal:
     @property
     def lost(self) -> str:
         """The reason why the files at the journal's path may lack a write of this process, or an empty string. A closed journal
-        can no longer identify its files, so it counts as lost if they were ever missing."""
+        can no longer identify its files, so it is considered lost if its files were ever missing."""
         if self._closed:
             return self.gone
         return self._moved()
@@ -285,7 +285,7 @@ class SqliteJournal:
         self._writer.check_open()
 
     async def flush(self) -> None:
-        """Returns when everything that was noted before is durable."""
+        """Returns once all earlier notes are durable."""
         await self._writer.submit(lambda db: None)
 
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
@@ -373,8 +373,8 @@ class SqliteJournal:
         self._integrity.close()
         self._writer.write_last()
         if self.failed:
-            # The last connection to close checkpoints and removes whatever file has the log's name, unless it is read-only.
-            # That file may belong to another journal. If it is ours, the next start needs it, since the stamp is still set.
+            # Unless it is read-only, the last connection to close checkpoints and removes any file that has the log's name.
+            # That file may belong to another journal. If it is our log, the next start needs it: the stamp is still set.
             self._writer.close()
             self._reads.close()
         else:

@@ -33,14 +33,14 @@ from node.storage.journal.tables.values import read_files, read_locks, read_pack
 T = TypeVar("T")
 
 HISTORY_PAGE_BYTES = 2 * 1024**2
-"""A page ends at the first certified change beyond this size: it must fit in a message, and be verifiable (R2)."""
+"""A page must fit in a message and be verifiable (R2), so it ends at the first certified change beyond this size."""
 
 READERS = 2
 READS_MAX = 10_000
 
 
 class ReadPool:
-    """Reader threads with one connection each, and a bounded queue. They connect at once, as the file may be replaced later."""
+    """Reader threads with one connection each, and a bounded queue. Connects eagerly, since the file may be replaced later."""
 
     def __init__(self, path: Path, *, readers: int = READERS, reads_max: int = READS_MAX) -> None:
         """Raises ``sqlite3.Error``."""
@@ -189,7 +189,7 @@ def summaries(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list
 
 
 def changed(db: sqlite3.Connection, since: int, limit: int, *, departures: bool = True) -> tuple[int, list[Held]]:
-    """Returns the last row's sequence (the journal's sequence for an empty page), and a page of changed repositories."""
+    """Returns a sequence number and a page of changed repositories. An empty page comes with the journal's latest number."""
     rows = db.execute(_READ_CHANGED, (since, 0 if departures else 1, limit)).fetchall()
     return rows[-1][0] if rows else sequence(db), [_held(*row[1:]) for row in rows]
 
@@ -244,7 +244,7 @@ def register_of(
     files: FileTable = NO_FILES,
     locks: Table[str, Lock] = NO_LOCKS,
 ) -> Register:
-    """The register of a repository that was created at least once, so it has voters of its own."""
+    """Builds the register of a repository that was created at least once, and therefore has its own voters."""
     position = Position(row.version, Digest(row.digest))
     assert row.voters is not None
     return Register(

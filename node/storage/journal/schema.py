@@ -202,7 +202,7 @@ def check_sqlite() -> None:
 
 
 def _no_text() -> JournalDamaged:
-    """Returns the error for a corrupt schema, which SQLite quotes in a message that Python cannot decode."""
+    """Returns the error for a corrupt schema. SQLite's own message quotes the corrupt bytes, so Python cannot decode it."""
     return JournalDamaged(None, DamagedPart.DATABASE, "its tables do not match the expected schema")
 
 

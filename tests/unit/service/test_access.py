@@ -51,7 +51,7 @@ async def answer(cluster: InProcessCluster, node: Any, secret: str, right: Right
 
 
 @simulated
-async def test_a_grant_applies_at_once_and_a_revocation_shortly_after_on_every_node() -> None:
+async def test_every_node_applies_a_grant_at_once_and_a_revocation_within_a_short_delay() -> None:
     async with closed() as cluster:
         assert await answer(cluster, A, "ada-all") is Ruling.UNIDENTIFIED
         await edit(cluster, ADA)
@@ -65,7 +65,7 @@ async def test_a_grant_applies_at_once_and_a_revocation_shortly_after_on_every_n
 
 
 @simulated
-async def test_a_partitioned_node_serves_for_ten_seconds_and_then_answers_unknown() -> None:
+async def test_a_partitioned_node_serves_for_ten_seconds_and_then_reports_that_rights_are_unknown() -> None:
     """The node must not deny access, because git would then forget the password."""
     async with closed() as cluster:
         await edit(cluster, ADA)
@@ -175,7 +175,7 @@ async def test_a_single_clock_that_jumps_ahead_by_a_year_expires_no_token() -> N
 
 
 @simulated
-async def test_the_earlier_of_two_clocks_is_used() -> None:
+async def test_the_earlier_time_is_used_if_two_clocks_disagree() -> None:
     async with InProcessCluster((A, B)) as cluster:
         today = cluster[A].service.access.now.date()
         cluster[B].clock.ahead_ms = YEAR_MS
@@ -221,7 +221,7 @@ async def make(cluster: InProcessCluster, text: str, secret: str, node: Any = A)
 
 
 @simulated
-async def test_creating_a_name_in_another_case_keeps_the_existing_settings() -> None:
+async def test_creating_a_name_that_differs_only_in_case_keeps_the_existing_settings() -> None:
     async with closed() as cluster:
         await edit(cluster, {"ada": user("ada"), "bob": user("bob")})
         await make(cluster, "ada/Web", "ada-all")
@@ -231,7 +231,7 @@ async def test_creating_a_name_in_another_case_keeps_the_existing_settings() -> 
 
 
 @simulated
-async def test_a_new_repository_inherits_nothing_despite_concurrent_edits() -> None:
+async def test_a_new_repository_inherits_no_settings_despite_concurrent_edits() -> None:
     async with closed() as cluster:
         await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
         await make(cluster, "ada/web", "ada-all")
@@ -292,7 +292,7 @@ async def test_a_flood_of_edits_cannot_delay_disabling_a_user() -> None:
 
 
 @simulated
-async def test_a_repository_created_during_a_deletion_inherits_nothing() -> None:
+async def test_a_repository_created_during_a_deletion_inherits_no_grants() -> None:
     """A concurrent creation must not take over the grants of the repository that was just deleted."""
 
     async def after(delay_s: float, doing: Awaitable[Outcome]) -> Outcome:
@@ -346,7 +346,7 @@ async def test_a_rule_added_while_a_push_waits_applies_to_it() -> None:
 
 @pytest.mark.parametrize("failure", [None, PackRefused("did not receive expected object")], ids=["stale", "missing"])
 @simulated
-async def test_a_push_held_open_learns_nothing_after_its_user_is_disabled(failure: PackRefused | None) -> None:
+async def test_an_unfinished_push_reveals_nothing_after_its_user_is_disabled(failure: PackRefused | None) -> None:
     """A large push with wrong old values must not reveal the current value of each ref."""
     async with closed() as cluster:
         await edit(cluster, {"alice": user("alice")})
@@ -458,7 +458,7 @@ async def test_a_weak_token_can_revoke_itself_but_can_edit_nothing_else() -> Non
 
 
 @simulated
-async def test_a_token_that_is_replaced_while_it_waits_does_not_revoke_the_new_one() -> None:
+async def test_a_queued_self_revocation_does_not_revoke_the_replacement_of_a_rotated_token() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
         await cluster[A].service.access.try_refresh()

@@ -36,7 +36,7 @@ async def test_writes_that_arrive_during_a_batch_are_submitted_together_after_it
 
 
 @simulated
-async def test_a_write_that_is_stuck_delays_others_once_and_briefly() -> None:
+async def test_a_stuck_write_delays_other_writes_only_once_and_only_briefly() -> None:
     batcher = Batcher()
     left = await asyncio.gather(write(batcher, 0, 60), write(batcher, 0.001, 0.001), write(batcher, 1, 0.001))
     assert left == pytest.approx([0, WAIT_S, 1])

@@ -39,7 +39,7 @@ async def test_requests_run_or_wait_up_to_their_limits_and_the_rest_are_refused_
 
 
 @simulated
-async def test_a_storm_on_one_repository_leaves_room_for_another() -> None:
+async def test_a_burst_of_requests_for_one_repository_leaves_slots_for_other_repositories() -> None:
     through, done = limiter(), list[str]()
     storm = [asyncio.create_task(work(through, ONE, 1.0, done, "storm")) for _ in range(50)]
     await asyncio.sleep(0.01)
@@ -91,7 +91,7 @@ async def test_a_slot_granted_at_the_moment_of_a_timeout_is_not_lost() -> None:
 
 
 @simulated
-async def test_retries_are_limited_to_a_tenth_of_requests_plus_a_few_a_second() -> None:
+async def test_retries_are_limited_to_a_tenth_of_requests_plus_a_few_per_second() -> None:
     budget = RetryBudget(LoopClock())
     assert sum(budget.try_spend() for _ in range(1000)) == TOKENS_MAX
     for _ in range(500):
@@ -108,7 +108,7 @@ async def test_retries_are_limited_to_a_tenth_of_requests_plus_a_few_a_second() 
 
 
 async def queue(through: ConcurrencyLimiter, clients: str, key: RepoId = ONE, takes_s: float = 1.0) -> list[str]:
-    """Queues one request per character of ``clients``; each character is a client. Returns clients in completion order."""
+    """Queues one request per character of ``clients``, which names its client. Returns the clients in completion order."""
     done: list[str] = []
 
     async def one(client: str) -> None:

@@ -44,7 +44,7 @@ async def test_every_node_lists_every_repository_even_when_its_voters_are_down(m
 
 
 @simulated
-async def test_followers_read_and_write_the_access_records_and_readiness_depends_on_their_voters():
+async def test_followers_read_and_write_access_records_and_write_readiness_needs_an_access_quorum():
     async with InProcessCluster(SEVEN, replicas=3, access="tokens") as cluster:
         operator = Credential(operator=A)
         for number in range(8):

@@ -54,7 +54,7 @@ async def test_forks_made_during_pushes_and_repacks_are_complete_without_their_p
 
 
 @simulated
-async def test_a_fork_has_refs_and_files_but_no_locks_and_needs_no_parent() -> None:
+async def test_a_fork_copies_refs_and_files_but_not_locks_and_survives_the_deletion_of_its_parent() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1, content=b"x" * 100_000)
@@ -75,7 +75,7 @@ async def test_a_fork_has_refs_and_files_but_no_locks_and_needs_no_parent() -> N
 
 
 @simulated
-async def test_an_interrupted_fork_resumes_and_a_complete_one_is_not_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_interrupted_fork_resumes_and_a_complete_fork_is_not_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forks, "REFS_AT_ONCE", 2)
     async with InProcessCluster() as cluster:
         await cluster.create()

@@ -145,7 +145,7 @@ async def test_keys_are_never_fetched_over_plain_http(node: Node) -> None:
     assert await node.answer(node.corp.signs()) is Ruling.UNKNOWN
 
 
-async def test_an_unknown_key_causes_at_most_one_request_a_minute(node: Node) -> None:
+async def test_an_unknown_key_causes_at_most_one_request_per_minute(node: Node) -> None:
     new = other_key()
     guess = node.corp.signs(key=new, key_id="second", algorithm="ES256")
     assert await node.answer(guess) is Ruling.UNIDENTIFIED
@@ -175,7 +175,7 @@ async def test_a_key_is_cached_for_ten_minutes_or_for_a_day_if_the_issuer_is_dow
     assert await node.answer(secret) is Ruling.UNIDENTIFIED
 
 
-async def test_keys_that_a_node_cannot_use_do_not_hide_the_others(node: Node) -> None:
+async def test_unusable_keys_do_not_prevent_a_node_from_using_the_other_keys(node: Node) -> None:
     strange: list[dict[str, Any]] = [{}, {"kty": "new"}, {"kty": ["RSA"]}, {"kty": "EC", "x": 1}, jwk(KEY, "first", alg="none")]
     secret = {"kty": "oct", "k": "c2VjcmV0", "kid": "first"}
     node.corp.keys = [*strange, *node.corp.keys, secret, jwk(KEY, "first", use="enc", alg="PS256")]

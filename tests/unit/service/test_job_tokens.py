@@ -1,4 +1,4 @@
-"""Tokens with a lifetime in minutes, and tokens and keys that write only some refs."""
+"""Tokens whose lifetime is given in minutes, and tokens and keys that may write only to certain refs."""
 
 import asyncio
 import json
@@ -53,7 +53,7 @@ async def test_rotating_a_token_keeps_its_limits():
         assert world.service.access.snapshot.user("bob").tokens["job~"] == old
 
 
-def test_a_token_for_tags_cannot_hide_a_branch():
+def test_a_token_restricted_to_tags_cannot_shadow_a_branch():
     world = access({"bob": {"kind": "user", "tokens": {"t": tokens("bob", "write")["write"] | {"refs": ["refs/tags/*"]}}}})
     updates = [RefUpdate(f"refs/tags/{name}", oid(0), oid(2)) for name in ("main", "v1")]
     found = refused(world, identify(world, shows("bob-write"), NOW), "bob/web", MAIN, updates, {MAIN: Ref(oid(1))})

@@ -78,7 +78,7 @@ async def test_a_node_that_lacks_a_file_applies_the_change_and_reports_the_missi
 
 
 @simulated
-async def test_a_copy_that_is_being_fetched_does_not_count() -> None:
+async def test_a_file_counts_as_missing_while_it_is_being_fetched() -> None:
     """A node that has lost its disk reports a file as missing until its download is complete (L6)."""
     async with InProcessCluster() as cluster:
         await cluster.create()
@@ -95,7 +95,7 @@ async def test_a_copy_that_is_being_fetched_does_not_count() -> None:
 
 
 @simulated
-async def test_the_client_is_never_far_ahead_of_a_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_upload_never_runs_far_ahead_of_its_replication_to_a_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the final sync could exceed git-lfs's timeout (L2)."""
     monkeypatch.setattr(relay, "SYNC_BYTES", 4 * MIB)
     content, leads = bytes(30 * MIB), []
@@ -165,7 +165,7 @@ async def test_a_repository_gains_a_file_only_by_uploading_its_content() -> None
 
 
 @simulated
-async def test_limits_are_reported_before_the_first_byte() -> None:
+async def test_an_exceeded_limit_is_reported_before_the_upload_begins() -> None:
     async with InProcessCluster(lfs_file_bytes_max=5000, lfs_repository_bytes_max=9000) as cluster:
         await cluster.create()
         files = [file_of(letter * size) for letter, size in ((b"a", 5001), (b"b", 5000), (b"c", 4001), (b"d", 4000))]
@@ -177,7 +177,7 @@ async def test_limits_are_reported_before_the_first_byte() -> None:
 
 
 @simulated
-async def test_a_file_is_deleted_with_the_last_repository_that_has_it() -> None:
+async def test_a_file_is_deleted_together_with_the_last_repository_that_contains_it() -> None:
     async with InProcessCluster() as cluster:
         await asyncio.gather(cluster.create(), cluster.create(name=OTHER))
         await asyncio.gather(upload(cluster, A, LOGO), upload(cluster, B, LOGO, OTHER))

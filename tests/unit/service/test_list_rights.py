@@ -1,4 +1,4 @@
-"""Who can write the lists, and what renames and invitations disclose."""
+"""Who can write the cluster's lists, and which information renames and invitations disclose."""
 
 import pytest
 

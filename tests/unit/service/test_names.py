@@ -72,7 +72,7 @@ def reveal_list(cluster):
 
 
 @simulated
-async def test_only_one_of_two_nodes_that_race_for_a_name_wins():
+async def test_only_one_node_wins_when_two_nodes_race_for_a_name():
     assert len(await race(8, seed=1)) > 2
 
 
@@ -132,7 +132,7 @@ async def test_the_lists_need_level_2_and_every_member():
 
 
 @simulated
-async def test_settings_move_with_the_name_and_the_next_holder_inherits_nothing():
+async def test_settings_move_with_the_name_and_a_new_repository_with_the_old_name_inherits_none():
     async with with_web(access="tokens") as (cluster, client):
         await client.service.edits.edit(OPERATOR, {WEB: {"public": True}})
         deployer, stranger = await holder(cluster, WEB), Client(cluster, C, Credential())
@@ -151,7 +151,7 @@ async def test_settings_move_with_the_name_and_the_next_holder_inherits_nothing(
 
 
 @simulated
-async def test_a_setting_that_races_with_a_rename_is_never_left_behind():
+async def test_a_setting_that_races_with_a_rename_never_stays_under_the_old_name():
     async with with_web(access="tokens") as (cluster, client):
         other = Client(cluster, B)
         overtake(other, client.rename(WEB, SITE))
@@ -163,7 +163,7 @@ async def test_a_setting_that_races_with_a_rename_is_never_left_behind():
 
 
 @simulated
-async def test_a_transfer_needs_both_owners_and_drops_the_grants_of_the_old_owner():
+async def test_a_transfer_needs_rights_for_both_owners_and_drops_the_grants_of_the_old_owner():
     async with with_web(access="tokens") as (cluster, client):
         old, new, deployer = await account(cluster, "acme"), await account(cluster, "bob"), await holder(cluster, WEB)
         await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}, "about": "stays"}})
@@ -255,7 +255,7 @@ async def test_the_trash_is_emptied_when_its_retention_period_ends(monkeypatch):
 
 
 @simulated
-async def test_of_a_concurrent_undelete_and_purge_only_the_first_succeeds():
+async def test_when_an_undelete_races_with_a_purge_only_the_first_request_succeeds():
     async with with_web() as (cluster, client):
         other = Client(cluster, B)
         committed(await client.delete(WEB))
@@ -270,7 +270,7 @@ async def test_of_a_concurrent_undelete_and_purge_only_the_first_succeeds():
 
 
 @simulated
-async def test_a_late_deletion_spares_a_recreated_repository_that_continues_the_same_versions(monkeypatch):
+async def test_a_delayed_deletion_does_not_delete_a_repository_that_was_recreated_meanwhile(monkeypatch):
     async with with_web() as (cluster, client):
         submit, held, go = client.service.writes.submit, asyncio.Event(), asyncio.Event()
 
@@ -324,7 +324,7 @@ async def test_initial_voters_follow_placement_and_a_fork_gets_the_voters_of_its
 
 
 @simulated
-async def test_a_hook_follows_a_rename_and_reports_the_trash():
+async def test_a_hook_follows_a_rename_and_reports_moves_to_and_from_the_trash():
     async with with_web(access="tokens", hook_targets=[TARGET]) as (cluster, client):
         await client.service.hooks.add(OPERATOR, "ci", TARGET, [WEB])
         for step in (client.rename(WEB, SITE), client.delete(SITE), client.undelete(WEB), client.push(SITE, 2, 1)):

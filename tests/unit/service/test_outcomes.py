@@ -49,7 +49,7 @@ async def test_readers_get_answers_from_history_and_only_writers_trigger_settlin
 
 
 @simulated
-async def test_owning_a_repository_reveals_no_transaction_of_another() -> None:
+async def test_the_owner_of_one_repository_cannot_see_transactions_of_another_repository() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         txn = await furnish(cluster)
         record = await cluster[B].service.outcomes.at(txn, Base(RepoId("eve/own"), 0), by=Credential.of("eve-all"))

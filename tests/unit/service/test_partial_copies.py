@@ -1,4 +1,4 @@
-"""Webhooks, quotas, the backup list and the bucket sweep on six nodes, where each repository is stored on three."""
+"""Webhooks, quotas, the backup list and the bucket sweep on six nodes, where each repository is stored on three nodes."""
 
 import asyncio
 from dataclasses import replace
@@ -168,7 +168,7 @@ async def test_one_node_lists_every_id_for_a_backup_while_more_repositories_are_
 
 @pytest.mark.slow
 @simulated
-async def test_the_bucket_keeps_a_file_that_evades_two_rounds_of_queries(monkeypatch):
+async def test_the_bucket_keeps_a_file_that_moves_during_two_rounds_of_queries(monkeypatch):
     """Just before each node is queried, the file moves to a repository that this node does not store."""
     file, garbage = (replace(file_of(b"logo"), upload=upload) for upload in ("tx-1", "tx-2"))
 

@@ -96,7 +96,7 @@ async def test_a_node_that_lacks_the_old_commit_catches_up_before_it_checks() ->
 
 
 @simulated
-async def test_a_node_that_missed_a_new_default_branch_lets_nobody_rewind_it() -> None:
+async def test_a_node_that_missed_a_new_default_branch_still_refuses_to_rewind_that_branch() -> None:
     async with InProcessCluster(access="tokens", suspect_after_s=60) as cluster:
         await begin(cluster)
         await cluster.read(C)

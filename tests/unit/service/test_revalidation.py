@@ -162,7 +162,7 @@ async def test_objects_missing_on_all_nodes_are_refused_after_one_query_per_push
     assert not transactions(node.cluster[C].journal)
 
 
-async def test_a_node_reports_that_its_disk_is_behind(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_refusal_mentions_pushes_that_are_not_yet_on_disk(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.replica.host.WRITE_OUT_S", 0.05)
     monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)
     monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", lambda *_: asyncio.sleep(0, False))
@@ -201,8 +201,8 @@ async def test_a_push_benefits_from_a_catch_up_that_later_timed_out(node: Behind
 
 @simulated
 @pytest.mark.alone
-async def test_silent_peers_cost_one_timeout_in_total() -> None:
-    """A push may be revalidated for its pack and again for its tip. Both share one time limit."""
+async def test_unresponsive_peers_delay_a_push_by_only_one_timeout_in_total() -> None:
+    """A push may be revalidated for its pack and again for its tip. Both revalidations share one time limit."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         register = await cluster.read(A)

@@ -227,7 +227,7 @@ async def test_a_full_disk_makes_responses_slower_but_not_wrong(monkeypatch: pyt
 
 
 @simulated
-async def test_queued_fetches_get_their_position_and_are_served_in_order() -> None:
+async def test_queued_fetches_are_told_their_position_and_are_served_in_order() -> None:
     node, git = Node(turns=1), Git(pieces=3, takes_s=4.0)
     served: list[int] = []
     words: list[list[int]] = [[], [], []]
@@ -343,13 +343,13 @@ async def test_a_clone_does_not_queue_behind_every_fetch_of_a_build_farm() -> No
 
 
 @simulated
-async def test_a_slow_reader_is_left_alone_if_no_fetch_is_waiting() -> None:
+async def test_a_slow_reader_keeps_its_slot_if_no_fetch_is_waiting() -> None:
     node, git = Node(turns=1, room=0), Git(MANY)
     assert await read(node.fetch("a", git), every_s=60) == whole(git)
 
 
 @simulated
-async def test_slow_readers_are_evicted_and_steady_ones_are_not() -> None:
+async def test_slow_readers_are_evicted_and_steady_readers_are_not() -> None:
     node, git = Node(turns=3, room=0), Git(MANY)
     unread = node.fetch("unread", git)
     trickling = reading(node.fetch("trickling", git), every_s=1.5 * PIECE_BYTES / PACE_BYTES_PER_S)

@@ -87,7 +87,7 @@ async def test_every_push_of_a_storm_is_answered_and_nothing_is_left_behind(repo
 
 
 @simulated
-async def test_a_storm_on_one_repository_does_not_block_pushes_or_reads_of_another() -> None:
+async def test_a_storm_on_one_repository_does_not_block_pushes_or_reads_on_other_repositories() -> None:
     async with InProcessCluster(**LIMITS) as cluster:
         await cluster.create(A)
         await cluster.create(A, repository(1))
@@ -164,7 +164,7 @@ async def test_a_push_whose_replica_is_reloaded_while_it_waits_for_its_turn_is_a
 
 
 @simulated
-async def test_a_request_for_a_replica_during_a_reload_gets_the_new_one() -> None:
+async def test_a_request_for_a_replica_during_a_reload_returns_the_reloaded_replica() -> None:
     """A replica loaded while the old replica is still writing would never learn of the change that the write commits."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)

@@ -136,7 +136,7 @@ async def test_both_state_machines_get_every_version_once_and_in_order(monkeypat
 
 
 @simulated
-async def test_one_silent_peer_costs_nothing_but_its_vote() -> None:
+async def test_a_push_commits_without_delay_when_one_peer_is_down() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster[C].crash()
@@ -148,7 +148,7 @@ async def test_one_silent_peer_costs_nothing_but_its_vote() -> None:
 
 
 @simulated
-async def test_without_a_majority_a_push_ends_in_time_and_names_the_nodes() -> None:
+async def test_without_a_majority_a_push_ends_in_time_and_names_the_unreachable_nodes() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -173,7 +173,7 @@ FAILING = ("PromiseOp", "AcceptOp", "CommitOp")
 @pytest.mark.parametrize("op", FAILING)
 @pytest.mark.parametrize("error", [StorageError("fsync failed"), DiskRefused("disk full"), RuntimeError("a bug")])
 @simulated
-async def test_a_client_is_answered_in_time_whichever_write_fails_on_its_node(op: str, error: Exception) -> None:
+async def test_a_client_is_answered_in_time_whichever_local_write_fails(op: str, error: Exception) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(B)
         await cluster.push(B, 1, content=b"first")
@@ -413,7 +413,7 @@ async def test_the_cost_of_a_push_is_linear_in_the_number_of_its_refs() -> None:
 
 
 @simulated
-async def test_shutdown_answers_waiting_clients_and_ends_every_task() -> None:
+async def test_shutdown_answers_waiting_clients_and_stops_every_task() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001

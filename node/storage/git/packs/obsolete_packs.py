@@ -1,8 +1,8 @@
 """Removes packs from a repository while git processes are reading it, in three steps (K4).
 
-    left out   the multi-pack index no longer lists the pack. A git that loaded an older index would look only in this pack
-    hidden     its ``.idx`` is renamed. A git that listed the pack fails to open it and uses another. Peers can still fetch it
-    deleted    its files are removed. This must wait, because a git that has opened the index opens the pack only on demand
+    left out   the multi-pack index no longer lists the pack. A process with an older index would look only in this pack
+    hidden     its ``.idx`` is renamed. git fails to open the pack and uses another pack. Peers can still fetch the hidden pack
+    deleted    its files are removed. This step must wait, because git opens the index first and the pack only on demand
 
 Each step waits for all git processes that started before the previous step. The files are the only state.
 

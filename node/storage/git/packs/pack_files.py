@@ -60,7 +60,7 @@ def _size(base: str | Path, suffix: str) -> int:
 
 
 def add_pack(folder: Path, pack: PackRef, sources: Sources, touched: Touched, *, written: bool = False) -> None:
-    """Adds the pack to the repository. ``written`` means that this process has just written its files."""
+    """Adds the pack to the repository. Set ``written`` if this process has just written the pack's files."""
     base = pack_base(folder, pack)
     small = sources.small.get(pack.sha256)
     here = (written or small is None) and holds(base, pack)

@@ -34,7 +34,7 @@ class PackIndexes:
             return (rewrite_index if anew else write_index)(git, folder, self.left_out.get(name, frozenset()))
 
     def adopt_index(self, name: str, files: Sequence[Path], packs: Sequence[PackRef]) -> None:
-        """Moves a bitmap and then its index into the repository, unless a pack that they cover has been removed (K5)."""
+        """Moves a bitmap and then its index into the repository. Does nothing if an indexed pack has been removed (K5)."""
         folder = self._locations.need(name)
         target = folder / "objects" / "pack"
         with self._index_of(name, folder), self._writes.lock(name):

@@ -83,7 +83,7 @@ class ScratchRepository:
         return self._run(arguments, talk)
 
     def _stored_bytes(self) -> int:
-        """Maintenance, which runs at low priority, may take as long as its packs require. Work for a push may not."""
+        """Returns the pack size that extends git's CPU limit. Only low-priority maintenance gets extra time; pushes do not."""
         if not self._nice:
             return 0
         return pack_bytes_in(self._repository / "objects" if self._repository else self.folder)

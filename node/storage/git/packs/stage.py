@@ -41,7 +41,7 @@ MEMORY_BYTES_MAX = 64 * 1024**2
 HASHED_HERE_BYTES_MAX = 64 * 1024
 """The most bytes that are hashed on the event loop (G3). Hashing this much costs about as much as a handoff to a thread."""
 PENDING_S = 120.0
-"""A small pack that stays unclaimed for this long is either in the journal or was never needed, so it may be evicted."""
+"""A small pack that stays unclaimed for this long may be evicted: it is in the journal, or it was never needed."""
 
 CONDEMNED_S = 60.0
 REAP_S = 1.0
@@ -50,7 +50,7 @@ UNCLAIMED_S = 2 * 3600.0
 """How long an unclaimed pack is kept after the last request for it. This is twice the time that a peer may take to download a
 pack (``node.replica.transfer.distribute``)."""
 UNPROPOSED_S = 600.0
-"""Like ``UNCLAIMED_S``, for interrupted downloads and packs that no client awaits. These must not long outlive a sweep (K3)."""
+"""Replaces ``UNCLAIMED_S`` for partial downloads and packs that no client awaits, which must expire soon after a sweep (K3)."""
 WRITE_BYTES = 1024**2
 """Downloads are written in pieces of this size, each with one call to a thread."""
 
@@ -178,12 +178,12 @@ class DiskStage:
             self._schedule()
 
     def postpone_removal(self, sha256: Digest) -> None:
-        """Postpones the removal of a pack that a peer is downloading. An unclaimed pack belongs to a push in progress."""
+        """Postpones the removal of a pack that a peer is downloading. If the pack is unclaimed, its push is still running."""
         if (at := self._condemned.get(sha256)) is not None:
             self.keep(sha256, None if at - time.monotonic() > UNPROPOSED_S else UNPROPOSED_S)
 
     def keep_always(self, sha256s: Iterable[str]) -> None:
-        """Keeps packs until the next start. The journal references them, but the stage does not know for which change."""
+        """Keeps packs until the next start. The journal references them, but the stage cannot tell which changes need them."""
         for sha256 in sha256s:
             self._holders.setdefault(Digest(sha256), set()).add("journal")
 
@@ -204,7 +204,7 @@ class DiskStage:
         self._schedule()
 
     def _remove_holder(self, sha256: Digest, holder: str) -> bool:
-        """Removes a holder, and returns whether the pack has none left."""
+        """Removes a holder, and returns whether it was the pack's last holder."""
         holders = self._holders.get(sha256, set())
         holders.discard(holder)
         self._held.pop((sha256, holder), None)
@@ -223,7 +223,7 @@ class DiskStage:
         return due
 
     def _schedule(self) -> None:
-        """Sets the timer that removes condemned packs. No pack that is condemned later becomes due before the timer fires."""
+        """Sets the timer that removes condemned packs. The delay is short enough for any pack that is condemned afterwards."""
         if self._condemned and self._reaper is None:
             delay_s = max(min(min(self._condemned.values()) - time.monotonic(), CONDEMNED_S), REAP_S)
             self._reaper = asyncio.get_running_loop().call_later(delay_s, self._reap)
@@ -293,7 +293,7 @@ class DiskStage:
             fsync(self.folder)
 
     async def link(self, base: str, pack: PackRef) -> bool:
-        """Hard-links the files at ``base`` into the stage. Returns false if they are damaged or at the 65,000-link limit."""
+        """Hard-links the files at ``base`` into the stage. Returns false if they are damaged or already have 65,000 links."""
         if pack.sha256 in self._dying or pack.sha256 in self._downloads:
             return False
         if self._condemned.get(pack.sha256, 0) < time.monotonic() + UNPROPOSED_S:

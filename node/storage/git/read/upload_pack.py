@@ -20,12 +20,12 @@ from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, error
 from node.storage.git.receive.index_pack import objects_of
 
 HELD_BYTES = 1024**2
-"""Most responses are shorter than this, so clients get a whole answer or none. Git writes this much in a few milliseconds."""
+"""How much output is held back. Most responses are shorter, so they arrive whole or not at all. The delay is a few ms."""
 HELD_S, HELD_QUIET_S = 1.0, 10.0
 """How long the beginning is held back. The second value applies if the client has turned off git's progress messages."""
 
 NICE = 10
-"""Gives priority to votes, pushes and repairs. Otherwise 16 fetches would leave only 1/17 of the CPU for the node."""
+"""Fetches run at lower priority than votes, pushes and repairs. Otherwise 16 fetches would leave the node 1/17 of the CPU."""
 
 PROTOCOL_LENGTH_MAX = 256
 _PROTOCOL = re.compile(r"version=[012](?::[a-z0-9-]+(?:=[A-Za-z0-9._/-]+)?)*")
@@ -35,7 +35,7 @@ _REASON = re.compile(rb"([0-9a-f]{4})(?:ERR |\x03)")
 
 DIED = 128
 _OURS = re.compile(r"error: (?!object \w+ is a )|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)")
-"""Matches the start of git errors that the request did not cause. Text quoted from a request never appears at the start."""
+"""Matches the start of git errors that are not the client's fault. git never starts a message with text from the request."""
 
 SETTINGS = {
     "pack.threads": "2",

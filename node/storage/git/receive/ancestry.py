@@ -9,7 +9,7 @@ from node.storage.git.receive.index_pack import objects_of
 
 
 def leads_to(parents: Parents, old: Oid, new: Oid) -> bool:
-    """Returns whether the pushed commits prove that ``new`` descends from ``old``. They usually do; else call ``descends``."""
+    """Whether the pushed commits prove that ``new`` descends from ``old``, as they usually do. If not, call ``descends``."""
     seen, left = {new}, [new]
     while left:
         found = set(parents.get(left.pop(), ())) - seen
@@ -21,7 +21,7 @@ def leads_to(parents: Parents, old: Oid, new: Oid) -> bool:
 
 
 async def descends(git: Git, repository: Path, quarantine: str | None, old: Oid, new: Oid) -> bool | None:
-    """Runs git to check whether ``new`` descends from ``old``. Returns ``None`` if git fails, usually for a missing commit."""
+    """Runs git to check whether ``new`` descends from ``old``. Returns ``None`` if git fails, e.g. if a commit is missing."""
 
     def spawn() -> Spawned:
         environment = git.environment({}, {"GIT_DIR": str(git.home), **objects_of(repository, quarantine)})

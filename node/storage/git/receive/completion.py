@@ -1,7 +1,7 @@
 """Makes a push independent of the objects that a sweep removes (K3).
 
 ``index-pack`` only checks that the repository has the objects that a pack links to. During a sweep that is not enough: only
-objects reachable from refs are sure to stay. So git repacks the push to include every object that these refs do not reach.
+objects reachable from refs are certain to be kept. So git repacks the push to include all other objects that it needs.
 """
 
 import os

@@ -50,10 +50,10 @@ POLL_MS = 100
 """How often a thread that waits for git checks for a timeout or an interruption."""
 
 WHOLE_FILES = "if a large file was changed, send it whole: git -c core.bigFileThreshold=16m push"
-"""Resolving a delta takes git twice the file's size in memory, while a file that is sent whole takes almost no memory."""
+"""The hint for running out of memory. git needs twice a file's size to resolve a delta, but almost nothing for a whole file."""
 
 _STAND_IN = "base"
-"""A prestarted process's alternate. It is an empty repository until ``point`` links the real repository's packs into it."""
+"""The alternate of a prestarted process: a repository that is empty until ``point`` links the real packs into it."""
 
 _RESULT = re.compile(rb"^pack\t([0-9a-f]{40})$", re.MULTILINE)
 
@@ -81,13 +81,13 @@ class Indexed:
     """The object directory that holds the pack."""
     ref: PackRef
     inline: InlinePack | None
-    """Its content, if it is small."""
+    """The pack's content, if the pack is small."""
     parents: Parents = field(default_factory=dict)
     """The parents of the commits that were parsed during validation."""
 
 
 class OutOfMemory(PackRefused):
-    """git needs more memory for this pack than it may use."""
+    """git needs more memory for this pack than its limit allows."""
 
 
 class IndexPack:
@@ -126,7 +126,7 @@ class IndexPack:
         else:
             os.makedirs(f"{self.folder}/{_STAND_IN}/objects")
             name_alternate(self.folder, Path(self.folder, _STAND_IN))
-        size_max = 0 if self._source_bytes else git.limits.pack_bytes_max  # git takes 0 for no limit
+        size_max = 0 if self._source_bytes else git.limits.pack_bytes_max  # for git, 0 means no limit
         limits = f"--max-input-size={size_max}", f"--threads={self._threads}"
         arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, *limits]
         environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": self.folder})
@@ -187,7 +187,7 @@ class IndexPack:
             raise DiskRefused("git's output has disappeared from this node's disk") from error
 
     def received(self, size_bytes: int) -> IO[bytes] | None:
-        """Opens the temporary pack that git left on failure, if it has at least ``size_bytes``. It outlives ``discard``."""
+        """Opens git's temporary pack after a failure, if it has at least ``size_bytes``. The handle survives ``discard``."""
         found = next(Path(self.folder, "pack").glob("tmp_pack_*"), None)
         return None if found is None or found.stat().st_size < size_bytes else found.open("rb", buffering=0)
 

@@ -1,6 +1,6 @@
 """Validates a small pack in a single thread job, using a prestarted ``git index-pack``.
 
-git opens packs only when it needs an object, and it needs none before it has read a pack's header. So a process can be started
+git opens packs only when it needs an object, which is never before it has read its input's header. So a process can be started
 in advance, and get the repository's packs when a push arrives (G1). This saves about two thirds of the time. The list of
 alternates stays fixed, because git 2.56 reads it at startup. Only a few processes are kept, and none on an idle node.
 """
@@ -77,7 +77,7 @@ class PackValidator:
         return indexed
 
     def _job(self, process: IndexPack, pack: bytes, repository: Path) -> Indexed | None:
-        """Runs in a thread. Returns ``None`` if a prestarted process's result is inconclusive and a new one must retry (G2)."""
+        """Runs in a thread. Returns ``None`` if a prestarted process was inconclusive and a new process must retry (G2)."""
         parents = scan(pack, self._git.limits.inflated_bytes_max)
         waited = process.started
         if waited and not process.ready:

@@ -92,7 +92,7 @@ class SmallPack:
 
 
 def _patched(source: bytes, delta: bytes, steps: Iterator[int]) -> bytes:
-    """Applies a delta like ``patch-delta.c``. Its sizes must fit in three bytes. Each instruction consumes one of ``steps``."""
+    """Applies a delta like ``patch-delta.c``. Size fields may have three bytes at most. ``steps`` limits the instructions."""
     source_size, size = delta_sizes(delta)
     at = 0
     for _ in range(2):

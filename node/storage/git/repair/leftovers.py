@@ -2,7 +2,7 @@
 
 Everything that the journal references is kept (O4). In repositories, only files whose names mark them as unfinished are
 removed: ``*.lock`` (created by git and this program; not a valid ref name) and ``tmp_*``. The caller chooses the repositories:
-startup cleans those that were being written, and a scrub cleans all of them.
+startup cleans the repositories that were being written, and a scrub cleans every repository.
 """
 
 import os

@@ -44,7 +44,7 @@ def keep_aside(repositories: Repositories, name: str) -> str:
 
 
 def keep_copy(repositories: Repositories, name: str, listed: Collection[str], label: str) -> str:
-    """Hard-links a repository with unlisted packs into ``.rescued``, once per label. Returns the new path, if any."""
+    """Hard-links a repository into ``.rescued`` if it has unlisted packs, at most once per label. Returns any new path."""
     with repositories.writes.lock(name):
         found = repositories.locations.need(name)
         target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"

@@ -34,7 +34,7 @@ from node.storage.git.stat_cache import FOREIGN
 READ_BYTES = 1024 * 1024
 SHOWN_MAX = 3
 FATAL = 128
-"""git's exit code if it gave up. A lower code means that fsck has reported its findings."""
+"""git's exit code after a fatal error. A lower code means that fsck finished and reported its findings."""
 PACKED_HEADER = b"# pack-refs with: peeled fully-peeled sorted "
 _OID = re.compile(rb"[0-9a-f]{40}")
 _ANY, _REACHABLE = b"\tallowAnySHA1InWant = false\n", b"\tallowReachableSHA1InWant = true\n"
@@ -94,7 +94,7 @@ def _content(path: Path) -> bytes | None:
 
 
 def _readable(path: Path) -> bool:
-    """Returns whether ``path`` is a file that its owner may read. Checks the mode, so that root gets the same result."""
+    """Returns whether ``path`` is a file that its owner may read. Checks the mode bits, which also works as root."""
     mode = path.lstat().st_mode
     return stat.S_ISREG(mode) and bool(mode & stat.S_IRUSR)
 

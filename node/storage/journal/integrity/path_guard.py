@@ -40,8 +40,8 @@ class PathGuard:
         return ""
 
     def obstacle(self) -> str:
-        """Returns what is missing before a journal can be reopened here, or an empty string. If the disk is unmounted, it
-        counts as missing, even though its mount point is still a folder on another disk."""
+        """Returns the obstacle to reopening a journal here, or an empty string if there is none. An unmounted disk is an
+        obstacle, even though its mount point is still a folder on another disk."""
         try:
             if not self._mount.is_mount() and self._data_dir.resolve().is_relative_to(self._mount):
                 return f"a disk: nothing is mounted at {self._mount}"

@@ -32,7 +32,7 @@ REPAIRED = SetAside(Cause.DAMAGED, "the journal was repaired, the repository is 
 
 
 def reindex(db: sqlite3.Connection) -> None:
-    """Builds the indexes again from their tables. This repairs damage that is in the indexes only."""
+    """Rebuilds the indexes from their tables, which repairs any damage that is confined to the indexes."""
     drop_obsolete(db)
     db.execute("REINDEX")
 
@@ -67,7 +67,7 @@ def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
 
 
 def repair_value(db: sqlite3.Connection, value: Register) -> bool:
-    """Stores the value that was rebuilt from history. Unknown marks become 0. Returns false if history has grown meanwhile."""
+    """Stores a value rebuilt from history. A damaged row's synced version becomes 0. Returns false if history has grown."""
     repository = value.repository
     found, _ = read_record_row(db, repository)
     if found is None or (found[0].version, found[0].digest) != (value.position.version, value.position.digest):

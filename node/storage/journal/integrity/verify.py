@@ -29,7 +29,7 @@ Part = DamagedPart
 
 
 def keys(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
-    """Every repository that this node knows, including deleted ones and those with nothing but a promise."""
+    """Lists all known repositories, including deleted repositories and those for which only a promise is stored."""
     rows = db.execute("SELECT repository FROM registers WHERE repository > ? ORDER BY repository LIMIT ?", (after, limit))
     return [RepoId(repository) for (repository,) in rows]
 

@@ -129,7 +129,7 @@ class WalGuard:
         return self._end.salt != salt and os.fstat(self._log).st_size <= _ERASED_BYTES_MAX
 
     def _copy_back(self, connection: sqlite3.Connection, *, erase: bool) -> None:
-        self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt  # applies if this fails, e.g. on a full disk
+        self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt  # when to retry if this checkpoint fails
         file_check.renew_stamp(connection, self._stamp)
         self._stamps = file_check.stamps(connection)
         if reason := self.overwritten():

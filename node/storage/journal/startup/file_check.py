@@ -95,7 +95,7 @@ def mark_in_use(connection: sqlite3.Connection, over: int) -> None:
 
 
 def renew_stamp(connection: sqlite3.Connection, over: int) -> None:
-    """Replaces the stamp ``over`` with a random one that no earlier copy has. Call it before each ``copy_back``."""
+    """Replaces the stamp ``over`` with a random stamp that differs from earlier copies. Call it before each ``copy_back``."""
     _stamp(connection, over, secrets.randbelow(2**31 - 1) + 1)
 
 

@@ -135,7 +135,7 @@ def _migrate_tables(db: sqlite3.Connection, schema: Schema) -> list[str]:
     statements = {name: str(sql) for _, name, _, sql in reversed(schema) if sql}  # tables before indexes
     db.execute("CREATE TABLE old_registers AS SELECT * FROM registers")
     db.execute("DROP TABLE registers")
-    # The definition of history differs in a comment only. SQLite documents this way to change it without copying the rows:
+    # The definition of history differs in a comment only. SQLite documents how to change it without copying the rows:
     # https://www.sqlite.org/lang_altertable.html#otheralter
     db.execute("PRAGMA writable_schema = ON")
     db.execute("UPDATE sqlite_schema SET sql = ? WHERE name = 'history'", (statements["history"],))

@@ -1,7 +1,7 @@
 """Completes the ``node.toml`` of a node whose journal is about to be migrated from format 4.
 
-Release c5eb477 had no accounts, so its clients send no token and its settings have no ``access``. Today's default would lock
-those clients out. A cluster on loopback addresses therefore stays open. For any other cluster, the operator has to choose.
+Release c5eb477 had no accounts, so its clients send no token and its settings have no ``access``. The current default would
+lock those clients out. A cluster on loopback addresses therefore stays open. For any other cluster, the operator has to choose.
 """
 
 import os

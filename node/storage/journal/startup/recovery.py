@@ -85,7 +85,7 @@ def moved_aside(folder: Path) -> list[Path]:
 
 
 def _earlier_use(db: sqlite3.Connection, data_dir: Path) -> str:
-    """Returns the reason why a new, empty journal must not found a cluster. Returns an empty string if it may."""
+    """Returns the reason why a new, empty journal must not start a new cluster, or an empty string if there is none."""
     if epochs.read_member_record(db).state is not MemberState.NEW or db.execute("SELECT 1 FROM registers").fetchone():
         return ""
     if kept := moved_aside(data_dir / FOLDER_NAME):

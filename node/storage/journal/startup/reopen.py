@@ -12,8 +12,8 @@ from node.ports.errors import StorageError
 from node.storage.journal.journal import SqliteJournal
 
 PAUSE_S = 1.0
-"""The pause before each attempt, including the first. It lets a program finish removing or replacing the folder, and keeps a
-node that loses its journal repeatedly from spinning."""
+"""The pause before each attempt, including the first. It gives another program time to finish removing or replacing the folder,
+and prevents a busy loop if the node loses its journal repeatedly."""
 
 log = structlog.get_logger()
 
@@ -44,7 +44,7 @@ async def reopen_journal(old: SqliteJournal, open_: Open, say: Callable[[str], N
 
 
 async def _opened(open_: Open, lost: str) -> SqliteJournal:
-    """Leaves no open journal behind if the caller is cancelled."""
+    """Opens the journal, and closes it again if the caller is cancelled."""
     opening = asyncio.create_task(asyncio.to_thread(open_, lost))
     try:
         return await asyncio.shield(opening)

@@ -1,6 +1,6 @@
 """The format of old history (K7): consecutive rows of one repository, compressed into one row of ``history_blocks``.
 
-A block stores its rows' text, so they read back byte for byte. Its checksum replaces the rows' checksums and covers its keys.
+A block stores the exact text of its rows. The block's checksum replaces the rows' checksums, and also covers the block's keys.
 """
 
 import zlib

@@ -14,7 +14,7 @@ from node.storage.journal.tables.blocks import Block
 from node.storage.journal.tables.rows import HistoryRow, read_row
 
 NEWEST_PLAIN = 1000
-"""This many of the newest rows stay uncompressed regardless of their age, because ``reads.recent`` lists them."""
+"""The number of newest rows that stay uncompressed regardless of their age, because ``reads.recent`` lists them."""
 
 
 class Piece(NamedTuple):
@@ -29,7 +29,7 @@ class Piece(NamedTuple):
 
 
 def candidates(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
-    """Returns the repositories that may have enough uncompressed rows for a block. The query never reads the others."""
+    """Returns the repositories that may have enough uncompressed rows for a block. The query reads no other repositories."""
     found = db.execute(_CANDIDATES, {"after": after, "rows": blocks.ROWS_MAX, "limit": limit})
     return [RepoId(repository) for (repository,) in found]
 
@@ -59,7 +59,7 @@ def store(db: sqlite3.Connection, made: Piece) -> bool:
 
 
 def _due(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> list[HistoryRow]:
-    """Returns the oldest uncompressed rows, if they are old enough and no later row could be added to their block."""
+    """Returns the oldest uncompressed rows, if they are old enough and their block is complete (full, or ended by a gap)."""
     (newest,) = db.execute("SELECT COALESCE(MAX(sequence), 0) FROM history").fetchone()
     due: list[HistoryRow] = []
     size_bytes, settled = 0, _settled(db, repository)

@@ -16,7 +16,7 @@ from node.storage.journal.tables.rows import RegisterRow, read_row, write_row
 SEQUENCE = """(
     SELECT COALESCE((SELECT MAX(sequence) FROM registers WHERE sequence > newest AND version = 0), newest)
     FROM (SELECT MAX(COALESCE(MAX(sequence), 0), 0) AS newest FROM history))"""
-"""The highest sequence of a change or a departure."""
+"""The query for the highest sequence number of any change or departure."""
 
 PARSED_MAX = 1000
 """``history_txns`` has no index by repository. Above this many changes, a table scan is cheaper than parsing the changes."""

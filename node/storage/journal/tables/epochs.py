@@ -2,7 +2,7 @@
 
     life       one row: counts of starts and of writes (acceptor records, grants), and the member record
     enrolled   newer incarnations of other nodes; each is stored before this node grants it
-    seen       the newest epoch ever seen of each other node; written lazily
+    seen       the newest epoch that this node has seen from each peer; written lazily
 
 Everything except ``seen`` is durable when the call returns. A start is counted before the journal is used for anything else. A
 write is counted in its own transaction.
@@ -35,7 +35,7 @@ Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 Run = Callable[[Callable[[sqlite3.Connection], Any]], Coroutine[Any, Any, Any]]
 
 RECORDS_PAGE_BYTES_MAX = 16 * 1024**2
-"""The limit on the text of accepted changes in one page of records. A page has at least one record."""
+"""The maximum size of the accepted changes' text in one page of records. A page always contains at least one record."""
 
 TABLES = """
 -- how often the journal was opened and by which process last, acceptor records written, now and when that process began, and
@@ -277,7 +277,7 @@ def _held(row: RegisterRow, accepted: str | None, members: VoterSet) -> HeldReco
 
 
 def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-    """Stores the incarnation if it is higher, and returns the stored one. On a tie, the epoch that claimed it first wins."""
+    """Stores the incarnation if it is the highest. Returns the stored incarnation and the epoch that claimed it first."""
     known: tuple[int, str] | None = db.execute("SELECT incarnation, life FROM enrolled WHERE node = ?", (node,)).fetchone()
     if incarnation <= (known[0] if known else FIRST):
         return known or (FIRST, "")

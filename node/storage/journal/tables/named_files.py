@@ -1,4 +1,4 @@
-"""Finds the large files that the journal references in any repository. The node keeps these and removes the others."""
+"""Finds the large files that the journal references in any repository. The node removes all unreferenced files."""
 
 import sqlite3
 from collections import Counter

@@ -2,7 +2,7 @@
 
 A disk may return different bytes than were written, and SQLite does not notice as long as its pages are well-formed: a flipped
 bit in ``promised`` loses a promise. So every row carries 64 bits of BLAKE2b over its table's name and its columns, including
-the keys, so that no row can pass for another. A repository's row also covers its rows in other tables. ``accepted_sum`` is the
+the keys, so that rows cannot be mixed up. A repository's row also covers its rows in other tables. ``accepted_sum`` is the
 checksum of its accepted row, or 0 if there is none. ``refs_sum`` is the XOR of the checksums of all its refs, and the other
 tables work the same way. So missing rows are detected too.
 

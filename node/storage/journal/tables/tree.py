@@ -81,7 +81,7 @@ def _grow(db: sqlite3.Connection, limit: int, *, anew: bool, per_peer: bool) -> 
 
 
 def leaves(held: Held, me: NodeId, peers: Iterable[str]) -> dict[str, Position | None]:
-    """Returns the repository's leaf in each peer's tree. A handover may remove the leaf from the tree of any of ``peers``."""
+    """Returns the repository's leaf in each peer's tree. After a handover, ``None`` marks the ``peers`` that lose the leaf."""
     if held.voters is None:
         return {}
     shared = held.voters.others(me) if me in held.voters.nodes else ()
@@ -99,7 +99,7 @@ def _peers(db: sqlite3.Connection) -> Iterator[str]:
 
 
 class _Cells:
-    """Implements ``hash_tree.Cells`` in one transaction. A page's leaves share ancestors, whose sums are written last."""
+    """Implements ``hash_tree.Cells`` in one transaction. Ancestors' sums are written last, since many leaves share them."""
 
     def __init__(self, db: sqlite3.Connection, peer: str) -> None:
         self._scope = peer and f"~{peer}/"

@@ -151,7 +151,7 @@ def test_the_table_lists_every_message_once_and_each_reachable_message_has_a_tes
 
 
 @pytest.mark.parametrize("message", [message for message in KNOWN if message in OBJECTS])
-async def test_a_push_is_accepted_or_refused_as_the_table_says(tmp_path: Path, message: str) -> None:
+async def test_a_push_is_accepted_or_refused_as_documented_in_the_table(tmp_path: Path, message: str) -> None:
     pack = pack_of(file, root, good, *OBJECTS[message])
     said = strict_git(tmp_path, pack)
     unnoticed = not said and TABLE[message] == TAKEN  # git up to 2.37 knows badFilemode but never reports it

@@ -57,7 +57,7 @@ async def joined(objects: DiskObjects) -> Joined:
     return Joined(objects, before, after)
 
 
-async def test_each_step_leaves_the_repository_intact_and_not_suspected(joined: Joined) -> None:
+async def test_each_step_leaves_the_repository_intact_and_raises_no_suspicion(joined: Joined) -> None:
     objects = joined.objects
     for step in (lambda: joined.obsolete_packs.leave_out(REPOSITORY, joined.old), joined.hide, joined.delete):
         await step()
@@ -67,7 +67,7 @@ async def test_each_step_leaves_the_repository_intact_and_not_suspected(joined: 
     assert pack_files(joined.folder) == files_of(joined.after)
 
 
-async def test_the_age_of_a_hidden_pack_counts_from_hiding_despite_other_links(joined: Joined, tmp_path: Path) -> None:
+async def test_the_age_of_a_hidden_pack_is_measured_from_when_it_was_hidden(joined: Joined, tmp_path: Path) -> None:
     base = f"{joined.folder}/objects/pack/{joined.first.name}"
     os.utime(f"{base}.idx", (0, 0))
     os.link(f"{base}.idx", tmp_path / "staged")
@@ -77,7 +77,7 @@ async def test_the_age_of_a_hidden_pack_counts_from_hiding_despite_other_links(j
     assert 0.25 < (await joined.obsolete_packs.survey(REPOSITORY)).hidden_s[joined.first.name] < 600
 
 
-async def test_a_pack_of_another_user_is_hidden_like_any_other(joined, monkeypatch):
+async def test_a_pack_owned_by_another_user_can_be_hidden(joined, monkeypatch):
     os.utime(f"{joined.folder}/objects/pack/{joined.first.name}.idx", (0, 0))
     monkeypatch.setattr(os, "utime", Mock(side_effect=PermissionError(13, "Permission denied")))  # the error has no file name
     await joined.hide()
@@ -101,7 +101,7 @@ async def test_a_pack_stays_while_the_multi_pack_index_lists_it(joined: Joined) 
     assert joined.old <= await joined.shown()
 
 
-async def test_the_regular_index_rewrite_does_not_readd_obsolete_packs(joined: Joined) -> None:
+async def test_the_regular_index_rewrite_does_not_list_obsolete_packs_again(joined: Joined) -> None:
     await joined.obsolete_packs.leave_out(REPOSITORY, joined.old)
     register = joined.after
     for number in range(NEW_PACKS):
@@ -127,7 +127,7 @@ async def test_a_pack_stays_if_a_change_has_found_it_in_the_repository(joined: J
     assert pack_files(joined.folder) == files_of(after)
 
 
-async def test_a_change_that_is_already_placed_does_not_pin_its_packs(joined: Joined) -> None:
+async def test_a_change_that_is_already_on_disk_does_not_pin_its_packs(joined: Joined) -> None:
     await joined.objects.missing(joined.before.needs(0))
     await joined.hide()
     assert await joined.shown() == set(joined.after.packs)

@@ -117,7 +117,7 @@ async def test_a_start_that_is_cancelled_leaves_no_process(git: Git, tmp_path: P
     assert [spawned.process.returncode is not None for spawned in started] == [True]
 
 
-async def test_input_that_git_does_not_read_blocks_nothing(git: Git, tmp_path: Path) -> None:
+async def test_writing_input_does_not_block_if_git_stops_reading(git: Git, tmp_path: Path) -> None:
     async with await git.start(lambda: shell(git, "exec <&-; echo done", tmp_path)) as process:
         assert await process.read() == b"done\n"
         for _ in range(100):
@@ -211,7 +211,7 @@ async def test_an_absent_repository_is_reported_before_git_starts(objects: DiskO
         await anext(objects.reader.upload_pack(str(NAME), protocol="version=2", request=b"0000"))
 
 
-async def test_a_client_that_stops_reading_ends_the_process(objects: DiskObjects) -> None:
+async def test_git_is_terminated_when_the_client_stops_reading(objects: DiskObjects) -> None:
     things = history(1, os.urandom(4 * MIB))
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
     request = pkt_line(f"want {things[-1].oid} side-band-64k\n".encode()) + b"0000" + pkt_line(b"done\n")
@@ -242,7 +242,7 @@ def _children() -> list[int]:
         ("exit 3", "does not run"),
     ],
 )
-def test_a_git_that_would_ignore_the_limits_is_refused_at_the_start(
+def test_a_git_version_that_would_ignore_the_limits_is_refused_at_startup(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, reason: str
 ) -> None:
     """Git before 2.31 does not support GIT_CONFIG_COUNT."""

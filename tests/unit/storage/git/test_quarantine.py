@@ -1,4 +1,4 @@
-"""Which packs a repository accepts, and the error messages for the others. A refused pack leaves no files behind."""
+"""Which packs a repository accepts, and the error messages for refused packs. A refused pack leaves no files behind."""
 
 import asyncio
 import os
@@ -145,7 +145,7 @@ async def test_a_push_without_objects_creates_no_pack(objects: DiskObjects) -> N
         ),
     ],
 )
-async def test_corrupt_packs_are_refused_with_the_message_of_git(objects: DiskObjects, spoil, words: str) -> None:  # type: ignore[no-untyped-def]
+async def test_corrupt_packs_are_refused_with_the_error_from_git(objects: DiskObjects, spoil, words: str) -> None:  # type: ignore[no-untyped-def]
     text = await refusal(objects, spoil(pack_of(*history())))
     assert any(word in text for word in words.split("|")), text
 
@@ -155,7 +155,7 @@ async def test_a_large_truncated_pack_is_refused_too(objects: DiskObjects) -> No
 
 
 @pytest.mark.parametrize("name", [b".git", b".GIT", b"..", b"git~1", b"a/b"])
-async def test_names_that_harm_a_checkout_are_refused(objects: DiskObjects, name: bytes) -> None:
+async def test_file_names_that_harm_a_checkout_are_refused(objects: DiskObjects, name: bytes) -> None:
     file = blob()
     root = tree((b"100644", name, file))
     assert "fsck error" in await refusal(objects, pack_of(file, root, commit(root)))
@@ -176,7 +176,7 @@ async def test_links_to_missing_objects_are_refused(objects: DiskObjects) -> Non
     assert f"did not receive expected object {tip.oid}" in await refusal(objects, pack_of(tag(tip)))
 
 
-async def test_links_within_the_repository_resolve_but_links_into_another_do_not(objects: DiskObjects) -> None:
+async def test_object_links_resolve_within_a_repository_but_not_across_repositories(objects: DiskObjects) -> None:
     register = await created(objects)
     first = history()
     await pushed(objects, register, pack_of(*first), {MAIN: first[-1].oid}, "one")
@@ -348,7 +348,7 @@ async def test_a_slow_large_pack_loses_its_slot_to_waiting_pushes(tmp_path: Path
     await store.close()
 
 
-async def test_a_shallow_push_is_refused_only_if_it_would_leave_a_hole(objects: DiskObjects) -> None:
+async def test_a_shallow_push_is_refused_only_if_it_would_leave_a_gap_in_history(objects: DiskObjects) -> None:
     register = await created(objects)
     first = history()
     await pushed(objects, register, pack_of(*first), {MAIN: first[-1].oid}, "one")
@@ -400,7 +400,7 @@ async def test_the_depth_of_nested_tags_is_limited(objects: DiskObjects) -> None
     assert "nested tags" in refused[RefName("refs/tags/v")]
 
 
-async def test_a_warm_process_sees_what_was_applied_after_it_started(tmp_path: Path) -> None:
+async def test_a_warm_process_sees_changes_that_were_applied_after_it_started(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     register = await created(store)
     things = history()
@@ -421,7 +421,7 @@ async def test_a_warm_process_sees_what_was_applied_after_it_started(tmp_path: P
     assert os.listdir(tmp_path / "data" / ".quarantine") == []
 
 
-async def test_a_warm_process_serves_any_repository_and_sees_only_that_one(tmp_path: Path) -> None:
+async def test_a_warm_process_can_serve_any_repository_but_sees_only_the_assigned_repository(tmp_path: Path) -> None:
     """A link to an object of another repository counts as missing (G1)."""
     store, other = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0)), RepositoryName("alice", "other")
     register = await created(store)
@@ -455,7 +455,7 @@ async def test_a_warm_process_whose_folder_was_removed_is_not_used(tmp_path: Pat
 
 
 @pytest.mark.parametrize("blind", [False, True])
-async def test_a_push_needs_a_second_git_only_if_the_warm_one_missed_objects(tmp_path, monkeypatch, blind):
+async def test_a_push_starts_a_second_git_process_only_if_the_warm_process_missed_objects(tmp_path, monkeypatch, blind):
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     register = await created(store)
     things = history()
@@ -544,7 +544,7 @@ async def test_only_a_real_parent_header_counts_as_a_parent(objects: DiskObjects
 
 
 @pytest.mark.parametrize("cancelled", [False, True])
-async def test_a_git_that_hangs_on_a_small_pack_is_killed(tmp_path: Path, cancelled: bool) -> None:
+async def test_a_git_process_that_hangs_on_a_small_pack_is_killed(tmp_path: Path, cancelled: bool) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     async with await receive(store, pack_of(*history())) as first:
         await first.discard()

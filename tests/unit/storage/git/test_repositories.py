@@ -127,7 +127,7 @@ async def test_a_packed_ref_that_is_deleted_does_not_come_back(objects: DiskObje
     agree(objects, value)
 
 
-async def test_a_branch_may_become_a_folder_and_vice_versa(objects: DiskObjects) -> None:
+async def test_a_branch_name_can_be_reused_as_a_folder_of_branches_and_vice_versa(objects: DiskObjects) -> None:
     value, commits = await with_commits(objects)
     value = await apply(objects, value, moved(value, {"refs/heads/a": commits[0]}))
     value = await apply(objects, value, moved(value, {"refs/heads/a": None, "refs/heads/a/b/c": commits[0]}))
@@ -300,7 +300,7 @@ async def test_sync_reaches_every_file_and_folder_that_was_touched(
     assert folder / "config" not in synced
 
 
-async def test_a_failed_sync_is_not_forgotten(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_next_sync_includes_the_files_of_a_failed_sync(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     await created(objects)
     real = write_tracker.fsync
     monkeypatch.setattr("node.storage.git.write_tracker.fsync", lambda path: os.fsync(9999))
@@ -320,7 +320,7 @@ async def test_a_failed_sync_is_not_forgotten(objects: DiskObjects, monkeypatch:
 async def test_a_sync_waits_for_a_concurrent_sync_of_the_same_files(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A repair syncs concurrently with the node's own syncs. When either returns, the files must be durable."""
+    """A repair syncs concurrently with the node's own syncs. When either sync returns, the files must be durable."""
     await created(objects)
     begun, go_on = threading.Event(), threading.Event()
 
@@ -373,7 +373,7 @@ async def test_invalid_names_are_refused_as_paths(objects: DiskObjects, name: st
         objects.path(name)
 
 
-async def test_the_size_is_reported_and_an_absent_repository_raises(objects: DiskObjects) -> None:
+async def test_the_size_is_reported_and_an_absent_repository_raises_an_error(objects: DiskObjects) -> None:
     with pytest.raises(RepositoryAbsent):
         await objects.reader.size_bytes(FOLDER)
     await with_commits(objects)

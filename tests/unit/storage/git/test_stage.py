@@ -142,7 +142,7 @@ def test_memory_is_bounded_and_pending_packs_are_never_dropped() -> None:
     assert packs.get(a.sha256) is None
 
 
-async def test_a_large_pack_is_downloaded_verified_and_then_not_asked_for_again(
+async def test_a_large_pack_is_downloaded_and_verified_only_once(
     objects: DiskObjects, source: DiskObjects, tmp_path: Path
 ) -> None:
     pack, holder = await large(source)

@@ -220,7 +220,7 @@ async def test_unsynced_files_are_synced_before_they_are_rescued(objects: DiskOb
 async def test_the_sync_of_a_repository_includes_a_pack_that_replaced_a_damaged_one(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """If the pack had a separate sync that failed, the next check would still find the pack intact and trust it."""
+    """If the pack were synced separately and that sync failed, the next check would find the pack intact and trust it."""
     value = await filled(objects)
     path, index = pack_here(objects, value)
     ref, whole = ref_of(path, index), {False: path.read_bytes(), True: index.read_bytes()}
@@ -250,7 +250,7 @@ async def test_a_rescued_repository_is_taken_out_of_service_and_keeps_all_its_da
 
 
 @pytest.mark.parametrize("which", [0, 1])
-async def test_a_small_pack_is_intact_only_if_both_its_files_are(objects: DiskObjects, which: int) -> None:
+async def test_a_small_pack_is_intact_only_if_both_of_its_files_are_intact(objects: DiskObjects, which: int) -> None:
     value = await filled(objects)
     files = pack_here(objects, value)
     ref, path = ref_of(*files), files[which]

@@ -1,4 +1,4 @@
-"""The hash tree and the bookmarks in the journal, and the seal that lets a start skip its checks."""
+"""The hash tree and the bookmarks in the journal, and the seal that allows startup to skip its checks."""
 
 import asyncio
 import sqlite3
@@ -95,7 +95,7 @@ async def test_a_damaged_bookmark_counts_as_absent(journal: SqliteJournal) -> No
     assert await journal.followed.bookmark(ME) == Bookmark()
 
 
-async def test_lacking_returns_positions_that_are_higher_different_or_unknown(journal: SqliteJournal) -> None:
+async def test_higher_different_or_unknown_positions_are_reported_as_lacking(journal: SqliteJournal) -> None:
     other = Digest("f" * 64)
     lacked = [Summary(FIRST.repository, Position(version, other)) for version in (1, 2)]
     lacked.append(Summary(RepoId("o/new"), FIRST.position))

@@ -1,4 +1,4 @@
-"""The journal on disk: group commit, what costs an fsync, crashes, full and failing disks, and who may open it."""
+"""The journal on disk: group commit, the number of fsyncs, crashes, full and failing disks, and who may open it."""
 
 import asyncio
 import os
@@ -91,7 +91,7 @@ async def submitted() -> None:
 # ---------------------------------------------------------------- group commit
 
 
-async def test_writes_that_wait_together_share_one_transaction(journal: SqliteJournal) -> None:
+async def test_writes_that_are_queued_together_share_one_transaction(journal: SqliteJournal) -> None:
     gate = await closed_gate(journal)
     writes = asyncio.ensure_future(promise_all(journal, 100))
     await submitted()
@@ -405,7 +405,7 @@ async def test_a_damaged_acceptor_record_forces_a_rejoin_at_startup(tmp_path: Pa
 
 
 @pytest.mark.parametrize("offset", [*range(24), 44, 56, 57, 58, 59])
-async def test_no_flipped_byte_of_the_header_keeps_a_node_from_starting(tmp_path: Path, offset: int) -> None:
+async def test_a_node_starts_whichever_byte_of_the_header_is_corrupt(tmp_path: Path, offset: int) -> None:
     journal = open_(tmp_path)
     await promise_all(journal, 5)
     await journal.close()

@@ -58,7 +58,7 @@ async def test_every_durable_write_of_a_record_is_counted_once(open_: Open) -> N
     assert (journal.epochs.epoch.writes, journal.epochs.epoch.writes_at_boot) == (3, 3)
 
 
-async def test_rewriting_the_rejoin_mark_undoes_a_cancelled_clear(open_: Open) -> None:
+async def test_the_rejoin_mark_can_be_set_again_after_a_cancelled_attempt_to_clear_it(open_: Open) -> None:
     """A cancelled write that clears the mark still reaches the disk, so the mark is rewritten even if it is set in memory."""
     journal = await open_()
     await journal.mark_rejoining("lost", 6)
@@ -119,7 +119,7 @@ async def test_a_grant_counts_as_a_write_so_that_peers_can_detect_its_loss(open_
     assert journal.epochs.epoch.writes == before + 1
 
 
-async def test_the_epochs_seen_of_peers_are_remembered(open_: Open) -> None:
+async def test_the_observed_epochs_of_peers_are_remembered(open_: Open) -> None:
     journal = await open_()
     epoch = JournalEpoch(1, "journal", 2, "boot id", 7)
     await journal.epochs.keep_seen({B: epoch})

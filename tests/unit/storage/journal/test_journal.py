@@ -104,7 +104,7 @@ async def test_identity_belongs_to_the_node_and_survives_a_restart(bench: Bench)
     assert before.journal
 
 
-async def test_a_promise_survives_a_restart_and_lower_ones_are_refused(bench: Bench) -> None:
+async def test_a_promise_survives_a_restart_and_lower_ballots_are_refused(bench: Bench) -> None:
     assert await bench.write(promise(ballot(2))) is DONE
     await bench.restart()
     assert (await bench.load()).record == AcceptorRecord(promised=ballot(2))
@@ -244,7 +244,7 @@ async def test_a_deleted_repository_keeps_its_voters_and_can_be_created_again(be
     assert await bench.journal.repositories("", 10) == [register]
 
 
-async def test_a_claim_between_check_and_write_causes_the_late_accept_to_be_refused(bench: Bench) -> None:
+async def test_an_accept_is_refused_if_a_higher_promise_arrives_between_check_and_write(bench: Bench) -> None:
     """The record is reread inside the transaction, even if both writes share that transaction."""
     seen = (await bench.load()).record
     assert seen.promised == NO_BALLOT
@@ -262,7 +262,7 @@ async def test_a_second_different_change_at_the_same_ballot_is_divergent(bench: 
     assert verdicts == [DONE, DIVERGENT]
 
 
-async def test_the_first_alarm_stays_and_a_promise_does_not_clear_it(bench: Bench) -> None:
+async def test_the_first_alarm_is_kept_and_is_not_cleared_by_a_promise(bench: Bench) -> None:
     await bench.journal.set_aside(REPO, SetAside(Cause.HISTORY, "two digests at version 3"))
     await bench.journal.set_aside(REPO, SetAside(Cause.HISTORY, "a later one"))
     await bench.write(promise(ballot(1)))
@@ -284,7 +284,7 @@ async def test_a_more_severe_alarm_replaces_a_less_severe_one() -> None:
     assert harder(SetAside(Cause.DAMAGED, "a pack"), SetAside(Cause.DAMAGED, "a ref")).detail == "a pack"
 
 
-async def test_an_alarm_about_history_is_kept_on_a_replica_that_is_damaged(bench: Bench) -> None:
+async def test_a_history_alarm_is_recorded_even_if_the_replica_is_already_damaged(bench: Bench) -> None:
     await bench.journal.set_aside(REPO, SetAside(Cause.DAMAGED, "a pack"))
     await bench.journal.set_aside(REPO, SetAside(Cause.HISTORY, "two digests at version 3"))
     await bench.restart()
@@ -422,7 +422,7 @@ async def test_a_transaction_is_visible_at_once_survives_a_restart_and_keeps_its
     assert await bench.journal.transaction(TxnId("t-2")) is None
 
 
-async def test_transactions_are_bounded_and_the_oldest_settled_are_evicted_first(bench: Bench) -> None:
+async def test_transactions_are_bounded_and_the_oldest_settled_records_are_evicted_first(bench: Bench) -> None:
     outcomes = [None, OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN, OutcomeKind.ABORTED, OutcomeKind.REJECTED]
     kept = [record(number, outcome) for number, outcome in enumerate(outcomes, 1)]
     for each in [*kept, record(6), record(7)]:
@@ -432,7 +432,7 @@ async def test_transactions_are_bounded_and_the_oldest_settled_are_evicted_first
     assert left == {1, 3, 5, 6, 7}
 
 
-async def test_a_write_that_cannot_be_stored_does_not_fail_its_neighbours(bench: Bench) -> None:
+async def test_a_write_that_cannot_be_stored_does_not_fail_other_writes_in_its_batch(bench: Bench) -> None:
     bad = commit(create())
     results = await asyncio.gather(
         bench.journal.write(promise(ballot(1), RepoId("o/a")), at_ms=1),

@@ -36,7 +36,7 @@ CHANGES = chain(12)
 UNPROVEN = CHANGES[5]
 """The change that has no certificate."""
 ALL = [(1, 4), (5, 8)]
-"""The version ranges of all blocks. Versions 9 to 12 are not compressed, because their block would include the newest."""
+"""The version ranges of all blocks. Versions 9 to 12 stay uncompressed, because the newest version is never compressed."""
 
 
 def entry(change: Change) -> HistoryEntry:
@@ -74,7 +74,7 @@ async def answers(journal: SqliteJournal) -> list[Any]:
     ]
 
 
-async def test_every_query_returns_the_same_after_compression(journal: SqliteJournal) -> None:
+async def test_every_query_returns_the_same_result_after_compression(journal: SqliteJournal) -> None:
     before = await answers(journal)
     assert await journal.integrity.compressible("", 10) == [REPO]
     assert await compress(journal, REPO) == ALL
@@ -109,7 +109,7 @@ async def test_large_changes_produce_short_blocks(journal: SqliteJournal, monkey
     assert await answers(journal) == before
 
 
-async def test_another_digest_at_a_compressed_version_is_divergent(journal: SqliteJournal) -> None:
+async def test_a_different_digest_at_a_compressed_version_is_divergent(journal: SqliteJournal) -> None:
     await compress(journal, REPO)
     assert (await journal.write(commit(CHANGES[2]), at_ms=1))[0] is WriteVerdict.REPEATED
     assert (await journal.write(commit(update(CHANGES[1], "t-other")), at_ms=1))[0] is WriteVerdict.DIVERGENT

@@ -149,7 +149,7 @@ async def test_the_loss_is_detected_even_without_a_write(tmp_path: Path, strike:
 
 
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_files_now_at_the_path_of_the_journal_are_left_alone(tmp_path: Path, strike: Strike) -> None:
+async def test_files_that_replaced_the_journal_are_not_modified(tmp_path: Path, strike: Strike) -> None:
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     before = contents(data) if data.exists() else {}
@@ -180,7 +180,7 @@ async def backed_up(data: Path, old: Path) -> SqliteJournal:
 
 @pytest.mark.parametrize("idle", [False, True])
 @pytest.mark.parametrize("copied", [closed_copy, backed_up])
-async def test_an_older_database_under_an_intact_log_is_detected(
+async def test_an_older_database_paired_with_an_intact_log_is_detected(
     tmp_path: Path, copied: Callable[[Path, Path], Awaitable[SqliteJournal]], idle: bool
 ) -> None:
     """The log keeps counting writes, so the next start would otherwise trust both files."""
@@ -203,7 +203,7 @@ async def test_an_older_database_under_an_intact_log_is_detected(
 
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("copied", [closed_copy, backed_up])
-async def test_an_older_database_under_an_intact_log_forces_a_rejoin_at_startup(
+async def test_an_older_database_paired_with_an_intact_log_forces_a_rejoin_at_startup(
     tmp_path: Path, copied: Callable[[Path, Path], Awaitable[SqliteJournal]], killed: bool
 ) -> None:
     """The write count is stored in the log, so the other nodes would not notice the rollback either."""
@@ -352,7 +352,7 @@ async def test_the_reopened_journal_trusts_nothing_that_it_finds(tmp_path: Path,
 
 
 @pytest.mark.usefixtures("hurry")
-async def test_the_same_files_are_trusted_when_they_return(tmp_path: Path) -> None:
+async def test_the_original_files_are_trusted_when_they_reappear(tmp_path: Path) -> None:
     journal, data, old = await lived(tmp_path)
     rename(data, old)
     with pytest.raises(StorageError, match="was removed"):
@@ -364,7 +364,7 @@ async def test_the_same_files_are_trusted_when_they_return(tmp_path: Path) -> No
     await following.close()
 
 
-async def test_the_same_files_are_not_trusted_if_an_older_copy_was_written_into_them(tmp_path: Path) -> None:
+async def test_the_original_files_are_not_trusted_if_overwritten_with_an_older_copy(tmp_path: Path) -> None:
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await closed_copy(data, old)
     await promised(journal, 2)
