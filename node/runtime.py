@@ -108,7 +108,7 @@ from node.telemetry.traces import Traces
 log = structlog.get_logger()
 
 DISK_WATCH_S, SHORT_WATCH_S = 5.0, 1.0
-"""How often free space is checked: normally, and when it is low. Each write also triggers a check."""
+"""The intervals between checks of free space: normally, and while space is low. Each write also triggers a check."""
 JOURNAL_WATCH_S = 2.0
 """The interval between checks that the journal's files still exist. Each transaction also checks this."""
 
@@ -142,8 +142,8 @@ class Runtime:
         grace_s: float = 0.0,
     ) -> None:
         """``epochs`` identifies the sender of every envelope, and adapters read it. Pass ``budget`` if an adapter retries
-        requests itself and must share it. ``certificate`` is only monitored. ``host_keys`` are compared with the peers'
-        keys."""
+        requests itself and must share the node's retry budget. ``certificate`` is only monitored. ``host_keys`` are compared
+        with the peers' keys."""
         self._host_keys = host_keys
         self._bucket = bucket
         self._tasks = tasks = Tasks()

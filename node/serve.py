@@ -79,7 +79,7 @@ from node.workers.pool import Workers
 log = structlog.get_logger()
 
 SWITCH_INTERVAL_S = 0.0001
-"""Keeps a busy event loop from holding on to the GIL each time SQLite releases it in the journal's thread. With Python's
+"""Stops a busy event loop from starving the journal's thread, which gives up the GIL at each SQLite call. With Python's
 default of 5 ms, a push took 41 s while the loop was saturated. With this value, it took 7 ms."""
 
 PROBE_S = 10.0
@@ -154,7 +154,7 @@ async def _serve(config: Config) -> None:
         except (NodeError, OSError) as error:
             if not again:
                 raise
-            log.error("journal not reopened", reason=str(error))  # it was lost again before /health could report it
+            log.error("journal not reopened", reason=str(error))  # the journal was lost again before /health was available
             following = await reopen_journal(journal, open_, lambda wants: None)
         again = True
     log.info("node stopped", node=config.node_id)
@@ -169,7 +169,7 @@ async def _live(
     journal: SqliteJournal,
     open_: Open,
 ) -> SqliteJournal | None:
-    """Run the node as long as this journal lasts. Returns the next journal, or ``None`` if the process was told to stop."""
+    """Run the node until its journal is lost. Returns the next journal, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
     epochs = SeenEpochs(journal.epochs)
     clock = SystemClock()

@@ -1,8 +1,8 @@
 """Chooses the packs to repack into one (K1). Safety does not depend on the choice, because a quorum verifies the result (K2).
 
-All small packs are chosen. So is any pack under twice the combined size of the smaller packs, so each byte is rewritten only a
-few times. Pushed packs shrink to a tenth when repacked, so going by size alone would rewrite a whole history too early. A pack
-is therefore also left alone if it has ``OBJECTS_FACTOR`` times as many objects as the smaller packs combined.
+All small packs are chosen, as is any pack less than twice as large as all smaller packs combined. Each byte is thus rewritten
+only a few times. Repacking shrinks pushed packs to a tenth of their size, so choosing by size alone would rewrite a whole
+history too early. A pack is therefore also skipped if it has ``OBJECTS_FACTOR`` times as many objects as all smaller packs.
 """
 
 from collections.abc import Iterable
@@ -29,7 +29,7 @@ class Thresholds:
 
 
 def chosen(packs: Iterable[PackRef], thresholds: Thresholds, *, quiet: bool) -> tuple[PackRef, ...]:
-    """Return at least two packs, smallest first, or none. ``quiet`` means that the repository has not changed for a while."""
+    """Return the packs to repack, smallest first: at least two, or none. ``quiet`` means that the repository is idle."""
     ordered = sorted(packs, key=lambda pack: (size_of(pack), pack.name))
     within = count = total = objects = small_bytes = 0
     for pack in ordered[:REPLACED_MAX]:

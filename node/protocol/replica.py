@@ -5,9 +5,9 @@ voter first. Four rules hold both in real nodes and in simulations:
 
 - A decided change that this node has accepted takes effect at once (J1). History from peers takes effect when it is written.
 - The halves receive new history (``Committed``) before they receive the result of the write.
-- An alarm from either half sets both halves aside before they do anything else.
-- If a half raises an exception, its effects are lost and its state cannot be trusted. The replica is set aside. If the half
-  raises again, it gets no more events.
+- If either half raises an alarm, the voter and the coordinator are both set aside before they do anything else.
+- If a half raises an exception, its effects are lost and its state cannot be trusted. The replica is set aside. If that half
+  raises a second exception, it receives no more events.
 
 Signatures, disk and network are outside the machine. The host performs the effects, in order.
 """
@@ -37,7 +37,7 @@ class Machine(Protocol):
 
 
 class Replica:
-    """Routes events to a voter and a coordinator. ``register`` is the committed value; ``aside`` says why it is set aside."""
+    """Routes events to a voter and a coordinator. ``register`` is the committed value; ``aside`` is why the replica stopped."""
 
     def __init__(
         self,
@@ -56,10 +56,10 @@ class Replica:
         self._decisions: list[Decided] = []
         """Changes that the voter has found to be decided. They take effect after both halves have handled the event."""
         self._wakes_at = -math.inf
-        """The last wake-up requested from the host. The first tick comes without a request."""
+        """The time of the last wake-up requested from the host. The host sends the first tick without being asked."""
 
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """Handle one event and return the effects, in order. At most one is a wake-up, which replaces the previous one."""
+        """Handle one event and return the effects, in order. They include at most one wake-up, which replaces any other."""
         self._out = []
         voter, coordinator = self._halves
         match event:

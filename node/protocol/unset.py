@@ -1,4 +1,4 @@
-"""Marks fields that level 1 lacks. An unset field is not encoded, so level 1 messages and rows stay byte-identical (U2).
+"""Marks fields that do not exist at level 1. Unset fields are not encoded, so level 1 messages and rows stay identical (U2).
 
 ``UNSET`` is falsy, like ``None``. The protocol imports only these declarations from msgspec, and encodes nothing itself.
 """

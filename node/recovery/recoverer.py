@@ -1,6 +1,7 @@
 """Recovers a repository that has lost a majority of its voters, from this node's copy.
 
-No quorum could sign a handover, so the old ID is abandoned. Voters that return know nothing of its replacement:
+No quorum could sign a handover, so the old ID is abandoned. Voters that return know nothing of its replacement.
+What is kept depends on the repository's state:
 
     live, trash             The copy continues under a new ID (``successor.py``), with the same name, state and outposts.
     outpost                 Its unsent pushes become conflict refs at home (``outposts/salvage.py``). If this node cannot
@@ -63,10 +64,10 @@ class _Job:
     stored: Stored
     listing: Listing
     source: Register
-    """The copy to keep. If no copy is left, this is a register that does not exist."""
+    """The copy to keep. If no copy is left, this is an empty register whose ``exists`` is false."""
     missing: frozenset[LargeFile]
     report: RecoveryReport
-    """The plan of a recovery that keeps nothing."""
+    """The report to start from. It describes a recovery that keeps nothing."""
 
 
 class RecoveryService:
@@ -98,7 +99,7 @@ class RecoveryService:
         self.stranded, self.stored = self._survey.stranded, self._survey.stored
 
     async def recover(self, actor: str, name: RepositoryName, *, accept_loss: bool, by_id: bool = False) -> RecoveryReport:
-        """Runs the next recovery steps on this node's copy. Call it until it is done. Without ``accept_loss`` it only plans.
+        """Runs the next recovery steps on this node's copy. Repeat until done. Without ``accept_loss``, only plans them.
 
         Raises:
             RecoveryRefused, RepositoryAbsent, ReadUnavailable.
@@ -150,7 +151,7 @@ class RecoveryService:
         return repository, listing
 
     def _check_drained(self, stored: Stored) -> None:
-        """Refuses while an unresponsive voter has not been drained: it may just be restarting, and may have the last copy."""
+        """Refuses the recovery while an unresponsive voter is not drained: it may just be restarting, with the last copy."""
         silent = self._cluster.peers.heartbeats.unanswering.intersection(stored.voters)
         if active := ", ".join(sorted(node for node in silent if self._cluster.nodes.state(node) == "active")):
             raise RecoveryRefused(f"no copy is reachable: start {active}, or run 'gitquorum node drain' for each first")
@@ -191,7 +192,7 @@ class RecoveryService:
         return f"; its name was used before by {', '.join(found)}" if found else ""
 
     async def _job(self, actor: str, accept_loss: bool, stored: Stored, listing: Listing, successor: Stored | None) -> _Job:
-        """Refuses unless this node has the best copy. If no copy of the repository is left, ``successor`` is used instead."""
+        """Refuses the recovery unless this node has the best copy. If no copy is left, ``successor`` is used instead."""
         holder, report = successor or stored, _empty_report(stored)
         if holder.source is None or (successor and successor.has_majority):
             return _Job(actor, accept_loss, stored, listing, Register(stored.id, VoterSet(stored.voters)), frozenset(), report)
@@ -265,7 +266,7 @@ class RecoveryService:
         return None
 
     async def _finish(self, job: _Job, report: RecoveryReport, edit: Callable[[Lists], Tags]) -> RecoveryReport:
-        """Writes the list, if the operator has accepted the loss. The copies of other attempts are abandoned too."""
+        """Updates the list of repositories, if the operator has accepted the loss. Also abandons other attempts' copies."""
         if not job.accept_loss:
             return report
         old_id = job.stored.id

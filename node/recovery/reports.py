@@ -50,7 +50,7 @@ class Stored:
     """The ID of the home repository. Like ``region``, it is set only for an outpost."""
     region: str = ""
     rolled_back: NodeId | None = None
-    """The unrestored voter with the newest old copy, if no usable copy is as new. It should rejoin first."""
+    """The unrestored voter with the newest old copy, if that copy is newer than all usable ones. It should rejoin first."""
     commands: tuple[str, ...] = ()
     """The recovery commands, in order, if there is no majority. They discard any data that only unreachable nodes have."""
 
@@ -81,6 +81,6 @@ class RecoveryReport:
     kept_in: str
     """The name of the repository that holds the recovered refs. It is empty if nothing is kept."""
     old_copies: tuple[NodeId, ...]
-    """The reachable nodes that still have the old ID's files on disk."""
+    """The reachable nodes that still have files of the old repository on disk."""
     unusable_copies: tuple[NodeId, ...]
     """The nodes with a newer copy that is set aside."""

@@ -42,8 +42,8 @@ class Survey:
         self._registry = registry
 
     async def stranded(self, after: str = "", *, voter: NodeId | None = None) -> StoredPage:
-        """Returns the repositories after this ID that have no majority now, and those that ``voter`` votes on. This call needs
-        no majority, and changes nothing."""
+        """Returns the repositories that have no majority now or that ``voter`` votes on, starting after the ID ``after``. This
+        call needs no majority, and changes nothing."""
         catalog = self._catalog
         await self._load(refresh=not after)
         if not catalog.complete:
@@ -104,7 +104,7 @@ class Survey:
     # ------------------------------------------------------------ one repository
 
     async def examine(self, repository: RepoId, *, silent_too: bool = False) -> Stored:
-        """Queries every node. The result has no commands. ``silent_too`` also tries the nodes that miss their heartbeats."""
+        """Queries every node that answers heartbeats, or all nodes if ``silent_too`` is set. Leaves ``commands`` empty."""
         lists, statuses = self._catalog.lists, await self._statuses(repository, silent_too)
         listing = lists.get(repository)
         known = [status.in_force for status in statuses.values() if isinstance(status.in_force, VoterSet)]

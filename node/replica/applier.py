@@ -1,7 +1,7 @@
 """Writes committed changes to the repository on disk, in order. A change is *applied*, *written out*, then *synced* (V6).
 
     applied      reads see its refs, from memory. This happens at once
-    written out  its files exist. This waits a second to batch many changes, or less if git needs the files (F2)
+    written out  its files exist. Writing is delayed by a second to batch many changes, or less if git needs the files (F2)
     synced       its files are durable. Until then the journal keeps its small packs (F3)
 
 The journal is authoritative, and the repository on disk follows it. Only objects may be written before their commit is in the
@@ -9,7 +9,7 @@ journal (F1). As long as a change cannot be written, reads see the value on disk
 
 A *gap* is the part of history that was committed before this object was created and may not be on stable storage: its objects
 were missing during replay, its replica was reloaded halfway, or its last sync failed. A snapshot also opens a gap (K9). The gap
-is closed first, by writing new files and downloading packs if necessary. Until then, no later change counts as applied.
+is closed first, by writing new files and downloading packs if necessary. Until it is closed, no later change counts as applied.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ Writing = asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
 
 
 def unwritten(commit: Writing) -> str:
-    """Given a commit's finished journal write, return why it failed, or "" if it succeeded."""
+    """Return why the finished journal write of a commit failed, or "" if it succeeded."""
     if (error := commit.exception()) is not None:
         return str(error) or type(error).__name__
     verdict, _ = commit.result()
@@ -98,7 +98,7 @@ class Applier:
         self._wanted = 0
         """The version up to which changes must be written out without further delay."""
         self._objects = 0
-        """The version up to which the waiting changes' packs are already written out."""
+        """The packs of all waiting changes up to this version are already written out."""
         self._pending_commits: deque[tuple[int, Writing]] = deque()
         """The version and journal write of each waiting change that took effect before its commit was written (J1)."""
         self._changed: asyncio.Event | None = None
@@ -132,7 +132,7 @@ class Applier:
         return None if self._gap else {*self.disk_register.packs, *waiting}
 
     def unwritten(self, version: int, commit: Writing) -> None:
-        """Record that the next change passed to ``add`` does not have its commit in the journal yet."""
+        """Record that the commit of the next change passed to ``add`` is not in the journal yet."""
         self._pending_commits.append((version, commit))
 
     def add(self, change: Change, after: Register) -> None:
@@ -149,7 +149,7 @@ class Applier:
         self._sync_soon()
 
     def skip_to(self, after: Register) -> None:
-        """Open a gap up to ``after``, which is already in the journal, because waiting changes may name packs that are gone."""
+        """Skip to ``after``, which is already in the journal. This opens a gap, as the waiting changes' packs may be gone."""
         self._gap, self._loaded = True, after
         self._show()
         self._want(0)
@@ -202,7 +202,7 @@ class Applier:
         return max(self._objects, self._disk_version)
 
     async def _write_small_packs(self) -> bool:
-        """Write out the waiting changes' small packs from memory. Return False if that is not enough, or if the write fails."""
+        """Write out the waiting changes' small packs from memory. Return False if a full write is needed, or on failure."""
         store = self._storage.store
         async with self._disk:
             changes = [change for change, after in self._waiting if after.position.version > self._objects]
@@ -299,7 +299,7 @@ class Applier:
             self._tasks.spawn(self._sync())
 
     def _next_run(self) -> list[tuple[Change, Register]]:
-        """The next changes that can be written out together. A deletion and the changes it erased are written separately."""
+        """The next changes that can be written out together. A batch never mixes a deletion with other changes."""
         run: list[tuple[Change, Register]] = []
         for change, after in islice(self._waiting, 1 if self._refusals else RUN_MAX):
             if self._pending_commits and after.position.version >= self._pending_commits[0][0]:
@@ -314,7 +314,7 @@ class Applier:
         return after.position.version <= self.deleted_at_version
 
     async def _refused(self, error: Exception, tries: int) -> bool:
-        """Handle a failure to write out a change. Return True to give up, or False after a pause to retry."""
+        """Handle a failure to write out a change. Return True to give up. Otherwise pause, and return False to retry."""
         version, ours = self._disk_version + 1, not isinstance(error, NodeError | OSError | ObjectsMissing)
         said = repr(error) if ours else str(error)
         log.error("change not applied", repository=self._repository, version=version, tries=tries, error=said, exc_info=ours)
@@ -334,13 +334,13 @@ class Applier:
         return False
 
     def _report_denied(self, error: PermissionDenied) -> None:
-        """Raises an alarm until the next sync. A repair can fix the mode of the node's own files; others need an operator."""
+        """Raises an alarm until the next sync. A repair can chmod files that the node owns; other files need an operator."""
         self._denied = str(error)
         self._alarms.record(self._repository, self._denied)
         self._storage.damage_signs.add(self.disk_register, f"a change cannot be applied: {error}")
 
     async def _stage_again(self) -> None:
-        """Stage the next change's packs again after a failure. They may be gone from the stage, but another node has them.
+        """Stage the next change's packs again after a failure. If they are gone from the stage, download them from a peer.
 
         Raises:
             NotReady: no reachable node has them; the caller tries again.

@@ -1,9 +1,9 @@
 """Catch-up (R2): learns history that this node lacks from its peers, page by page, objects first.
 
-The chain and certificates prove history (``recovery/catch_up.py``), so any peer that has it will do. Small packs come with the
-page; others are downloaded, a few at once. Many changes are committed together and share the journal's fsyncs. So a node that
-was down catches up faster than new pushes arrive. One that is far behind, or whose history names packs that are gone, takes a
-snapshot (``snapshots.py``).
+The chain and certificates prove history (``recovery/catch_up.py``), so any peer may supply it. Small packs come with the page;
+others are downloaded, a few at once. Many changes are committed together and share the journal's fsyncs, so a node that was
+down catches up faster than new pushes arrive. A node downloads a snapshot instead (``snapshots.py``) if it is far behind, or if
+the missed history refers to packs that are gone.
 """
 
 import asyncio
@@ -57,7 +57,7 @@ COMMIT_GRACE_S = 0.05
 """How long to wait for a commit that is probably on its way, before downloading history."""
 
 CATCH_UP_PAUSE_S_MAX = 5.0
-"""The longest pause between tries while no peer can provide changes known to exist. A replica that is behind never gives up."""
+"""The longest pause between retries while no peer can supply the missing changes. A lagging replica never gives up."""
 
 BUDGET_PAUSE_S = 1.0
 """The pause while the retry budget is exhausted. Thousands of repositories may be behind at once."""
@@ -163,7 +163,7 @@ class CatchingUp:
             self._known_committed.clear()
 
     async def _once(self, *, anywhere: bool) -> None:
-        """Makes one attempt. ``anywhere`` queries all members, since the repository may have moved off all known holders."""
+        """Makes one attempt. With ``anywhere``, all members are queried, as the known holders may no longer have a copy."""
         replica, suspected = self._replica, self._cluster.peers.suspected
         members = self._cluster.peers.others
         peers = (*replica.peers, *(sorted(members) if anywhere else ()))
@@ -189,8 +189,8 @@ class CatchingUp:
             log.info("catch-up moves to another peer", repository=replica.register.repository, error=str(error))
 
     async def _majority_agrees(self) -> bool:
-        """Whether a majority shares this node's history. If so, a disk that returns after an accepted loss must not cause this
-        replica to be set aside."""
+        """Whether a majority shares this node's history. If so, this replica is not set aside when a peer's history differs,
+        as happens when a disk returns after an operator has accepted its loss."""
         here, peers = self._replica.register, self._cluster.peers
         asked = peers.others.intersection(here.voters.nodes)
         digests = await asyncio.gather(*(digest_at(peers, node, here.repository, here.position.version) for node in asked))
@@ -234,7 +234,7 @@ async def staged_history(
     ``lossy`` means that an operator has accepted the loss of objects that no node has.
 
     Raises:
-        CatchUpFailed: no holder can supply more history. It is a ``SnapshotNeeded`` if a holder is ahead nevertheless.
+        CatchUpFailed: no holder can supply more history. If a holder has a newer version, the error is ``SnapshotNeeded``.
         HistoryRefused: a holder's history does not continue this node's history.
     """
     failures: list[str] = []
@@ -270,8 +270,8 @@ async def staged_history(
 async def _pages(
     peers: Peers, question: History, holders: Sequence[NodeId], failures: list[str]
 ) -> AsyncGenerator[tuple[NodeId, HistoryPage], None]:
-    """Yields the holders' pages as they arrive. If a holder has nothing or is slow to answer, the next is queried too: the
-    first may just have frozen, and another node's prepare must not wait for that."""
+    """Yields the holders' pages as they arrive. If a holder has no history or is slow, the next holder is queried too. A slow
+    holder may have frozen, and must not delay this node's vote on another node's prepare."""
     left = list(holders)
     asked: dict[asyncio.Task[HistoryPage], NodeId] = {}
     try:

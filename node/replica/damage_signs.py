@@ -1,5 +1,5 @@
-"""A queue of signs of damage. A component that cannot read or write a repository on disk adds one, and
-``maintenance/repair/read_repair.py`` consumes them."""
+"""A queue of signs of damage. A component adds a sign when it cannot read or write a repository on disk.
+``maintenance/repair/read_repair.py`` consumes the queue."""
 
 import asyncio
 

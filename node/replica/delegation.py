@@ -1,6 +1,6 @@
-"""Passes a validated request from a node that does not vote on a repository to a voter, which coordinates it (P15).
+"""Passes a validated request to a voter, which coordinates it. This is for nodes that do not vote on the repository (P15).
 
-This lets a push survive a handover that replaces its node, and lets every node write to ``gitquorum/access``. A request that
+A push thus survives if a handover replaces the receiving node, and every node can write to ``gitquorum/access``. A request that
 may have reached one voter is never sent to another. If that voter does not answer, the outcome is unknown.
 ``service/cluster/delegated.py`` is the receiving side.
 """
@@ -69,7 +69,7 @@ async def delegate(
 
 
 async def _send(config: Config, peers: Peers, peer: NodeId, message: Delegate) -> Delegated:
-    """Send the request. Once a push's usual time has passed, keep waiting only while the voter answers heartbeats."""
+    """Send the request. After the normal timeout for a push, keep waiting only while the voter answers heartbeats."""
     timing = config.timing.of(message.request)
     usual_s = 2 * timing.prepare_s + timing.abort_s
     asking = asyncio.create_task(peers.request(peer, message, timeout_s=STAGE_S + usual_s))

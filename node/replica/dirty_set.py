@@ -1,4 +1,4 @@
-"""Tracks the repositories that were changed or checked since the last pass of pack maintenance, so that it need not poll."""
+"""Tracks the repositories that were changed or checked since pack maintenance last ran, so that maintenance need not poll."""
 
 import asyncio
 from dataclasses import dataclass
@@ -8,7 +8,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 
 MOVES_MAX = 4096
-"""The maximum number of entries. Each waits one second. A repository that does not fit waits for its next change or scrub."""
+"""The maximum number of entries; each is kept for a second. Further repositories wait for their next change or scrub."""
 
 
 @dataclass(slots=True)
@@ -29,7 +29,7 @@ class DirtyEntry:
     mine: bool = False
     """This node decided the last change, so it owns the round."""
     filled: bool | None = None
-    """Whether this node decided the change that raised the pack count to ``packs_full``, or ``None`` if no change did."""
+    """Whether this node decided the change that raised the pack count to ``packs_full``. ``None`` if the count is lower."""
 
 
 class DirtySet:

@@ -1,7 +1,7 @@
 """One repository on this node: feeds events to its machine (``protocol/replica.py``) and dispatches the effects.
 
 Everything runs on the event loop. The results of writes, staging and catch-up are fed back as events, and a small push needs no
-task. A caller that needs a version waits until it is applied. git has to wait until it is written out (``applier.py``).
+task. A caller that needs a version waits until it is applied, but git must wait until it is written out (``applier.py``).
 
     messaging.py         requests and replies of voters     journal_writer.py   writes to the journal
     staging.py         objects for a vote                 commits.py          what follows a commit
@@ -168,7 +168,7 @@ class ReplicaHost:
         return bool(self._answers)
 
     def departed_after(self, version: int) -> bool:
-        """Whether this node has deleted its copy of that version. A peer that still offers it has missed a handover (P7)."""
+        """Whether this node has deleted its copy of ``version``. A peer that offers that version has missed a handover (P7)."""
         departure, copying = self._departure, self.repository in self._activity.transfers.incoming
         return departure is not None and version <= departure.committed.version and not (self.has_copy or copying)
 
@@ -193,7 +193,6 @@ class ReplicaHost:
 
     @property
     def closed(self) -> bool:
-        """Whether this object no longer answers anything."""
         return self._closed is not None
 
     def status(self) -> Status:
@@ -217,8 +216,8 @@ class ReplicaHost:
                 self._messaging.reply(request, refused(message, str(error)))
 
     def _flaw(self, commit: Commit) -> str | None:
-        """Returns the certificate's flaw. Another voter set's certificate is checked against history, and only triggers
-        catch-up (P12)."""
+        """Returns why the commit's certificate is invalid, or ``None``. A certificate from another voter set is checked against
+        history instead, and can only trigger a catch-up (P12)."""
         voters = self._machine.register.voters
         if commit.voters == voters.digest:
             return commit.certificate.flaw(voters, self._env.signer.verify_history)
@@ -255,7 +254,7 @@ class ReplicaHost:
         return await answer
 
     def set_aside(self, aside: SetAside) -> None:
-        """Stop voting and serving reads. This writes nothing: either the caller does, or the next start replays the journal."""
+        """Stop voting and serving reads. Nothing is persisted: the caller does that, or the next start replays the journal."""
         self._report_alarm(str(aside), set_aside=True)
         self.feed(aside)
         self._applier.set_aside()
@@ -273,7 +272,7 @@ class ReplicaHost:
             self._report_alarm(reason, set_aside=False)
 
     def _keep_aside(self, aside: SetAside) -> None:
-        """Writes the reason to the journal even if the replica is already set aside: a repair clears only the reason it saw."""
+        """Persists the reason even if the replica is already set aside, as a repair clears only the reason that it read."""
         self._report_alarm(str(aside), set_aside=True)
         self._alarms.spawn(self._storage.journal.set_aside(self.repository, aside))
         self._applier.set_aside()
@@ -291,7 +290,7 @@ class ReplicaHost:
         self.feed(Suspected(nodes))
 
     def enrolled(self, node: NodeId, incarnation: int) -> None:
-        """Records that a node's newer incarnation is durable here. It is called before replying to that node (R4)."""
+        """Records that this node has persisted a peer's newer incarnation. Call it before replying to that peer (R4)."""
         self.feed(Enrolled(node, incarnation))
 
     def settle(self, version: int) -> None:
@@ -309,7 +308,7 @@ class ReplicaHost:
         return self._catching_up.running or self.applied < self.register.position.version
 
     def follow(self, later: Moved) -> None:
-        """Learns the handovers that have led to this voter set (P1)."""
+        """Catches up on the handovers that led to the voter set in ``later`` (P1)."""
         self.catch_up(later.committed.version, later.voters.others(self._env.config.me), later.committed)
 
     @property
@@ -361,7 +360,7 @@ class ReplicaHost:
         return self.register.position.version <= await self._applier.write_out_objects(WRITE_OUT_S)
 
     async def read_blobs(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-        """Reads blobs of a value that came from this replica. A blob that is absent from the result is lost.
+        """Reads blobs of ``register``, which must come from this replica. Lost blobs are omitted from the result.
 
         Raises:
             ReadUnavailable: the blobs have not been written to disk yet (F2).
@@ -405,8 +404,8 @@ class ReplicaHost:
             self.feed(self._next.popleft())
 
     def _on_crash(self, error: Exception) -> None:
-        """Answers the waiting requests, because the machine's effects are lost. Peers are refused, as by any replica that is
-        set aside. A client receives the machine's answer if one still comes in time, and the outcome ``unknown`` otherwise."""
+        """Answers the waiting requests, because the machine's effects are lost. Peers get the usual refusal of a set-aside
+        replica. A client receives the machine's answer if that arrives in time, and the outcome ``unknown`` otherwise."""
         log.error("machine failed", repository=self.repository, exc_info=error)
         reason = str(self.aside)
         self._messaging.refuse_all(reason)
@@ -477,7 +476,7 @@ class ReplicaHost:
             self._answers.answer(txn, outcome)
 
     def _wake(self, at: float) -> None:
-        """Sets the timer, unless it is already set for an earlier time. The machine then requests another wake-up."""
+        """Sets the timer, unless it is already set for an earlier time. When it fires, the machine requests a new wake-up."""
         if at < self._timer_at:
             if self._timer is not None:
                 self._timer.cancel()

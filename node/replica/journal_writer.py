@@ -139,7 +139,7 @@ class JournalWriter:
             self._write_with(op, None, store.inline(change.packs))
 
     async def _accept_files(self, op: Op, change: Change) -> None:
-        """Accept an upload, protecting its files from deletion from the time of the check until the journal lists them (L1)."""
+        """Accept an upload. Its files are protected from deletion from the check until the journal lists them (L1)."""
         files = self._storage.store.files
         with ExitStack() as stack:
             stack.enter_context(files.kept(change.files))
@@ -194,7 +194,7 @@ class JournalWriter:
         self._host.feed(Written(op, WriteVerdict.REFUSED, self._host.voter.record))
 
     def _written_later(self, position: Position, writing: Writing) -> None:
-        """Set the replica aside if a queued commit failed, as memory is then ahead (J2). A failed journal stops all voting."""
+        """A failed commit leaves memory ahead of the journal, so set the replica aside (J2). A failed journal stops voting."""
         self.pending -= 1
         if problem := unwritten(writing):
             log.error("journal refused a write", repository=self._host.repository, op="CommitOp", error=problem)

@@ -28,7 +28,7 @@ async def write_register(journal: Journal, store: ObjectStore, register: Registe
 
     Raises:
         ObjectsMissing: neither packs nor refs were written.
-        StorageError: the journal or the disk has failed the request.
+        StorageError: a journal or disk operation has failed.
     """
     if since < register.deleted_at_version:
         await store.clear(register)

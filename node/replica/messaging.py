@@ -91,8 +91,8 @@ class Messaging:
         return self._env.signer.verify(sender, reply.statement.encode(), reply.signature)
 
     def _complete(self, prepare: Prepare) -> Prepare:
-        """Add the small packs to a prepare, and this node as a holder of all objects. Every peer gets the same object, so that
-        it is encoded only once."""
+        """Add the small packs to a prepare, and list this node as a holder of all objects. All peers are sent the same
+        ``Prepare`` instance, so that it is encoded only once."""
         if self._prepare[0] is not prepare:
             forks, holders = prepare.change.requests[0].parent, (self._env.config.me, *prepare.holders)
             packs = () if forks else self._storage.store.inline(prepare.change.packs)  # a fork's packs are linked already
@@ -136,7 +136,7 @@ class Messaging:
         )
 
     def accepted(self, ballot: Ballot, disk_s: float) -> None:
-        """Record how long the journal took to accept a peer's proposal."""
+        """Record how long the journal took to write the acceptance of a peer's proposal."""
         for request in self._requests.values():
             if request.message.ballot == ballot:
                 request.disk_s = disk_s
@@ -145,7 +145,7 @@ class Messaging:
         """Add this node's timings to a vote, and sign it if it is a yes."""
         signature = self._env.signer.sign(vote.statement.encode()) if vote.kind is VoteKind.YES else b""
         held_s = self._env.clock.now() - self._peers.outbox.arrived_at(request.sender, request.number)
-        disk_s = request.disk_s if request.disk_s < held_s else held_s  # a duplicate prepare arrived during the write
+        disk_s = request.disk_s if request.disk_s < held_s else held_s  # a duplicate prepare may have arrived during the write
         return replace(vote, signature=signature, held_ms=round(held_s * 1000, 3), disk_ms=round(disk_s * 1000, 3))
 
     def refuse_all(self, reason: str) -> None:

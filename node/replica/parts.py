@@ -40,7 +40,7 @@ class Environment:
 
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """This node's data, whether it may be served, and what maintenance has to look at."""
+    """This node's data, whether it may be served, and which repositories maintenance must examine."""
 
     journal: Journal
     store: ObjectStore

@@ -8,8 +8,8 @@ later query is equally valid. If the doubt persists, the voters settle it themse
 A bounded read serves the applied value, if a linearizable read confirmed the copy recently enough
 (``protocol/reads/staleness.py``).
 
-A local read serves the applied value at once. If the client names a version that it has already seen, any read waits a limited
-time for it. The wait ends if a majority does not know that version, as every majority knows all acknowledged versions.
+A local read serves the applied value at once. If the client names a version that it has already seen, every kind of read waits
+for it, for a limited time. The wait ends if a majority lacks that version, as every majority knows all acknowledged versions.
 
 A replica that is set aside serves no reads, because its data may be wrong rather than merely stale.
 """
@@ -130,7 +130,7 @@ class _Read:
         return await self._replica.wait_applied(version, wait_s)
 
     async def _follow(self, changed: VotersChanged) -> None:
-        """Catch up to a handover, or give a voter time to catch up to it (P1)."""
+        """Catch up to a handover that this node has missed, or pause so that a lagging voter can catch up (P1)."""
         if changed.later is None:
             await asyncio.sleep(PAUSE_S)
         else:
@@ -150,8 +150,8 @@ class _Read:
         )
 
     def _prefetch(self, wall: Barrier, answers: Mapping[NodeId, Status]) -> None:
-        """Download committed changes from the nodes that just reported them, since other nodes may be unresponsive. For a
-        change that is only accepted, the read has to wait."""
+        """Download committed changes from the nodes that just reported them, since other nodes may be unresponsive. If a
+        change is accepted but not yet committed, the read has to wait."""
         committed = wall.applied - 1 if wall.doubtful else wall.applied
         holders = tuple(node for node, status in answers.items() if status.committed.version == committed)
         self._replica.catch_up(committed, holders, answers[holders[0]].committed if holders else None)

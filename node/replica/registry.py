@@ -22,7 +22,7 @@ from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.replay import replay
 
 REPLICAS_MAX = 1024
-"""How many replicas are kept in memory, at 10 KB each plus refs. Surplus idle ones are dropped, and reloaded on demand."""
+"""How many replicas are kept in memory, at 10 KB each plus refs. Above this limit, idle replicas are dropped until needed."""
 
 log = structlog.get_logger()
 
@@ -134,8 +134,8 @@ class Registry:
 
     async def reload(self, repository: RepoId, reason: str) -> ReplicaHost:
         """Drop the replica from memory and load it again from the journal, because it is set aside or was repaired. The old
-        replica's work ends first, and callers of ``get`` wait meanwhile: loading during one of the old replica's writes would
-        miss what that write commits.
+        replica's tasks end first, and callers of ``get`` wait meanwhile. Otherwise the new replica could miss a commit that
+        the old replica is still writing.
 
         Raises:
             NotAMember, StorageError: as for ``get``.
@@ -144,7 +144,7 @@ class Registry:
         return await asyncio.shield(self._load_by(repository, work))
 
     async def drop(self, repository: RepoId, moved: Moved) -> bool:
-        """Delete this node's copy, unless it knows a later voter set than ``moved`` (P7, P13). Raises as ``get`` does."""
+        """Delete this node's copy, unless the node knows a later voter set than ``moved`` (P7, P13). Raises like ``get``."""
         old = self._replicas.get(repository)
         if old is None or old.voters != moved.voters or self._env.config.me in moved.voters.nodes:
             return False
@@ -192,7 +192,7 @@ class Registry:
             if self._loading.get(repository) is loading:
                 del self._loading[repository]
             if not loading.cancelled():
-                loading.exception()  # mark it as retrieved, because all callers may have left
+                loading.exception()  # mark the exception as retrieved, because all callers may have stopped waiting
 
         loading.add_done_callback(done)
         return loading
@@ -200,7 +200,7 @@ class Registry:
     async def _reload_state(
         self, repository: RepoId, old: ReplicaHost | None, loading: asyncio.Task[ReplicaHost] | None, reason: str
     ) -> ReplicaHost:
-        if loading is not None:  # it may have read outdated rows
+        if loading is not None:  # the load in progress may have read outdated rows
             await asyncio.gather(loading, return_exceptions=True)
             old = self._replicas.pop(repository, None) or old
         if old is not None:
@@ -226,7 +226,7 @@ class Registry:
         return replica
 
     async def _without_copy(self, loaded: Loaded) -> Loaded:
-        """Read the first voters from the list (N2). A dropped copy's folder is deleted here, so a crash only delays that."""
+        """Read the first voters from the list (N2). Also delete a dropped copy's folder, which a crash may have left behind."""
         repository, catalog, store = loaded.register.repository, self._cluster.catalog, self._storage.store
         if loaded.departure:
             for name in await store.cleanup.namesakes(repository):

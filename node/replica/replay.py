@@ -7,9 +7,9 @@ after a power cut.
 Only repositories that are unsynced or in doubt can have had writes in progress, so startup examines only those. The scrub
 examines the rest (``maintenance/repair/leftovers.py``). However, a node that has lost its journal examines every folder.
 
-A change whose objects are nowhere on this disk does not prevent startup. A node that crashed while it fetched history from
-before a deletion has such changes, and does not need their objects. The repository stays unapplied, and serves no linearizable
-read, until its packs are downloaded, or until the node learns of a deletion that makes them unnecessary (``applier.py``).
+Startup continues even if a change's objects are nowhere on this disk. This happens if the node crashed while fetching history
+from before a deletion, whose objects it does not need. The repository stays unapplied, and serves no linearizable read, until
+its packs are downloaded, or until the node learns of a deletion that makes them unnecessary (``applier.py``).
 
 A damaged journal row, or a folder in place of a file, does not prevent startup either. The scrub repairs the damage once the
 node has started. Until then the repository is durably set aside, and no file that may belong to it is removed.
@@ -54,7 +54,7 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
 
 
 def orphaned(name: str, register: Register) -> bool:
-    """Whether the folder ``name`` is unused: its repository was never created, is deleted, or differs in letter case."""
+    """Whether the folder ``name`` is unused: its repository was never created, is deleted, or is spelled in another case."""
     return not register.exists or register.name != name
 
 
@@ -105,8 +105,8 @@ async def _sweep_one(store: ObjectStore, loaded: Loaded) -> Counter[str]:
 
 
 async def _sweep_all(config: Config, journal: Journal, store: ObjectStore) -> Counter[str]:
-    """Tidy all folders after a journal loss. Unknown folders are moved aside, because they may be the last copy if the loss is
-    accepted (R4)."""
+    """Clean up all folders after a journal loss. Unknown folders are moved aside rather than deleted, because they may be the
+    last copy if an operator accepts the loss (R4)."""
     swept = Counter[str]()
     async with aclosing(store.cleanup.folders()) as names:
         async for name in names:
@@ -124,7 +124,7 @@ async def _sweep_all(config: Config, journal: Journal, store: ObjectStore) -> Co
 
 
 async def _packs_in_use(journal: Journal) -> set[str] | None:
-    """Return the packs in use, or ``None`` if the journal is damaged. The whole stage is then kept until the next start."""
+    """Return the packs in use. If the journal is damaged, return ``None``; all staged packs then stay until the next start."""
     try:
         return await journal.packs_in_use()
     except JournalDamaged as error:

@@ -82,7 +82,7 @@ class WaitingClients:
 
     def _with_base(self, submitted: TxnId, outcome: Outcome) -> Outcome:
         """Add the last try's ID and base, from which any node can determine the outcome (``settling.py``). No request is
-        proposed after an ``unknown`` outcome. If it was never proposed, no change contains it, and any base proves that."""
+        proposed after an ``unknown`` outcome. If the request was never proposed, any base shows that it was aborted."""
         if (last_try := self._transactions.last_try(submitted)) is None:
             return outcome
         (txn, version), applied = last_try, self._applier.register

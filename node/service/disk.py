@@ -1,9 +1,9 @@
 """The state of this node's disk: good, short of space, or failed. It determines what the node may promise and what it reports.
 
-failed   A write or fsync of the journal, or an fsync of a file that it names, returned an I/O error. The kernel reports that
-         once and then marks the pages clean, so nothing written since the last good fsync can be trusted until the node has
-         restarted and replayed. Until then it refuses promises, votes and writes. A journal that has vanished is not such a
-         failure: the node starts over by itself (``membership/membership.py``).
+failed   A write or fsync of the journal, or an fsync of a file that the journal refers to, returned an I/O error. The kernel
+         reports the error once and then marks the pages clean, so nothing written since the last good fsync can be trusted
+         until the node has restarted and replayed. Until then the node refuses promises, votes and writes. A vanished journal
+         is not such a failure: the node starts over by itself (``membership/membership.py``).
 short    Less than ``free_bytes_min`` is free. The node refuses pushes, and votes no on changes that need space. It still serves
          reads, and fetches the other nodes' commits as long as they fit. This state ends by itself when space is freed.
 """
@@ -26,7 +26,7 @@ class Disk:
         self._journal = journal
         self._store = store
         self.free_bytes: int | None = None
-        """The free space when ``short`` was last read, which happens every few seconds."""
+        """The free space when the ``short`` property was last evaluated, which happens every few seconds."""
 
     @property
     def failed(self) -> str:
@@ -36,7 +36,7 @@ class Disk:
 
     @property
     def short(self) -> str:
-        """Why changes that need space are refused, or "" if there is enough."""
+        """Why changes that need space are refused, or "" if there is enough free space."""
         free = self.free_bytes = self._store.free_bytes()
         if free >= self._free_bytes_min:
             return ""

@@ -23,7 +23,7 @@ from node.replica.transfer.moves import Transfers
 from node.service.disk import Disk
 
 TRIES = 3
-"""How many voters are tried for one request. The same number is tried again after the repository has been located anew."""
+"""How many voters are tried for one request. If they all fail, the repository is located again and as many more are tried."""
 WATCH_S = 0.25
 FRESH_BEATS = 1.5
 """A peer that has answered within this many heartbeat intervals is assumed to be reachable without a query."""
@@ -69,8 +69,8 @@ class NodeRouting:
         self._used = BoundedDict[str, None](USED_MAX)
 
     async def pin(self, repository: RepoId, *, read: bool = False) -> bool:
-        """Whether this node serves the repository: as a voter, or for a ``read`` as a read replica. If so, it keeps its copy
-        until ``unpin``, even if it is replaced."""
+        """Whether this node serves the repository, as a voter or (for a ``read``) as a read replica. If so, the node keeps its
+        copy until ``unpin`` is called, even if a handover replaces the node."""
         serves = not self._cluster.catalog.enabled or await self._serves(repository, read)
         if serves:
             self._locator.pins[repository] += 1
@@ -276,7 +276,7 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
 
 
 def require_first(repository: RepoId) -> None:
-    """Raises ``Elsewhere`` unless this is the first live voter, for work that only one does. Call ``require_local`` first."""
+    """Raises ``Elsewhere`` unless this node is the first live voter. Use it after ``require_local``, for single-node work."""
     request = current()
     if request is not None and request.via is None and request.failure is None and request.routing.defers(repository):
         raise Elsewhere(repository)

@@ -32,10 +32,10 @@ class JournalEpoch:
     writes: int
     """The number of durable writes to acceptor records (promises, acceptances and commits)."""
     writes_at_boot: int = 0
-    """The value of ``writes`` at this start. If an earlier start reported more, the disk was rolled back."""
+    """The value of ``writes`` when this process started. If an earlier process reported more, the disk was rolled back."""
     lost: bool = False
-    """Whether two of the node's starts contradict each other (``merge_epochs``). If so, nothing from this incarnation counts
-    any more. Only peers set this, never the node itself."""
+    """Whether the epochs of two starts of the node contradict each other (``merge_epochs``). If so, no reply from this
+    incarnation counts any more. Only peers set this flag, never the node itself."""
 
     def behind(self, seen: "JournalEpoch") -> str:
         """Return why this epoch is older than ``seen``, a previously seen epoch of the same node, or "" if it is not."""
@@ -57,12 +57,12 @@ class JournalEpoch:
         return ""
 
     def lacks(self, earlier: "JournalEpoch") -> bool:
-        """Whether this start found fewer writes in the journal than an earlier start reported, which proves a rollback."""
+        """Whether the journal had fewer writes at startup than an earlier process had reported, which proves a rollback."""
         same = (earlier.incarnation, earlier.journal) == (self.incarnation, self.journal)
         return same and earlier.boot < self.boot and earlier.writes > self.writes_at_boot
 
     def answers_behind(self, seen: "JournalEpoch") -> str:
-        """Like ``behind``, but for a reply. A delayed reply from the same start shows fewer writes, and is still valid."""
+        """Like ``behind``, but for a reply. A delayed reply from the same process may show fewer writes and still be valid."""
         same = (seen.incarnation, seen.journal, seen.boot, seen.boot_id) == (
             self.incarnation,
             self.journal,
@@ -81,8 +81,8 @@ class JournalEpoch:
 def merge_epochs(known: JournalEpoch | None, heard: JournalEpoch) -> tuple[bool, JournalEpoch]:
     """Return whether replies from the epoch ``heard`` count, and the epoch to remember for that node.
 
-    A late message from an earlier start does not count, but may prove that the disk was rolled back before the later start.
-    The node then remains ``lost``, whatever it writes, until it has a newer incarnation.
+    A late message from an earlier process does not count, but may prove that the disk was rolled back before the restart.
+    The node then remains ``lost``, however much it writes, until it has a newer incarnation.
     """
     if known is None:
         return True, heard
@@ -127,7 +127,7 @@ class MemberState(Enum):
     MEMBER = "member"
     """The node promises, votes and answers queries."""
     REJOINING = "rejoining"
-    """The journal may have lost promises and votes. Until they are restored, the node answers nothing for any repository."""
+    """The journal may have lost promises and votes. Until they are restored, the node answers no request for any repository."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,9 +1,9 @@
-"""Founding a cluster, and telling two foundings apart (I1 to I4 in ``docs/rules.md``).
+"""Founds a cluster, and tells separately founded clusters apart (I1 to I4 in ``docs/rules.md``).
 
 A journal's UUID is random, and a journal takes part in one founding only. The founders' journals therefore identify a cluster:
-every node that joins or rejoins copies them, and two nodes belong to the same cluster if their ``founders`` overlap. They need
-not be equal, because earlier releases added the journal of each node that rejoined. Nodes of one cluster merge their lists, so
-they all arrive at the same ID without a vote.
+every node that joins or rejoins copies their UUIDs, and two nodes belong to the same cluster if their ``founders`` overlap. The
+lists need not be equal, because earlier releases added the journal of each node that rejoined. Nodes of one cluster merge their
+lists, so they all arrive at the same ID without a vote.
 """
 
 from collections.abc import Collection, Mapping
@@ -15,7 +15,7 @@ from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberStat
 from node.protocol.recovery.incarnations import FIRST
 
 Founders = tuple[str, ...]
-"""The journals that identify a cluster, sorted. A journal that belongs to no cluster yet has none."""
+"""The sorted UUIDs of the journals that identify a cluster. The tuple is empty until a journal belongs to a cluster."""
 
 EMPTIED = "its data directory is empty, but it was a member of cluster"
 RESET = "it was reset, or no longer knows which cluster it belongs to"
@@ -23,7 +23,7 @@ RESET = "it was reset, or no longer knows which cluster it belongs to"
 
 
 def foreign(own: Founders, other: Founders) -> bool:
-    """Whether these are known to be two different clusters (I1)."""
+    """Whether the two lists of founders are known to identify different clusters (I1)."""
     return bool(own and other) and set(own).isdisjoint(other)
 
 
@@ -37,7 +37,7 @@ def cluster_id(founders: Founders) -> str:
 
 
 def has_been_member(epoch: JournalEpoch, record: MemberRecord) -> bool:
-    """Whether this journal may have voted, so that its peers must remember its epoch (I4).
+    """Whether this journal's node may have voted, in which case its peers must remember the journal's epoch (I4).
 
     An empty journal proves nothing about its node's real disk, which may still be mounted later.
     """

@@ -4,7 +4,7 @@
 
 A subtree's hash is the XOR of the hashes of all leaves below it, plus their count. An update takes one step per level, and the
 order of updates does not matter. Two trees are compared from the root down, only where they differ, so equal trees compare only
-their roots. Finding one difference takes at most five requests, and so does finding many, since all differing subtrees of a
+their roots. Finding the differences takes at most five requests, however many there are, since all differing subtrees of a
 level are requested together.
 
 The tree shows where nodes *differ*, never which one is right: only a higher committed version is newer. XOR detects only
@@ -103,7 +103,7 @@ class MemoryCells:
 
 
 class HashTree:
-    """One node's positions, for repositories with at least one committed change."""
+    """One node's committed positions. Only repositories with at least one committed change are included."""
 
     def __init__(self, leaves: Iterable[Leaf] = (), cells: Cells | None = None) -> None:
         self._cells = cells or MemoryCells()

@@ -1,4 +1,4 @@
-"""How a node whose journal was or may have been lost becomes a member again (R4). ``rejoin_states.py`` has the transitions.
+"""How a node that has, or may have, lost its journal becomes a member again (R4). The transitions are in ``rejoin_states.py``.
 
 The rejoin mark is durable before this machine is created. While the mark exists, the node answers nothing for any repository:
 it has no ``Voter`` and no ``Coordinator``. The machine therefore recovers at least all of the node's promises and votes.
@@ -17,11 +17,11 @@ The contract with its host (``node/membership/rejoin.py``, or a simulated node):
                Clear            remove the mark and take the incarnation, in one write
                Wake, Note       as for the other machines
 
-After a crash at any point, the mark still exists, and the host creates a new machine with the durable ``tried``. A wiped disk
-loses even that number, but the members remember it.
+After a crash at any point, the mark still exists, and the host creates a new machine from the stored value of ``tried``. If the
+disk is wiped, even that number is lost, but the members remember it.
 
 A member is asked for records only if it stored this attempt's incarnation *before* it answered. Its answer does not count if
-another of these members knows a newer incarnation of it (``incarnations.py``), or has seen a newer epoch of it (``epochs.py``).
+another such member knows a newer incarnation (``incarnations.py``) or a newer epoch (``epochs.py``) of the answering member.
 A newer epoch means that the member's disk was rolled back, and that the member has not noticed yet.
 """
 
@@ -39,7 +39,7 @@ from node.protocol.recovery.incarnations import FIRST, Incarnations, merged, old
 from node.protocol.recovery.rejoin_states import TRANSITIONS, RejoinStep, RejoinTrigger
 
 ANSWER_S = 3.0
-"""How long one step of an attempt waits for further answers after the latest one."""
+"""How long a step waits for the next answer. The timeout restarts with each answer."""
 RESEND_S = 0.5
 PAUSE_S = 0.2
 PAUSE_S_MAX = 5.0
@@ -113,7 +113,7 @@ class Restore:
 class Clear:
     incarnation: int
     incarnations: Incarnations
-    """The other nodes' incarnations, as known to the sources, including any that this node granted before its data loss."""
+    """The other nodes' incarnations, as known to the sources. This node may have granted some of them before its data loss."""
     by_repository: bool = False
     """If set, nothing is restored yet, and the host must first fence each listed repository (``rejoin_repository.py``)."""
 
@@ -135,8 +135,8 @@ class Rejoin:
         spread: float = 0.0,
         sources: frozenset[NodeId] | None = None,
     ) -> None:
-        """``incarnation`` is the journal's current incarnation, and ``tried`` the highest it ever requested. If ``sources`` is
-        set, an operator has decided that these members, however few, have all the remaining data (``--accept-loss``)."""
+        """``incarnation`` is the journal's current incarnation, and ``tried`` is the highest one ever requested. If ``sources``
+        is set, an operator has decided that these members, however few, have all the remaining data (``--accept-loss``)."""
         self.me = me
         self.step = RejoinStep.WAITING
         self.incarnation = 0
@@ -148,13 +148,13 @@ class Rejoin:
         self._sources = sources
         self._epoch = ""
         self._wanted: frozenset[NodeId] = frozenset()
-        """The voters that some repository needs for a majority. The next attempt waits for them."""
+        """Voters whose answers are needed to reach a majority for some repository. The next attempt waits for them."""
         self._answered: set[NodeId] = set()
-        """The members that have answered (ASKING) or stored the incarnation (ENROLLING). Later steps use the second group."""
+        """The members that have answered (ASKING) or stored the incarnation (ENROLLING). Later steps query only the latter."""
         self._pages: dict[NodeId, AcceptorPage] = {}
         self._held: dict[NodeId, dict[RepoId, HeldRecord]] = {}
         self._cursor: dict[NodeId, str] = {}
-        """Members that have more pages, and the repository after which the next page begins."""
+        """For each member that has more pages, the repository after which its next page begins."""
         self._to_restore: list[Restore] = []
         self._restoring: dict[RepoId, Restore] = {}
         self._tries: dict[RepoId, int] = {}
@@ -245,7 +245,7 @@ class Rejoin:
         return len(self._answered) >= self._members.majority and self._answered >= self._wanted
 
     def _go_on(self, now: float, *, late: bool = False) -> None:
-        """Advance if enough members have answered. After the step's deadline (``late``), an operator's sources are enough."""
+        """Advance if enough members have answered. After the deadline (``late``), answers from all ``sources`` are enough."""
         chosen = late and self._sources is not None and self._answered >= self._sources
         if not (self._enough() or chosen):
             return
@@ -438,7 +438,7 @@ def combined(repository: RepoId, held: Mapping[NodeId, HeldRecord]) -> Restore:
         default=None,
     )
     promised = max((record.promised for record in held.values()), default=NO_BALLOT)
-    # A register names its voters only once it is created. Before that, each node reports the members that it knows.
+    # A register lists its voters only once the repository is created. Until then, each node reports the members that it knows.
     voters = max(giving.values(), key=lambda record: record.committed.version).voters
     first = [node for node, record in giving.items() if record.committed == committed]
     second = [node for node, record in held.items() if record.accepted == accepted]
@@ -447,7 +447,7 @@ def combined(repository: RepoId, held: Mapping[NodeId, HeldRecord]) -> Restore:
 
 
 def superseded_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId]:
-    """Sources that answered in an older incarnation than another source knows."""
+    """Return the sources that answered in an incarnation which another source knows to be outdated."""
     table = merged(*(page.incarnations for page in pages.values()))
     return older(((node, page.incarnation) for node, page in pages.items()), table)
 

@@ -26,7 +26,7 @@ def decide(
     me: NodeId, repository: RepoId, first_voters: VoterSet, pages: Mapping[NodeId, AcceptorPage], *, accept_loss: bool = False
 ) -> Restore | Wait:
     """Return what to restore, given other nodes' answers. If this node is not among the resulting voters, it needs no copy, but
-    must never again answer for an earlier set (P7). With ``accept_loss``, an operator has waived the majority."""
+    must never again act as a voter of an earlier set (P7). ``accept_loss`` means that an operator requires no majority."""
     pages = {node: page for node, page in pages.items() if page.granted and repository not in (page.unrestored or ())}
     held = {node: record for node, page in pages.items() for record in page.records if record.repository == repository}
     found = combined(repository, held) if held else Restore(repository, first_voters, NO_BALLOT, None, ORIGIN, ())
@@ -65,8 +65,8 @@ def _overtaken(found: Restore) -> bool:
 
 
 def _taken_over(voters: VoterSet, sources: set[NodeId], held: Mapping[NodeId, HeldRecord]) -> bool:
-    """Whether a majority of these voters has committed the handover that names them (P8). A replica that is set aside counts
-    too, because it may stay set aside, so waiting for it would not help."""
+    """Whether a majority of ``voters`` has committed the handover that made them voters (P8). A replica that is set aside
+    counts too: it may stay set aside, so waiting for it would not help."""
     having = sum(held[node].voters.number >= voters.number for node in sources if node in held)
     return not voters.number or having >= voters.majority
 

@@ -8,12 +8,12 @@ from enum import Enum
 
 
 class RejoinStep(Enum):
-    """The current step of an attempt to rejoin. The durable mark exists in every step but the last."""
+    """The current step of an attempt to rejoin. The rejoin mark is on disk during every step but the last."""
 
     WAITING = "waiting"
     """Pausing between two attempts."""
     ASKING = "asking"
-    """Asking the others which incarnation of this node they know. A majority must answer, not counting this node (R4.1)."""
+    """Asking the peers for this node's newest known incarnation. A majority must answer, not counting this node (R4.1)."""
     KEEPING = "keeping"
     """Writing the new incarnation number, so that no later attempt requests the same number."""
     ENROLLING = "enrolling"

@@ -27,7 +27,7 @@ FAR = 256
 REFS_PER_CHANGE = 50
 """Fetching one change costs about as much as copying this many refs."""
 PACKS_MAX = 2048
-"""Above this number of packs, history is preferred, because it delivers them page by page and a snapshot needs all at once."""
+"""With more packs than this, history is preferred: it delivers packs page by page, whereas a snapshot needs all at once."""
 
 
 @dataclass(frozen=True, slots=True)

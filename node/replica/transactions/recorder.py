@@ -146,7 +146,7 @@ class Transactions:
         if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
             times.incomplete.append(record)
         if record.kind in _MAINTENANCE or (running.delegated and outcome.votes):
-            return record  # it is not a client's write, or another node reports it
+            return record  # the transaction is not a client's write, or another node reports it
         self._report.ended(record.repository, outcome, running.watch.phases_ms)
         if outcome.kind is OutcomeKind.COMMITTED:
             self.recent_commits.append((record.txn, record.submitted_at_ms, record.phases_ms))
@@ -189,7 +189,7 @@ class Transactions:
         return told
 
     async def settle(self, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None = None) -> None:
-        """Record the outcome of transactions whose clients no longer wait, from history or from a settled doubt.
+        """Record the outcome of transactions whose clients have stopped waiting. It comes from history or a settled doubt.
 
         A definite abort is also recorded for other nodes' transactions, because history does not contain it, and the node that
         received the request may be gone or may never learn of the abort.

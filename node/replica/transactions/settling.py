@@ -4,8 +4,8 @@ A client whose outcome was ``unknown`` has the ID of the last try, and the base 
 never retried, so the change after that base either contains the ID (committed) or does not (aborted).
 
 If the base is still the last version, history proves nothing yet, because the change may survive on one voter (C3). This node's
-coordinator then proposes "no change" on that base. This leaves the version unchanged, so an earlier "no change" proves nothing:
-the transaction may have been proposed after it. Only a "no change" that this node proposed after the query arrived counts. By
+coordinator then proposes "no change" on that base. Such a proposal keeps the version, so an earlier "no change" proves nothing:
+the transaction may have been proposed after it. A "no change" counts only if this node proposed it after the query arrived. By
 then a majority had promised the transaction's round, so a blocking set can accept the "no change" only at a higher ballot.
 """
 
@@ -27,7 +27,7 @@ from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.transactions.recorder import first_try
 
 SETTLE_EVERY_S = 0.5
-"""The minimum interval between "no change" proposals that queries cause in one repository. Each costs every voter an fsync."""
+"""Queries trigger at most one "no change" proposal per repository in this interval. Each costs every voter an fsync."""
 REPOSITORIES_MAX = 4096
 PAUSE_S = 0.1
 """The pause between two queries of the voters."""
@@ -88,7 +88,7 @@ class Settling:
         return await self._from_history(replica, txn, base)
 
     def _blocked(self, voters: VoterSet, answers: Mapping[NodeId, Status], base: int, above: Ballot) -> Ballot | None:
-        """Return the ballot at which a blocking set accepted this node's "no change" on ``base``, if higher than ``above``."""
+        """Return a ballot higher than ``above`` at which a blocking set accepted this node's "no change" on ``base``."""
         me = self._env.config.me
         own = answers.get(me)
         if own is None or own.accepted_change or own.accepted_base.version != base:

@@ -41,12 +41,12 @@ class BallotTimes:
     watches: list[Stopwatch]
     """The stopwatches of the change's requests."""
     asked_at: float
-    """When the prepare was first sent to the peers. Until then, it is the time when this node began to accept the change."""
+    """When the prepare was first sent to the peers. Before it is sent, this holds the time when the local write began."""
     open: bool = True
     """Whether votes still count, because the change has been neither decided nor abandoned."""
     heard: dict[NodeId, VoterReport] = field(default_factory=dict)
     incomplete: list[TransactionRecord] = field(default_factory=list)
-    """The records that ended as committed before a live voter had answered. Its vote is added when it arrives."""
+    """Records of committed transactions that still lack a live voter's vote. The vote is added when it arrives."""
 
     def accepted(self, me: NodeId, disk_s: float, now: float) -> None:
         """Record that this node has written the change, and is about to send it."""

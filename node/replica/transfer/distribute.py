@@ -1,4 +1,4 @@
-"""Copies large packs to a quorum before their change exists, so that a slow transfer delays only its own push (O3).
+"""Copies large packs to a quorum before their change is proposed, so that a slow transfer delays only its own push (O3).
 
 The peers download from this node, so this node sees the progress of every transfer. A transfer never times out while it makes
 progress. Checking a replacement pack (K2) shows no progress, so a peer that answers heartbeats gets extra time for the check.
@@ -20,8 +20,8 @@ STRAGGLERS_S = 0.25
 CHECKED_BYTES_PER_S = 25e6
 """How fast a peer with a slow disk checks and syncs a pack after downloading it. The stall timeout allows for this work."""
 REPACK_S, REPACK_BYTES_PER_S = 300.0, 1e5
-"""The extra time for checking a replacement pack (K2). That git process gets only spare CPU time, and a timeout would waste
-all its work."""
+"""The extra time for checking a replacement pack (K2). The git process that checks it gets only spare CPU time, and a timeout
+would waste all its work."""
 
 
 @dataclass(slots=True, eq=False)
@@ -91,7 +91,7 @@ class Distributor:
         return f"quorum not reached ({own + staged}/{quorum}): {', '.join(problems)}; nothing was voted on"
 
     async def _stragglers(self, tasks: dict[asyncio.Task[str], NodeId]) -> bool:
-        """Once a quorum has the objects, wait briefly for the others, so that they need not download them while they vote."""
+        """Once a quorum has the objects, wait briefly for the other peers, so that their votes need not wait for downloads."""
         _, pending = await asyncio.wait(tasks, timeout=STRAGGLERS_S)
         return bool(pending)
 

@@ -1,4 +1,4 @@
-"""This node's copies of large files: it copies uploads as they arrive, fetches missing files, and serves its own (L1).
+"""This node's copies of large files: copies uploads as they arrive, fetches missing files, and serves stored files (L1).
 
 A copy counts only once it is complete, verified and durable. ``maintenance/repair/lfs_reconciler.py`` decides which to keep.
 """
@@ -94,7 +94,7 @@ class FileCopies:
         return f"large file {lacking[0].sha256[:10]} has not arrived" if lacking else ""
 
     def committed(self, change: Change) -> None:
-        """Request the files of a committed change, which takes effect without waiting for them (L1)."""
+        """Request the files of a committed change. The change takes effect without waiting for them (L1)."""
         for upload in map(_upload_of, change.requests):
             if upload in self._keeping:
                 self._keeping[upload].cancel()
@@ -102,7 +102,7 @@ class FileCopies:
         self.want(change.files)
 
     def _rely_on_uploads(self, change: Change) -> None:
-        """Let fetches share this change's uploads, which are complete and valid. Any other upload may be from a slow client."""
+        """Let fetches reuse the transfers of this change's uploads, which are complete and valid. Other uploads may be slow."""
         for request in change.requests:
             task = self._following.get(_upload_of(request))
             if task is not None and request.lfs and (file := request.lfs.adds[0]) not in self._fetches:
@@ -134,7 +134,7 @@ class FileCopies:
     async def _from_any_peer(
         self, file: LargeFile, uploader: NodeId | None = None, upload: str = "", first: tuple[NodeId, ...] = ()
     ) -> str:
-        """Download a file, resuming from the next peer on failure. If a resumed copy is bad, retry that peer from byte 0."""
+        """Download a file. If a peer fails, resume from the next one. If the result is corrupt, retry that peer from byte 0."""
         first += incoming.holders if (incoming := self._transfers.bringing(file)) else ()
         others = sorted(self._holders, key=lambda node: node not in first)
         holders, failures = list(dict.fromkeys(filter(None, (uploader, *others)))), dict[NodeId, str]()
@@ -166,7 +166,7 @@ class FileCopies:
         return sorted(self._peers.others - self._peers.silent)
 
     async def _download(self, arriving: IncomingFile, holder: NodeId, question: DownloadFile) -> None:
-        """Download from one holder. An upload stalls when its client does, so only heartbeats show if the holder is down."""
+        """Download from one holder. A slow client can stall an upload, so only heartbeats show whether the holder is down."""
         stall_s = self._config.stage_stall_timeout_s
         stall_s += self._config.body_timeout_s + stall_s if question.upload else 0
         pieces = self._peers.download(holder, question, stall_s=stall_s)
@@ -237,7 +237,7 @@ def _upload_of(request: Request) -> str:
 
 
 async def gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Combine chunks into fewer, larger ones, because each costs a call to a thread."""
+    """Combine chunks into fewer, larger ones, because each chunk costs a call into a worker thread."""
     clock, held = asyncio.get_running_loop().time, bytearray()
     due_at = clock() + WRITE_S
     async for piece in pieces:

@@ -20,7 +20,7 @@ PAUSE_S_MIN = 0.01
 
 @dataclass(slots=True)
 class Incoming:
-    """A repository that this node is copying in order to vote on it, or as a read replica."""
+    """A repository that this node is copying in order to become its voter or its read replica."""
 
     register: Callable[[], Register]
     holders: tuple[NodeId, ...]

@@ -37,10 +37,10 @@ class Packs:
         self._config, self._storage, self._cluster, self._transfers = config, storage, cluster, transfers
         self._repository = repository
         self._swept = 0
-        """The latest mark whose marked packs are known to be gone from the folder."""
+        """The version of the latest mark whose packs are known to have been removed from the folder."""
 
     async def is_swept(self, on_disk: Register, committed: Callable[[], Register]) -> bool:
-        """Whether a git process started now would see no object that a sweep removes (K3). Raises ``StorageError``."""
+        """Whether all objects that a sweep removes would be invisible to a new git process (K3). Raises ``StorageError``."""
         marked, obsolete_packs = on_disk.marked, self._storage.store.obsolete_packs
         if marked not in (0, self._swept) and obsolete_packs is not None and not on_disk.marked_packs:
             shown = (await obsolete_packs.survey(on_disk.name)).shown

@@ -1,4 +1,4 @@
-"""Relays an upload to a quorum as it arrives, before its change exists (L2).
+"""Relays an upload to a quorum as it arrives, before its change is proposed (L2).
 
 The peers download from this node, so this node sees each peer's progress. The client is slowed to the peers' pace throughout
 the upload, so it never has to wait long at the end.
@@ -106,7 +106,7 @@ class Relays:
             await self._enough(relay, lambda peer: relay.sent[peer] >= arriving.size_bytes - SYNC_BYTES)
         await arriving.finish()
         await self._enough(relay, relay.staged.__contains__)
-        with suppress(TimeoutError):  # so the others can vote too
+        with suppress(TimeoutError):  # wait briefly for the remaining peers, so that they can vote too
             async with asyncio.timeout(STRAGGLERS_S):
                 await relay.until(lambda: len(relay.staged) == len(relay.sent))
 
@@ -136,7 +136,7 @@ class Relays:
         relay.move()
 
     async def serve(self, peer: NodeId, question: DownloadFile) -> AsyncGenerator[bytes, None] | None:
-        """Stream an upload to a peer as it arrives. Without an upload, stream this node's copy, or return ``None``."""
+        """Stream an upload to a peer as it arrives. If there is no such upload, stream the stored file, or return ``None``."""
         relay = self._relays.get(question.upload)
         if relay is None or relay.file != question.file:
             return await self._files.own(question.file, question.offset)

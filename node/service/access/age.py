@@ -43,8 +43,8 @@ class AccessAge:
         return await self._file.load() if self._file and self._confirmation.asked_at is None else None
 
     def resume(self, stamp: Stamp) -> None:
-        """Resume from a stamp whose version this node has. Only wall-clock time survives a restart, so the peers' clocks are
-        consulted too, and a stamp from the future is treated as expired."""
+        """Resume from a saved stamp. This node must have the stamp's version. Only wall-clock time survives a restart, so the
+        peers' clocks are consulted too, and a stamp from the future is treated as expired."""
         clock = self._clock
         now, median_s = clock.instant(), self._peers.heartbeats.wall_ms() / 1000
         if self._confirmation.asked_at is None and stamp.wall_s <= now.wall_s:

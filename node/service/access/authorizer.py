@@ -58,7 +58,7 @@ RECORDS_INLINE_MAX = 1000
 """Larger batches of records, as at startup, are parsed in a thread."""
 
 SHARED_MAX, SHARED_BYTES_MAX = 4096, 512
-"""Limits of the cache of small list entries. Most new repositories share one blob, so git need not read it."""
+"""Limits of the cache of small list entries. Most new repositories share one blob, which is then read without running git."""
 
 EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
 
@@ -154,8 +154,8 @@ class Access:
         """Resolves a client's name to the repository's current name, with its id as ``key``. Every entry point calls this
         first, because the services treat any other name as an id. It refuses nothing; pass the result to ``require``.
 
-        A current name rarely needs a majority query, because the label guards it (N5). Any other name may just have been taken.
-        Only a caller with read access to that name triggers the query, so the delay reveals nothing.
+        A name that is in use rarely needs a majority query, because the label guards it (N5). A name that looks unused may just
+        have been taken. Only a caller with read access to the name triggers the query, so the delay reveals nothing.
         """
         catalog = self._catalog
         if not catalog.loaded:
@@ -211,7 +211,7 @@ class Access:
         return decision.who
 
     async def decide(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Decision:
-        """Applies ``rules.decide``, refreshing the records first if they are too old for the answer."""
+        """Applies ``rules.decide``, refreshing the records first if they are too old for the decision to be trusted."""
         if self.open:
             if right > Right.READ and self._catalog.enabled and (on if isinstance(on, str) else on.key) == REGISTER.key:
                 return Decision(Ruling.FORBIDDEN, EVERYBODY, f"{REGISTER} is reserved for the lists of nodes and repositories")
@@ -285,7 +285,7 @@ class Access:
             while (left_s := max(tried_at, self._age.confirmed_at) + pause_s - clock.now()) > 0:
                 try:
                     replica = await self._registry.get(REGISTER.key)
-                    refuse_if_set_aside(replica)  # a replica that is set aside would not wait below
+                    refuse_if_set_aside(replica)  # for a set-aside replica, the wait below would return at once
                     if await replica.wait_applied(self._version + 1, left_s):
                         await self._apply(await self._reader.local(replica))
                 except NodeError as error:
@@ -388,7 +388,7 @@ class Access:
             self._catalog.advance(self.stored.lists, version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])
 
     async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
-        """Builds the next snapshot. An unreadable right is denied. An unreadable list entry raises, to prevent name reuse."""
+        """Builds the next snapshot. Unreadable rights are denied. Raises on an unreadable list entry, to prevent name reuse."""
         if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
             self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
             raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")

@@ -1,4 +1,4 @@
-"""Loads the keys of the issuers of company logins and CI jobs, and verifies logins with them (``access/logins.py``).
+"""Loads the keys of the issuers that sign company and CI logins, and verifies logins with those keys (``access/logins.py``).
 
 The node contacts only the issuer URLs in ``node.toml``, and the key URLs that those issuers publish. If it lacks the keys, it
 reports that it cannot verify the login instead of refusing it, because git forgets a login that was refused.

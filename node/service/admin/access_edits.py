@@ -1,5 +1,5 @@
-"""Edits of accounts, groups, tokens and rights. Each is written to ``gitquorum/access`` like a push, with old values, so two
-users never overwrite each other's edits: the one that loses the race is validated again, against the new records."""
+"""Edits of accounts, groups, tokens and rights. Each is written to ``gitquorum/access`` like a push, with the expected old
+values, so concurrent edits never overwrite each other. The edit that loses a race is revalidated against the new records."""
 
 import asyncio
 import secrets
@@ -53,7 +53,7 @@ FORGET_S = 2.0
 
 Patch = Mapping[str, object]
 Needed = Mapping[Name, Right]
-"""The rights that an edit requires. It is never empty."""
+"""The rights that an edit requires. There is always at least one."""
 
 log = structlog.get_logger()
 
@@ -171,7 +171,7 @@ class AccessEdits:
         create = partial(self._writes.create, name, by=by, head=head, key=key, parent=parent)
         if self._access.open:
             return await create()
-        if not await self._writes.deleted_at(name):  # most names are new and the coordinator checks, so skip the majority read
+        if not await self._writes.deleted_at(name):  # most names are new, which the coordinator verifies: skip the quorum read
             outcome = await create(after=0)
             if outcome.kind is not OutcomeKind.REJECTED or not await self._writes.deleted_at(name):
                 return outcome

@@ -14,9 +14,9 @@ from node.replica.registry import Registry
 from node.service.read.reads import ReadConsistency, Reads
 
 UPDATES_PER_PAGE = 100
-"""A page ends with the change that brings its total to this many updates. Each update reads two records of up to 48 KiB."""
+"""A page ends with the change at which it reaches this many updates. Each update reads two records of up to 48 KiB."""
 INLINE_BYTES_MAX = 256 * 1024
-"""A page with more bytes of records than this is decoded in a thread."""
+"""If a page's records are larger than this in total, they are decoded in a thread."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,8 +4,8 @@ Enabling has no coordinator, so a crash only delays it:
 
 1. Any node writes the record ``ENABLED``. Once a member has read it, the member creates no repository without a list entry.
 2. Each member waits for its earlier creations and deletions, and records that it is ``ready``.
-3. When all are ready, each member lists the rows of its journal and records that it is ``done``. If it did so earlier, it could
-   mistake a creation that is still in progress for an absent repository.
+3. When all are ready, each member adds its journal's repositories to the list and records that it is ``done``. Any earlier, it
+   could mistake a repository that is still being created for an absent one.
 4. When all are done, any of them writes ``COMPLETE``.
 """
 
@@ -99,7 +99,7 @@ class ListWriter:
             request = Request(self._env.entropy.txn_id(), actor, self._env.config.me, self._env.clock.wall_ms(), updates)
             return await self._writes.submit(ChangeKind.UPDATE, REGISTER, request, admit, atomic=True)
         if not old:
-            await self._writes.make(REGISTER, actor, admit)  # REJECTED only means that it already exists
+            await self._writes.make(REGISTER, actor, admit)  # REJECTED only means that the register already exists
         return await self._pushes.run(
             PushRequest(REGISTER, commands, as_stream(pack), atomic=True), InternalPusher(actor, admit)
         )
@@ -144,11 +144,11 @@ class ListWriter:
 
     @property
     def wants_trash(self) -> bool:
-        """Whether deletions must wait for the lists, because they would be permanent without them."""
+        """Whether deletions must wait until the lists are enabled, because there is no trash without the lists."""
         return bool(self._env.config.trash_days) and self._storage.journal.levels.current.active >= LEVEL
 
     async def prepare(self) -> None:
-        """Make ``catalog.enabled`` reliable, before a creation or deletion. A new cluster that is configured to use the lists
+        """Bring ``catalog.enabled`` up to date before a creation or deletion. A new cluster that is configured to use the lists
         waits for them, so that its first repositories are placed and trashed like all others."""
         if not self._catalog.loaded:
             await self._access.load()

@@ -297,7 +297,7 @@ class NodeService:
             await self._check_empty(node)
 
         def edit(nodes: NodeList) -> NodeList:
-            if nodes.version != checked.version:  # the node may have been active in between
+            if nodes.version != checked.version:  # the node may have been active again since the check
                 raise NodeChangeRefused("the list of nodes has changed meanwhile: try again")
             return edits.remove(nodes, node)
 

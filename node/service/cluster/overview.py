@@ -235,7 +235,7 @@ def _not_committed(record: TransactionRecord) -> Push:
 
 
 def _per_minute(rows: Sequence[Committed], now_ms: int) -> int:
-    """Returns the changes per minute, extrapolated if a full set of rows covers less than a minute."""
+    """Returns the changes per minute. The rate is extrapolated if ``CHANGES_MAX`` rows cover less than a minute."""
     lately = [each for each in rows if now_ms - each.at_ms < MINUTE_MS]
     covered_ms = max(now_ms - lately[-1].at_ms, 1) if len(lately) == CHANGES_MAX else MINUTE_MS
     return round(sum(each.repository != REGISTER.key for each in lately) * MINUTE_MS / covered_ms)

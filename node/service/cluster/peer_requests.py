@@ -150,7 +150,7 @@ class PeerService:
             self._pass_on(replica, sender, number, message)
 
     def _pass_on(self, replica: ReplicaHost, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """Pass a request to its replica. Only a creation's commit starts a read replica here, as later copying is throttled."""
+        """Pass a request to its replica. Only the first commit may start a read replica, because later copies are throttled."""
         if not (type(message) is Commit and message.position.version > 1 and self._read_replicas.defers(replica)):
             replica.request(sender, number, message, self._obstacle(message))
 
@@ -266,7 +266,7 @@ class PeerService:
         return await self._membership.vouchers.check(voucher)
 
     async def _with_changes(self, pong: Pong, sender: NodeId, since: int | Unset) -> Pong:
-        """Add summaries to a heartbeat reply, unless it carries a node list: both together may not fit in one message."""
+        """Add summaries to a heartbeat reply. Skip them if it carries a node list, as the message could get too large."""
         if since is UNSET or since >= pong.sequence or pong.nodes or sender in self._reading:
             return pong
 
@@ -298,8 +298,8 @@ class PeerService:
     async def _watched(
         self, stream: AsyncIterator[bytes], sender: NodeId, message: Download, register: Register
     ) -> AsyncIterator[bytes]:
-        """Stream a pack, and report progress to any push that is waiting for it (O3). Any other pack is old and may be corrupt.
-        The peer would detect that and try another node. This node hashes what it sends, so it detects the damage too."""
+        """Stream a pack, and report progress to any push that is waiting for it (O3). If no push is waiting, the pack is old
+        and may be corrupt. The peer would then try another node. This node hashes what it sends, to detect the damage too."""
         pack, sent, old = message.pack, sha256(), message.offset == 0
         try:
             async for chunk in stream:

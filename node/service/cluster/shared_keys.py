@@ -1,4 +1,4 @@
-"""Shows and changes this node's shared keys for a command on another member's machine (``crypto/key_exchange.py``)."""
+"""Shows and changes this node's shared keys when a command on another member's machine asks (``crypto/key_exchange.py``)."""
 
 import asyncio
 

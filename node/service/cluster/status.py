@@ -94,8 +94,6 @@ class NodeState:
 
 @dataclass(frozen=True, slots=True)
 class SshState:
-    """The state of the SSH port."""
-
     word: Literal["off", "open", "closed"] = "off"
     problem: str = ""
     """A problem that an operator has to fix."""
@@ -174,8 +172,8 @@ class NodeStatus:
 
     @property
     def _voters(self) -> VoterSet:
-        """The voters that determine readiness. With more nodes than copies, no single quorum covers all repositories. Readiness
-        therefore uses the voters of the access records, which every request needs."""
+        """The voters that determine readiness. If there are more nodes than copies, no single quorum covers all repositories.
+        Readiness therefore uses the voters of the access records, because every request needs those records."""
         nodes = self._cluster.nodes
         return (self._access.voters or VoterSet.of(nodes.place(REGISTER.key))) if self._partial else VoterSet.of(nodes.members)
 

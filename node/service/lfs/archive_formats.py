@@ -1,4 +1,4 @@
-"""Writes an archive as a stream, from the members of git's tar output. Blocking, because it compresses."""
+"""Writes an archive as a stream, from the members of git's tar output. The calls block, because they compress data."""
 
 import stat
 import time

@@ -1,7 +1,7 @@
 """Replaces the pointers in git's tar output with their large files, for ``repo edit --archive-lfs``.
 
-Everything is streamed, so memory does not grow with the size of a file. A pointer stays in the archive if neither the
-repository nor a relative that the client may read lists its file. If a listed file cannot be read, the download fails.
+Everything is streamed, so memory does not grow with the size of a file. A pointer is replaced only if its file is listed by the
+repository, or by a relative that the client may read. If a listed file cannot be read, the download fails.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ from node.service.lfs.files import LargeFileService
 
 ARCHIVES_MAX, ARCHIVES_EACH_MAX, ARCHIVES_WAITING_MAX, ARCHIVE_WAIT_S = 8, 4, 64, 20.0
 BATCH_BYTES = 256 * 1024
-"""How many bytes one call to a thread compresses."""
+"""How many bytes are compressed in each call into a worker thread."""
 EXTENDED_BYTES_MAX = 1024**2
 """The limit of an extended tar header, which holds a long path or the target of a link."""
 LEVEL = 1
@@ -61,12 +61,12 @@ class LargeFileArchives:
         client: str,
         level: int = LEVEL,
     ) -> AsyncGenerator[bytes, None]:
-        """Streams the archive, and closes ``tar``. Raises ``NodeError``, also after the first piece."""
+        """Streams the archive, and closes ``tar``. May raise ``NodeError`` even after the first piece."""
         relatives: list[Register] | None = None
 
         async def find(name: Digest) -> LargeFile | None:
             nonlocal relatives
-            if name not in register.files and relatives is None:  # once, because reading a relative needs a majority
+            if name not in register.files and relatives is None:  # read the relatives only once, as each needs a majority
                 relatives = await self._files.relatives.all_readable(register, by)
             return next((each.files[name].file for each in (register, *(relatives or ())) if name in each.files), None)
 
@@ -124,7 +124,7 @@ class Reader:
         return taken
 
     async def drain(self) -> None:
-        """Skips the remaining output, so that a failure of git is raised."""
+        """Skips the remaining output, so that an error is raised if git has failed."""
         async for _ in self._pieces:
             pass
 
@@ -162,7 +162,7 @@ def _extended(records: bytes) -> dict[str, str]:
 
 
 def _resized(member: Member, size: int) -> Member:
-    """Sets the member's size. From 8 GiB, the size is written in binary, as GNU tar does."""
+    """Sets the member's size. A size of 8 GiB or more is written in binary, as in GNU tar."""
     header = bytearray(member.headers[-BLOCKSIZE:])
     header[_SIZE_FIELD] = b"%011o\0" % size if size < 8**11 else b"\x80" + size.to_bytes(11)
     header[_CHECKSUM_FIELD] = b" " * 8

@@ -1,7 +1,7 @@
 """Which of this node's repositories were forked from which.
 
-The change that creates a fork names its parent, so the tree is derived from the journal. It is brought up to date only when a
-client needs it, from the repositories that have changed since the last time.
+The change that creates a fork names its parent, so the tree is derived from the journal. The tree is updated only when a client
+needs it, from the repositories that have changed since the last update.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from node.ports.journal import Journal
 from node.protocol.model.ids import RepoId
 
 UPDATE_S = 2.0
-"""How long one request spends on the update. After a restart of a node with many repositories, later requests continue it."""
+"""How long one request may spend updating the tree. Later requests continue a long update, such as the one after a restart."""
 PAGE = 64
 
 
@@ -26,7 +26,7 @@ class ForkTree:
         self._parents: dict[RepoId, RepoId] = {}
         self._forks: dict[RepoId, set[RepoId]] = {}
         self._skipped: dict[RepoId, None] = {}
-        """The repositories whose creation this node has yet to download (K10), in the order of their next attempts."""
+        """The repositories whose first change this node has yet to download (K10), in the order in which they are retried."""
         self._incarnation = self._sequence = 0
         self._updating = asyncio.Lock()
 

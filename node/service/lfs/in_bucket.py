@@ -127,8 +127,8 @@ async def unneeded(env: Environment, storage: Storage, cluster: ClusterView, buc
     """Return the old bucket files that no node lists. All nodes are queried twice, because a fork or a move can carry a file's
     entry to a node that has already answered.
 
-    Between the rounds, some node lists each needed file. In round two, it either still lists the file or has a new generation.
-    """
+    Between the two rounds, each needed file is listed by some node. In the second round, that node either still lists the file
+    or reports a new generation, which causes another round."""
     now_ms = await ClockQuorum(cluster.peers, env.clock).now_ms()
     old = [file async for file in bucket.older(prefix, now_ms - UNNAMED_MS)]
     before = None

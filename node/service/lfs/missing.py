@@ -1,7 +1,7 @@
 """Finds the large files that a repository's pointers name, but that were never uploaded to it (L4).
 
 The result is derived from the repository's packs and its list of files. It is therefore the same on every node and after a
-restart, and a push does no work for it. The packs are searched when a client first asks, and later only the new packs.
+restart, and a push does no work for it. All packs are searched when a client first asks; later searches cover only new packs.
 Pointers in unreachable commits count until a sweep removes them, because ``repo restore-ref`` can bring those commits back.
 """
 
@@ -43,7 +43,7 @@ class Missing:
     files: tuple[Digest, ...] = ()
     """The missing files whose loss no admin has accepted, sorted."""
     accepted: int = 0
-    """How many further files are missing."""
+    """The number of missing files whose loss an admin has accepted."""
     acceptance: tuple[str, ...] = ()
     """The value of ``RepositoryRecord.lost_files`` that accepts the loss of all missing files."""
 
@@ -56,7 +56,7 @@ class _Search:
     unlisted: frozenset[Digest] = frozenset()
     """The files that these packs point to, and that the repository did not list at the time."""
     since: tuple[int, ...] = ()
-    """Changes when the repository is deleted or swept. Nothing else removes pointers or files."""
+    """This value changes when the repository is deleted or swept. Nothing else removes pointers or files."""
 
     def __len__(self) -> int:
         return len(self.packs) + len(self.unlisted)
@@ -149,8 +149,8 @@ def _packs(register: Register) -> frozenset[Digest]:
 
 
 def _missing(register: Register, unlisted: Collection[Digest], lost: Collection[str], complete: bool) -> Missing:
-    """Applies the accepted losses. A record has room for ``LOST_FILES_MAX`` prefixes. More files are accepted by one checksum
-    of all their names, so any later change among them is reported again."""
+    """Excludes the files whose loss was accepted. A record has room for ``LOST_FILES_MAX`` prefixes. A larger set is stored as
+    one checksum of all the names, so the whole set is reported again if it changes."""
     names, accepted = sorted(name for name in unlisted if name not in register.files), set(lost)
     checksum = sha256("".join(names).encode()).hexdigest()
     files = () if checksum in accepted else tuple(name for name in names if name[:PREFIX_LENGTH] not in accepted)

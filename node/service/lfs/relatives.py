@@ -38,8 +38,8 @@ class Relatives:
         self._tree = ForkTree(journal)
 
     async def find(self, register: Register, names: Collection[Digest], by: Credential) -> dict[Digest, LargeFile]:
-        """Returns those of the files that the repository lists, or else a relative that ``by`` may read. The caller has
-        checked the right to read the repository itself. A relative that cannot be read now is skipped."""
+        """Looks up each name in the repository, and then in the relatives that ``by`` may read. The caller has checked the
+        right to read the repository itself. A relative that is unavailable now is skipped."""
         found = {name: register.files[name].file for name in names if name in register.files}
         if wanted := set(names) - found.keys():
             with suppress(TimeoutError):
@@ -62,7 +62,7 @@ class Relatives:
     async def _readable(self, register: Register, by: Credential) -> AsyncGenerator[Register, None]:
         """Yields the relatives that ``by`` may read, nearest first."""
         own = self._catalog.lists.home_id(register.repository)
-        by = replace(by, only=None)  # a ticket names the repository that was asked, and its holder's rights decide the rest
+        by = replace(by, only=None)  # a ticket is limited to one repository, so use its holder's rights for the relatives
 
         def may_read(repository: RepoId) -> bool:
             return self._catalog.lists.is_live(repository) and (

@@ -26,7 +26,7 @@ from node.replica.registry import Registry
 from node.service.read.contents import RepositoryContents
 
 DEMAND_S = 3600.0
-"""A second clone within this time triggers a bundle. A bundle that no clone has requested for this long is dropped."""
+"""Two clones within this time cause a bundle to be built. A bundle that no clone has requested for this long is dropped."""
 WAIT_S = 20.0
 """How long a clone waits for a bundle that is being built."""
 GROWTH = 1.05
@@ -76,7 +76,7 @@ class SpooledBundle:
         self.size_bytes += len(content)
 
     async def read(self, first: int, end: int) -> AsyncGenerator[bytes | Stored, None]:
-        """Streams a range of bytes. Raises ``StorageError``, also if the bundle is dropped while it is being read."""
+        """Streams a range of bytes. Raises ``StorageError`` on a disk error, or if the bundle is dropped during the read."""
         self._readers += 1
         try:
             for at in range(first, end, READ_BYTES):

@@ -50,7 +50,7 @@ class RepositoryContents:
         return self._peers.without_home_s
 
     async def folder(self, register: Register) -> Folder:
-        """Returns the folder once it contains this version or a later one for git to read. Raises ``ReadRefused``."""
+        """Returns the folder once git can read this version, or a later one, from it. Raises ``ReadRefused``."""
         replica = await self._registry.get(register.repository)
         if not await replica.write_out(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")

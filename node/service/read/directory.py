@@ -68,8 +68,8 @@ class Directory:
         return sorted(self._catalog.names(after, limit) + own)[:limit]
 
     async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId], Sequence[NodeId]]:
-        """Returns the current voters, the voters that placement wants, and the read replicas. Without a majority it accepts one
-        voter's answer, since that is when operators need it most. Raises ``ReadRefused``."""
+        """Returns the current voters, the voters that placement wants, and the read replicas. Without a majority, one voter's
+        answer is enough, because operators need this information most during an outage. Raises ``ReadRefused``."""
         catalog, locator = self._catalog, self._cluster.locator
         await catalog.confirm(name)
         try:

@@ -69,7 +69,7 @@ class Inspector:
         return None
 
     async def history(self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False) -> Sequence[HistoryEntry]:
-        """Returns committed changes. ``earlier`` adds deleted repositories of this name, which only cluster admins may see."""
+        """Returns committed changes. ``earlier`` includes deleted repositories of this name, and is for cluster admins only."""
         replica = await self._registry.get(name.key)
         if not (replica.has_copy or replica.votes):
             return await self._history_of_voter(name.key, since, limit, earlier)

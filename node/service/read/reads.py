@@ -75,8 +75,8 @@ class Reads:
         return await self._confirmed(name, consistency, lambda: self._read(name, consistency, at_least, client), at_least)
 
     async def require_exists(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
-        """Returns this node's applied value, for an answer that shows only that the repository exists. Peers are queried only
-        if the repository does not exist on this node and ``consistency`` requires certainty.
+        """Returns this node's applied value, for a response that reveals only whether the repository exists. Peers are queried
+        only if the repository does not exist on this node and ``consistency`` requires certainty.
 
         Raises:
             RepositoryAbsent, Busy.
@@ -87,7 +87,7 @@ class Reads:
     async def _confirmed(
         self, name: RepositoryName, consistency: ReadConsistency, read: Callable[[], Awaitable[Register]], at_least: int = 0
     ) -> Register:
-        """Read, and check that the client's name still refers to this repository (N5). A read by ID also reaches the trash."""
+        """Read, and check that the client's name still refers to this repository (N5). A read by ID also finds trashed ones."""
         if not isinstance(name, Resolved):
             return await self._patiently(name, read)
         self._registry.check()

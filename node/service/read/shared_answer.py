@@ -34,13 +34,13 @@ READ_BYTES = 256 * 1024
 
 GRACE_S = 2.0
 PACE_BYTES_PER_S = 32 * 1024
-"""While others wait, a reader may fall ``GRACE_S`` behind ``PACE_BYTES_PER_S``. Earlier speed earns no credit, because socket
-buffers absorb the first piece at once, even if the client does not read."""
+"""While other fetches wait, a reader may lag ``GRACE_S`` seconds behind this rate. Reading faster earlier earns no credit,
+because socket buffers absorb the first piece at once, even if the client does not read."""
 
 LATELY_S = 30.0
 """A reader's speed is averaged over roughly this period."""
 QUICK_BYTES_PER_S = 512 * 1024
-"""A reader at this speed is never too slow. A new reader counts as quick."""
+"""A reader at this speed is never too slow. A new reader is assumed to have this speed."""
 
 POLL_S = 0.25
 """How often an answer checks for slow readers while git waits for them."""
@@ -151,7 +151,7 @@ class SharedAnswer:
         return self._end - self._pieces[0][0] if self._pieces else 0
 
     def _forget(self) -> None:
-        """Discards the pieces that every reader has. The spool keeps the beginning until the last reader has left."""
+        """Discards the pieces that every reader has received. The spool keeps the beginning until the last reader has left."""
         reached = min((reader.at for reader in self.readers), default=self._end)
         while self._pieces and self._pieces[0][0] + len(self._pieces[0][1]) <= reached:
             del self._pieces[0]
@@ -162,8 +162,8 @@ class SharedAnswer:
         return bool(self.stored and self.readers) and all(reader.slow for reader in self.readers)
 
     def drop_slow_readers(self, bytes_per_s: float = 0.0) -> bool:
-        """Drops the readers that are behind the pace. If there are none, drops the one furthest back if it reads slower than
-        ``bytes_per_s``. Returns whether a reader was dropped."""
+        """Drops the readers that are behind the required pace. If there are none, drops the reader that is furthest behind,
+        provided that it is slower than ``bytes_per_s``. Returns whether a reader was dropped."""
         going = [reader for reader in self.readers if reader.slow]
         if not going:
             last = sorted(self.readers, key=attrgetter("at"))[:1]
@@ -220,7 +220,7 @@ class AnswerReader:
         left: Callable[[SharedAnswer], None],
         hung_up: Callable[[], None] = lambda: None,
     ) -> None:
-        """``left`` is called when this reader leaves, and ``hung_up`` if it leaves in mid-answer."""
+        """``left`` is called when this reader leaves. ``hung_up`` is called if it leaves in the middle of the answer."""
         self.at = 0
         self._answer = answer
         self._clock = clock

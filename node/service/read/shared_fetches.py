@@ -38,11 +38,11 @@ ALONE_BYTES_MAX = 64 * 1024**2
 """The spool limit for an answer with a single reader. Beyond it, the beginning is discarded and git waits for the reader."""
 
 STRICTER_S = 30.0
-"""A git process keeps its turn while it waits for its reader. Each time another fetch has waited this long, the speed required
-of readers rises by ``PACE_BYTES_PER_S``. The slowest reader is dropped first, and then the interval restarts."""
+"""A git process keeps its turn while it waits for its reader. The speed required of readers rises by ``PACE_BYTES_PER_S`` for
+every ``STRICTER_S`` that another fetch has waited. The slowest reader is dropped first, which resets the required speed."""
 
 POSITIONS_S = 1.0
-"""How long queue positions are cached. Hundreds of readers ask for theirs every few seconds."""
+"""How long queue positions are cached. Hundreds of readers may each ask for their position every few seconds."""
 
 REMEMBERED_MAX = 1024
 """The maximum number of entries in the table of request times."""
@@ -126,7 +126,7 @@ class Turns:
                 return await turn
         except BaseException as error:
             if turn.done() and not turn.cancelled():
-                self._release(turn.result())  # the turn came at the same moment
+                self._release(turn.result())  # the turn was granted just as the wait ended
             else:
                 self._waiting.remove(waiter)
             if isinstance(error, TimeoutError):
@@ -224,7 +224,7 @@ class Fetches:
             async with self._turns.turn(answer), aclosing(make()) as pieces:
                 await answer.make(pieces, self._may_store, self._turns.held_up)
         except Exception as error:
-            answer.fail(error)  # its readers raise it
+            answer.fail(error)  # the answer's readers raise the error
         except asyncio.CancelledError:
             answer.fail(Busy("this node is stopping"))
             raise

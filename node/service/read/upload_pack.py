@@ -24,7 +24,7 @@ class UploadPackRequest:
     protocol: str
     """The client's ``Git-Protocol`` header, or empty."""
     same: bytes
-    """A key that is equal for two requests that get the same answer from the same version."""
+    """A cache key. Two requests with the same key get the same answer from the same version."""
 
 
 class FetchService:

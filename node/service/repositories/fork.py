@@ -49,7 +49,7 @@ _ALONE = INLINE_TOTAL_BYTES_MAX + 1
 
 @dataclass(frozen=True, slots=True)
 class Forked:
-    """The result of a fork. ``outcome`` belongs to its last change, and the figures are valid only if that was committed."""
+    """The result of a fork. ``outcome`` belongs to its last change. The figures are valid only if that change was committed."""
 
     outcome: Outcome
     parent: Register
@@ -92,7 +92,7 @@ class Forks:
         name. Also raises ``ReadRefused``."""
 
         async def admit() -> Who:
-            archived = self._access.snapshot.repository(source.key).archived  # if so, no client has WRITE
+            archived = self._access.snapshot.repository(source.key).archived  # no client has WRITE on an archived repository
             await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source)
             if self._catalog.enabled and not isinstance(name, Resolved):
                 return await self._names.admit_name(by, name)
@@ -116,7 +116,7 @@ class Forks:
                 return Forked(created, parent)
             name = self._catalog.lists.resolve(name)
             if created.kind is OutcomeKind.REJECTED and not (await self.registry.get(name.key)).votes:
-                return Forked(created, parent)  # a fork of this parent would be stored here
+                return Forked(created, parent)  # not a fork of this parent, or this node would vote on it
             for _ in range(TRIES):
                 fork, finished = await self._unfinished(name, parent)
                 if finished:  # a repeated Idempotency-Key gets its original answer; other requests learn that the fork exists
@@ -190,7 +190,7 @@ class _Filling:
         return last
 
     async def _check_bucket(self) -> None:
-        """Check that the parent still lists its files. No vote protects a bucket file, so only this check proves it exists."""
+        """Check that the parent still lists its files. Voters do not check the bucket, so nothing else proves they exist."""
         now = await self._forks.reads.read(RepositoryName.parse(self._parent.name), Consistency.LINEARIZABLE)
         if any(name not in now.files or now.files[name].file != each.file for name, each in self._parent.files.items()):
             self._fail(f"large files were removed from {self._parent.name} meanwhile")

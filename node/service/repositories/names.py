@@ -89,7 +89,7 @@ class NameService:
             await self.transitions.change(actor, await self._reservation(name, parent, home), admit)
         except (Busy, AccessRefused):
             raise
-        except NodeError as error:  # a list entry alone does not make a repository
+        except NodeError as error:  # a list entry alone does not create a repository
             return self._failed(OutcomeKind.ABORTED, error)
         found = self._catalog.lists.resolve(name)
         if parent is None:
@@ -249,7 +249,7 @@ class NameService:
     async def _transition(
         self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Tags], admit: Callable[[], Awaitable[Who]]
     ) -> Outcome | None:
-        """Returns the outcome of the repository's own change. If another node finished it, returns that of the list write."""
+        """Returns the outcome of the label or deletion, or the outcome of the list write if another node finished the work."""
         try:
             written = await self.transitions.change(actor, edit, admit)
         except NotWritten as error:

@@ -8,7 +8,7 @@ from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
 
 LISTED = "list"
-"""The ``SummaryPage.journal`` of a page taken from the list of repositories. Other members need not be asked for theirs."""
+"""The ``SummaryPage.journal`` of a page taken from the list of repositories. In that case, no other member need be asked."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,7 +51,8 @@ class NodeSnapshots:
         )
 
     async def copies(self, after: str, *, name: str = "", fresh: bool = False) -> CopyPage | None:
-        """Returns a page by id, or just the copy of ``name``. Without a list, returns ``None``. ``fresh`` needs a majority."""
+        """Returns a page of copies sorted by id, or only the copy of ``name``. Returns ``None`` if the list of repositories is
+        incomplete. ``fresh`` requires a majority."""
         catalog = self._cluster.catalog
         self._registry.check()
         await (self._refresh() if fresh else catalog.source.load())
@@ -122,7 +123,7 @@ class NodeSnapshots:
         raise ReadUnavailable(f"no reachable node has the certificate of version {version}; {advice}")
 
     async def _with_value(self, register: Register) -> Register:
-        """Commits an empty update if the last change is from release c5eb477, which has no ``value`` to prove a snapshot."""
+        """Commits an empty update if the last change is from release c5eb477, and so lacks the ``value`` that a proof needs."""
         last = await self._entries(self._env.config.me, register.repository, register.position.version)
         if not last or last[0].change.value:
             return register

@@ -30,7 +30,7 @@ from node.service.write.writes import Admit, Writes, always
 ROUND_S = 5.0
 """Interval between checks. A transition that is pending in two consecutive rounds counts as abandoned."""
 EXPIRY_ROUNDS = 12
-"""The trash is checked once every this many rounds."""
+"""The number of rounds between two checks of the trash."""
 
 log = structlog.get_logger()
 
@@ -76,8 +76,8 @@ class Transitions:
         return outcome
 
     async def _erase(self, repository: RepoId, listing: Listing, step: Transition) -> Outcome | None:
-        """Deletes the repository. Its ID may be reused afterwards, so the request names the previous deletion, which is read
-        while the list entry is still in state ``erasing``. A delayed duplicate of the request is then rejected (N6)."""
+        """Deletes the repository. Its ID may be reused afterwards, so the request names the previous deletion, and a delayed
+        duplicate is rejected (N6). The previous deletion is read while the list entry is still in state ``erasing``."""
         found = await self._cluster.locator.find(repository, fresh=True)
         await self._catalog.refresh()
         if not found.exists or self._catalog.get(repository) != listing:

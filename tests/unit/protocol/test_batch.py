@@ -109,13 +109,13 @@ def test_the_size_of_a_change_is_limited() -> None:
     assert len(form(REGISTER, [pending(f"t{n}", "x" * 900 + str(n)) for n in range(9)]).included) == 9
 
 
-def test_a_first_push_of_another_branch_moves_head() -> None:
+def test_the_first_push_moves_head_to_the_pushed_branch() -> None:
     batch = form(REGISTER, [pending("t1", "master")])
     assert batch.change is not None
     assert REGISTER.applied(batch.change).head == "refs/heads/master"
 
 
-def test_the_default_branch_moves_without_a_push_and_the_old_one_may_be_deleted() -> None:
+def test_the_default_branch_can_be_changed_without_a_push_and_the_old_branch_can_then_be_deleted() -> None:
     batch = form(
         REGISTER, [pending("t1", "main"), pending("t2", "b"), push("t3", head="b"), push("t4", update("main", "t1", "-"))]
     )
@@ -168,7 +168,7 @@ def _never() -> Change:
     raise AssertionError(oid("-"))
 
 
-def test_a_creation_follows_only_the_deletion_that_its_client_has_seen() -> None:
+def test_a_creation_is_rejected_if_its_client_has_not_seen_the_latest_deletion() -> None:
     asked = replace(whole(ChangeKind.CREATE, "t1").submitted, after=4)
     absent = Register(REPOSITORY, VOTERS, deleted_at_version=4)
     assert form(absent, [Pending.of(asked)]).included

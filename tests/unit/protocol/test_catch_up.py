@@ -29,7 +29,7 @@ def test_a_certified_chain_is_learned_in_order() -> None:
     assert [step.change for step in steps(BASE, page(ONE, TWO, THREE), flaw)] == [ONE, TWO, THREE]
 
 
-def test_a_certificate_proves_the_chain_below_it_and_nothing_above() -> None:
+def test_a_certificate_proves_its_change_and_all_earlier_ones_but_no_later_change() -> None:
     assert [step.change for step in steps(BASE, page(ONE, TWO, THREE, without=(ONE, THREE)), flaw)] == [ONE, TWO]
     assert steps(BASE, page(ONE, without=(ONE,)), flaw) == []
 
@@ -81,6 +81,6 @@ def test_an_invalid_certificate_is_refused() -> None:
         steps(BASE, replace(page(ONE), entries=(other,)), flaw)
 
 
-def test_objects_below_a_deletion_are_not_needed() -> None:
+def test_objects_from_before_a_deletion_are_not_needed() -> None:
     proved = steps(BASE, page(ONE, TWO, THREE, deleted_at_version=3), flaw)
     assert [step.needs_objects for step in proved] == [False, False, True]

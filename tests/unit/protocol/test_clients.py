@@ -82,7 +82,7 @@ class TestQueue:
             assert clients.deadlines == [min(now + DEADLINE, 5.0)]
         assert told(clients.on_time(5.0, lambda: "")) == [("t1", OutcomeKind.ABORTED)]
 
-    def test_a_request_that_loses_its_version_gets_a_fresh_deadline(self, clients: Clients) -> None:
+    def test_a_request_displaced_by_another_change_gets_a_fresh_deadline(self, clients: Clients) -> None:
         clients.add(Pending.of(replace(submitted("t1"), patient_until=5.0)))
         propose(clients)
         assert clients.on_committed(committed(change("other")), None, DEADLINE + 0.1) == []

@@ -288,7 +288,7 @@ class TestDecision:
         out = harness.receive(vote(change("t1")), C)
         assert (told(out), only(Answer, out)[0].outcome.confirmed) == ([("t1", OutcomeKind.COMMITTED)], 3)
 
-    def test_c4_late_votes_after_the_next_attempt_was_issued_are_dropped(self) -> None:
+    def test_c4_votes_that_arrive_after_the_next_attempt_began_are_dropped(self) -> None:
         harness = preparing()
         harness.slow = True
         harness.tick(DEADLINE)
@@ -321,7 +321,7 @@ class TestDecision:
         harness.slow = True
         assert sent(harness.receive(vote(change("t1")))) == [("commit", B), ("commit", C)]
 
-    def test_the_coordinator_waits_for_a_raised_quorum(self) -> None:
+    def test_the_coordinator_waits_for_all_votes_if_the_quorum_is_all(self) -> None:
         harness = coordinator_harness(quorum="all")
         harness.feed(submitted("t1"))
         harness.receive(promise())
@@ -381,7 +381,7 @@ class TestAbort:
 
 
 class TestOwnershipLost:
-    def test_c6_a_refusal_by_a_higher_round_ends_ownership_and_proposes_nothing(self) -> None:
+    def test_c6_a_refusal_that_names_a_higher_round_ends_ownership_and_nothing_is_proposed(self) -> None:
         harness = preparing()
         out = harness.receive(refused(1, 1, 5, C), C)
         assert (state(harness), sent(out), told(out)) == (State.WAITING, [], [])
@@ -440,7 +440,7 @@ class TestOwnershipLost:
         assert told(out) == []
         assert told(harness.tick(DEADLINE + TIMING.abort_s)) == [("t1", OutcomeKind.UNKNOWN)]
 
-    def test_an_acceptance_refused_for_a_higher_promise_is_tried_again(self) -> None:
+    def test_an_acceptance_that_was_refused_because_of_a_higher_promise_is_retried(self) -> None:
         harness = owning()
         harness.slow = True
         harness.feed(submitted("t1", 9.0))

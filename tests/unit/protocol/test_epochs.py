@@ -33,7 +33,7 @@ def test_an_epoch_is_behind_if_peers_have_seen_a_later_one(seen: JournalEpoch, r
     assert bool(EPOCH.behind(seen)) == bool(reason)
 
 
-def test_a_slow_answer_is_accepted_from_the_same_start_but_not_from_an_earlier_one() -> None:
+def test_a_delayed_answer_is_accepted_unless_its_sender_has_restarted_since() -> None:
     assert EPOCH.answers_behind(replace(EPOCH, writes=500)) == ""
     assert replace(EPOCH, boot=4, boot_id="before").answers_behind(EPOCH)
     assert EPOCH.answers_behind(replace(EPOCH, boot_id="theirs"))
@@ -43,10 +43,10 @@ EARLIER = replace(EPOCH, boot=4, boot_id="before", writes=98, writes_at_boot=90)
 
 
 @pytest.mark.parametrize(("first", "second"), [(EPOCH, EARLIER), (EARLIER, EPOCH)])
-def test_a_start_that_lacks_writes_reported_by_an_earlier_start_is_never_trusted(
+def test_a_restarted_node_that_lacks_writes_which_it_reported_earlier_is_never_trusted(
     first: JournalEpoch, second: JournalEpoch
 ) -> None:
-    """Whichever message arrives first, the one from the earlier start proves that writes were lost, and is then ignored."""
+    """In either order of arrival, the message from the earlier start proves that writes were lost, and is then ignored."""
     counts, known = merge_epochs(None, first)
     assert counts
     counts, known = merge_epochs(known, second)
@@ -66,20 +66,20 @@ def test_a_start_that_lacks_writes_reported_by_an_earlier_start_is_never_trusted
     assert rejoined.behind(known) == ""
 
 
-def test_a_start_that_has_all_earlier_writes_is_trusted() -> None:
+def test_a_restarted_node_that_still_has_all_earlier_writes_is_trusted() -> None:
     for earlier in (replace(EARLIER, writes=97), replace(EARLIER, incarnation=1, writes=500), replace(EARLIER, writes=0)):
         assert merge_epochs(earlier, EPOCH) == (True, EPOCH)
         assert merge_epochs(EPOCH, earlier) == (False, EPOCH)
 
 
-def test_epochs_seen_by_several_peers_merge_the_same_in_any_order() -> None:
+def test_merging_the_epochs_from_several_peers_gives_the_same_result_in_any_order() -> None:
     between = replace(EPOCH, boot=6, boot_id="later", writes=140, writes_at_boot=120)
     rejoined = replace(EPOCH, incarnation=3, boot=1, writes=0, writes_at_boot=0)
     honest = replace(EARLIER, writes=97)
     for epochs, known in (
         ((honest, EPOCH), EPOCH),
         ((EARLIER, EPOCH), replace(EPOCH, writes=100, lost=True)),
-        ((EARLIER, EPOCH, between), replace(EPOCH, writes=100, lost=True)),  # the last epoch contradicts neither one alone
+        ((EARLIER, EPOCH, between), replace(EPOCH, writes=100, lost=True)),  # ``between`` contradicts neither of the others
         ((EPOCH, replace(EPOCH, boot_id="theirs", writes=90)), replace(EPOCH, boot_id="theirs", writes=100, lost=True)),
         ((EARLIER, EPOCH, rejoined), rejoined),
         ((EPOCH, replace(EPOCH, incarnation=1, lost=True)), EPOCH),

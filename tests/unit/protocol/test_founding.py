@@ -50,7 +50,7 @@ def test_an_interrupted_founding_is_finished() -> None:
     assert founding("a", ("a", "b"), (B,), {}) == Found(("a", "b"))
 
 
-def test_the_lists_that_earlier_releases_kept_lead_to_one_cluster_id() -> None:
+def test_founder_lists_from_earlier_releases_converge_on_one_cluster_id() -> None:
     founder, rejoined = ("b", "c", "d"), ("a", "b", "c", "d")
     assert not foreign(founder, rejoined)
     assert foreign(founder, ("a", "e"))

@@ -97,7 +97,7 @@ def test_a_label_rejects_requests_checked_against_an_older_list():
     assert formed(labeled, ChangeKind.LABEL, label=Label(5)) == LABELED_ALREADY
 
 
-def test_a_handover_cannot_hide_in_another_kind_of_change():
+def test_only_a_handover_can_carry_new_voters():
     with pytest.raises(ValueError, match="kind does not match"):
         formed(CREATED, ChangeKind.UPDATE, handover=REPLACE)
 

@@ -34,14 +34,14 @@ def test_the_table_keeps_the_newest_incarnation_of_each_node_and_omits_first_inc
     assert newest(((B, 3),), C) == 1
 
 
-def test_a_read_counts_no_answer_whose_sender_has_a_newer_incarnation() -> None:
+def test_a_read_ignores_answers_from_an_outdated_incarnation() -> None:
     answers = {A: answer(), B: answer(), C: answer(2)}
     assert set(fresh(answers, ())) == {A, B, C}
     assert set(fresh(answers, ((B, 2), (C, 2)))) == {A, C}
     assert set(fresh(answers, ((A, 2),))) == {B, C}, "the own answer is a member's too"
 
 
-def test_a_vote_of_an_old_incarnation_is_ignored_once_its_successor_is_stored() -> None:
+def test_a_vote_from_an_old_incarnation_is_ignored_once_a_newer_incarnation_is_stored() -> None:
     harness = coordinator_harness()
     harness.feed(submitted("t1"))
     harness.receive(promise())

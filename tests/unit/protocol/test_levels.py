@@ -93,7 +93,7 @@ def test_the_rules_hold_in_every_reachable_state(faults):
         ("merged", lambda own, other: own, "does not finish"),
     ],
 )
-def test_the_model_finds_a_broken_rule(monkeypatch, name, broken, violation):
+def test_the_model_finds_a_violation_when_a_rule_is_deliberately_broken(monkeypatch, name, broken, violation):
     monkeypatch.setattr(Levels, name, broken)
     with pytest.raises(AssertionError, match=violation):
         explore("restart", "disk")

@@ -39,7 +39,7 @@ def marked() -> Register:
     return register
 
 
-def test_a_voter_refuses_a_change_examined_before_the_mark(marked: Register) -> None:
+def test_a_voter_refuses_a_change_that_was_validated_before_the_mark(marked: Register) -> None:
     assert marked.refuses(push(marked, "e", 4)) is None
     assert marked.refuses(push(marked, "e", 0)) == MARKED_MEANWHILE
     assert marked.refuses(replacing(marked, ChangeKind.PACK, pack("c"), pack("d"), marked=0)) == MARKED_MEANWHILE
@@ -47,7 +47,7 @@ def test_a_voter_refuses_a_change_examined_before_the_mark(marked: Register) -> 
     assert marked.refuses(change(marked, ChangeKind.UPDATE, replace(ASKED, head=update("b", "-", "b").ref))) is None
 
 
-def test_a_repack_leaves_marked_packs_alone_and_a_sweep_replaces_exactly_those(marked: Register) -> None:
+def test_a_repack_skips_marked_packs_and_a_sweep_replaces_exactly_the_marked_packs(marked: Register) -> None:
     a, b, c, d = map(pack, "abcd")
     assert marked.refuses(replacing(marked, ChangeKind.PACK, c, d)) is None
     assert marked.refuses(replacing(marked, ChangeKind.PACK, a, c))

@@ -38,8 +38,8 @@ def test_the_highest_ballot_wins_over_the_most_common_change() -> None:
     assert set(promises.changes_on(HERE)) == {often, once}
 
 
-def test_an_abort_at_the_highest_ballot_does_not_hide_a_lower_change() -> None:
-    """The lower change must not be finished, but may survive on other voters, so the coordinator proposes an abort (C3)."""
+def test_an_abort_at_the_highest_ballot_does_not_hide_a_change_at_a_lower_ballot() -> None:
+    """The change at the lower ballot must not be finished, but may survive on other voters, so an abort is proposed (C3)."""
     lower = change("lower", HERE)
     promises = gathered(
         a=promise(accepted=Accepted(Ballot(2, A, 1), HERE, lower)), b=promise(accepted=Accepted(Ballot(3, B, 1), HERE, None))

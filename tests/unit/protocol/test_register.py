@@ -79,7 +79,7 @@ def test_an_existing_repository_is_not_created_again() -> None:
     assert REGISTER.refuses(again) == "alice/project exists"
 
 
-def test_head_moves_when_a_request_says_so() -> None:
+def test_a_request_can_move_head() -> None:
     assert REGISTER.head == DEFAULT_HEAD
     after = REGISTER.applied(pushed(update("master", "-", "a"), head="refs/heads/master"))
     assert after.head == "refs/heads/master"

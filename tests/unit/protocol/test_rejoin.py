@@ -135,7 +135,7 @@ def test_a_member_that_knows_a_higher_number_interrupts_the_attempt() -> None:
     assert only(Keep, harness.answer(C)) == [Keep(4)]
 
 
-def test_silence_interrupts_the_attempt_and_the_next_one_requests_a_higher_number() -> None:
+def test_an_unanswered_attempt_is_abandoned_and_the_next_attempt_requests_a_higher_number() -> None:
     harness = Harness()
     harness.feed(Begin())
     harness.answer(A)
@@ -261,7 +261,7 @@ def test_an_operator_override_also_accepts_a_rolled_back_source() -> None:
     assert len(only(Restore, harness.page(C, HELD, epoch=EPOCH))) == 1
 
 
-def test_a_source_that_does_not_know_the_attempt_interrupts_it() -> None:
+def test_an_attempt_is_abandoned_if_a_source_has_not_stored_its_incarnation() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     harness.page(A, granted=False)

@@ -27,7 +27,7 @@ def test_small_packs_are_repacked_at_the_count_or_size_threshold() -> None:
     assert sizes(*[60_000] * 70) == [60_000] * 70
 
 
-def test_an_idle_repository_is_repacked_above_twenty_packs() -> None:
+def test_an_idle_repository_is_repacked_if_it_has_more_than_twenty_packs() -> None:
     assert sizes(*[2000] * 20, quiet=True) == []
     assert sizes(*[2000] * 21, quiet=True) == [2000] * 21
 

@@ -87,7 +87,7 @@ def test_j1_a_change_takes_effect_once_if_it_is_decided_while_it_is_being_learne
     assert harness.feed(Decided(one, None)) == []
 
 
-def test_an_alarm_in_one_state_machine_sets_both_aside_before_either_continues() -> None:
+def test_an_alarm_sets_the_voter_and_the_coordinator_aside_before_either_continues() -> None:
     harness = Harness()
     harness.voter.effects_for[ObjectsStaged] = [Note("before"), Alarm("two values", set_aside=True), Note("after")]
     effects = harness.feed(ObjectsStaged(DIGEST))

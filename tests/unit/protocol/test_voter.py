@@ -78,7 +78,7 @@ class TestClaims:
         assert reply.accepted is not None
         assert (reply.accepted.change, reply.committed) == (ONE, BASE)
 
-    def test_c7_a_recent_change_delays_a_foreign_claim_once(self) -> None:
+    def test_c7_a_recent_change_delays_a_claim_from_another_node_once(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         assert replies(harness.request(claim(2, C), C, now=0.1)) == []
@@ -132,7 +132,7 @@ class TestPrepares:
         assert only(Alarm, out)[0].set_aside
         assert isinstance(replies(out)[0], Refused)
 
-    def test_v2_a_prepare_overtaken_by_a_claim_while_it_waits_for_objects_is_refused(self) -> None:
+    def test_v2_a_prepare_is_refused_if_a_higher_claim_arrives_during_the_wait_for_objects(self) -> None:
         harness = voter_harness()
         harness.request(prepare(PACKED))
         harness.request(claim(4, C), C)
@@ -154,13 +154,13 @@ class TestPrepares:
         harness.learn(ONE)
         assert one_vote(harness, prepare(ONE)).kind is VoteKind.ALREADY_COMMITTED
 
-    def test_v2_a_prepare_on_an_old_base_is_told_that_its_coordinator_is_behind(self) -> None:
+    def test_v2_a_coordinator_that_prepares_on_an_old_base_is_told_that_it_is_behind(self) -> None:
         harness = voter_harness()
         harness.learn(ONE)
         reply = one_vote(harness, prepare(change("other")))
         assert (reply.kind, reply.committed) == (VoteKind.BEHIND_COORDINATOR, ONE.position)
 
-    def test_v2_a_base_proves_that_the_locally_accepted_change_was_committed(self) -> None:
+    def test_v2_a_prepare_based_on_the_locally_accepted_change_proves_that_it_was_committed(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         assert one_vote(harness, prepare(TWO, attempt=2)).kind is VoteKind.YES
@@ -267,14 +267,14 @@ class TestCommits:
         assert only(CheckHistory, out)
         assert replies(out) == []
 
-    def test_v3_a_commit_that_overtakes_the_acceptance_needs_no_history(self) -> None:
+    def test_v3_no_history_is_fetched_if_the_commit_arrives_before_the_acceptance_is_written(self) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(ONE))
         assert not only(CatchUp, harness.request(commit(ONE)) + harness.write())
         assert harness.record.committed == ONE.position
 
-    def test_v3_history_is_fetched_if_the_overtaken_acceptance_is_refused(self) -> None:
+    def test_v3_history_is_fetched_if_the_acceptance_is_refused_after_the_commit_arrived(self) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(ONE))
@@ -360,7 +360,7 @@ class TestDoubt:
         assert isinstance(replies(out)[0], Refused)
         assert (wake_times(harness.tick(9.0)), only(Settle, harness.tick(9.0))) == ([], [])
 
-    def test_a_settled_voter_schedules_no_wake_up(self) -> None:
+    def test_a_voter_with_nothing_in_doubt_schedules_no_wake_up(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         harness.request(commit(ONE))

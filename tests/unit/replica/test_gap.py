@@ -109,7 +109,7 @@ async def test_a_pack_that_is_lost_between_vote_and_apply_is_fetched() -> None:
 
 @pytest.mark.parametrize("deleted", [False, True])
 @simulated
-async def test_a_replica_waits_for_a_pack_lost_everywhere_unless_a_deletion_follows(deleted: bool) -> None:
+async def test_a_replica_waits_for_a_pack_that_no_node_has_unless_the_repository_is_deleted(deleted: bool) -> None:
     async with InProcessCluster(**FAST) as cluster:
         await stage_lost(cluster)
         cluster[B].store.failures["stage_downloaded"] = PackRefused("a test says so")
@@ -283,7 +283,7 @@ async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied()
 
 
 @simulated
-async def test_a_replica_loaded_concurrently_with_being_set_aside_stays_set_aside() -> None:
+async def test_a_replica_that_is_loaded_while_it_is_being_set_aside_stays_set_aside() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
@@ -301,7 +301,7 @@ async def test_a_replica_loaded_concurrently_with_being_set_aside_stays_set_asid
 
 
 @simulated
-async def test_a_repair_rewrites_its_files_after_an_fsync_on_a_full_disk() -> None:
+async def test_a_repair_rewrites_its_files_after_an_fsync_failed_on_a_full_disk() -> None:
     """The files can be read back, but a second fsync would have nothing to write and would prove nothing."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()

@@ -102,7 +102,7 @@ async def test_a_copy_moves_completely_and_moves_back_by_snapshot_with_its_full_
 
 @pytest.mark.parametrize("withheld", ["history", "files"])
 @simulated
-async def test_a_node_gets_no_vote_before_its_copy_is_complete(monkeypatch, withheld):
+async def test_a_node_does_not_become_a_voter_before_its_copy_is_complete(monkeypatch, withheld):
     async with Placed() as cluster:
         monkeypatch.setattr(snapshot, "FAR", 0)
         await upload(cluster, cluster.first, LOGO)
@@ -129,7 +129,7 @@ async def test_no_handover_is_proposed_until_a_majority_of_the_new_voters_confir
 
 
 @simulated
-async def test_a_replaced_copy_stays_until_every_voter_is_complete():
+async def test_a_replaced_copy_is_kept_until_every_voter_has_a_complete_copy():
     async with Placed() as cluster:
         await cluster[cluster.second].crash()
         await cluster.begin_move()
@@ -197,7 +197,7 @@ async def test_a_read_that_waits_for_a_handover_asks_the_new_voters():
 
 
 @simulated
-async def test_a_replaced_voter_that_missed_the_handover_finds_out_without_a_request():
+async def test_a_replaced_voter_learns_of_a_missed_handover_without_any_client_request():
     async with Placed(anti_entropy_interval_s=2) as cluster:
         lost = cluster.lose(lambda _, to, message: to == cluster.leaver and about(message, Prepare, Commit))
         await hand_over(cluster)
@@ -206,7 +206,7 @@ async def test_a_replaced_voter_that_missed_the_handover_finds_out_without_a_req
 
 
 @simulated
-async def test_a_replaced_voter_finds_out_although_the_voters_that_it_knows_are_down():
+async def test_a_replaced_voter_learns_of_the_handover_even_if_the_other_old_voters_are_down():
     async with Placed(6) as cluster:
         await cluster.settle(3)
         await cluster[cluster.leaver].crash()
@@ -289,7 +289,7 @@ async def test_a_repository_moves_although_one_of_its_large_files_is_lost_everyw
 
 
 @simulated
-async def test_a_voter_that_has_inferred_a_handover_keeps_its_late_certificate():
+async def test_a_voter_that_has_inferred_a_handover_stores_the_certificate_when_it_arrives():
     async with Placed() as cluster:
         cluster.network.rule = lambda _, to, message: 0.1 if about(message, Commit) else 0.001
         await hand_over(cluster)

@@ -28,7 +28,7 @@ def breaks(replica: ReplicaHost, machine: str, *events: type) -> None:
 
 
 @pytest.mark.parametrize("also", [Tick, SetAside])
-def test_a_request_is_answered_even_if_it_made_the_voter_raise(also: type) -> None:
+def test_a_request_is_answered_even_if_it_caused_an_exception_in_the_voter(also: type) -> None:
     """Otherwise the request would hold a server slot until the replica was closed."""
 
     @simulated

@@ -141,7 +141,7 @@ async def test_a_large_push_through_a_lagging_node_is_checked_against_the_refs_o
 
 
 @simulated
-async def test_without_a_majority_the_coordinator_decides_a_large_push_that_looks_stale() -> None:
+async def test_without_a_majority_a_large_push_that_looks_stale_is_aborted_for_lack_of_a_quorum() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)

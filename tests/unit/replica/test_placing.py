@@ -185,7 +185,7 @@ async def test_f1_f2_git_checks_a_push_against_earlier_objects_without_waiting_f
 
 
 @simulated
-async def test_f1_objects_of_a_change_in_doubt_are_not_placed() -> None:
+async def test_f1_objects_of_a_change_in_doubt_are_not_written_out() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) else 0.001
@@ -197,7 +197,7 @@ async def test_f1_objects_of_a_change_in_doubt_are_not_placed() -> None:
 
 
 @simulated
-async def test_f3_many_pushes_are_placed_together_and_their_packs_leave_the_journal_after_the_sync() -> None:
+async def test_f3_many_pushes_are_written_out_together_and_their_packs_leave_the_journal_after_the_sync() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         store, apply, runs = cluster[B].store, cluster[B].store.apply, []
@@ -228,7 +228,7 @@ async def test_a_stopping_node_leaves_its_repositories_up_to_date_for_stock_git(
 
 
 @simulated
-async def test_a_pack_checked_against_a_deleted_repository_does_not_enter_its_successor() -> None:
+async def test_a_pack_checked_against_a_deleted_repository_is_not_added_to_the_recreated_one() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")

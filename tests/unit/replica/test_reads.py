@@ -296,7 +296,7 @@ async def test_each_read_asks_one_peer_and_asks_the_second_only_if_the_first_is_
 
 @simulated
 async def test_a_lost_shared_query_counts_as_one_failure() -> None:
-    """Five failures in a row would open the circuit, so reads that share a query must count once (M7)."""
+    """Five failures in a row would open the circuit breaker, so reads that share a query must count as one failure (M7)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -358,7 +358,7 @@ async def test_a_local_read_asks_no_peer_and_may_be_stale() -> None:
 
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
-async def test_a_read_that_names_the_version_of_a_push_sees_it_on_every_node(consistency: Consistency) -> None:
+async def test_a_read_with_a_minimum_version_sees_that_version_on_every_node(consistency: Consistency) -> None:
     """This holds even if the commit is lost, history must be fetched, or the node was cut off."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -430,7 +430,7 @@ async def test_without_a_majority_the_wait_for_a_version_is_bounded_and_queries_
 
 
 @simulated
-async def test_a_read_waits_for_a_version_being_decided_and_is_refused_if_it_is_aborted() -> None:
+async def test_a_read_waits_for_an_undecided_version_and_is_refused_if_the_change_is_aborted() -> None:
     for end, seen in ((0.2, 1), (100.0, None)):
         async with InProcessCluster() as cluster:
             await cluster.create(A)

@@ -77,7 +77,7 @@ async def test_a_running_transaction_has_no_outcome_yet_on_any_node() -> None:
 
 
 @simulated
-async def test_an_unknown_push_is_settled_on_the_node_that_received_it() -> None:
+async def test_a_push_with_an_unknown_outcome_is_settled_on_the_node_that_received_it() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare | Abort) else QUICK

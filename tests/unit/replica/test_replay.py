@@ -220,7 +220,7 @@ async def test_a_deleted_folder_is_removed_even_if_its_name_is_reused_in_another
 
 
 async def test_a_deletion_is_not_reapplied_over_packs_that_came_after_it(journal: SqliteJournal, store: DiskObjects) -> None:
-    """The synced version may be lost with its row, and the repository holds the only copy of the packs."""
+    """The synced version is lost if its row is damaged, and the repository holds the only copy of the packs."""
     value = register(NAME)
     for make in (lambda value: creation(value, NAME), deletion):
         change = make(value)
@@ -240,7 +240,7 @@ async def test_a_deletion_is_not_reapplied_over_packs_that_came_after_it(journal
     assert refs_by_git(store.path(str(NAME))) == refs_of(value)
 
 
-async def test_an_accepted_loss_keeps_a_copy_of_packs_that_no_journal_knows(journal: SqliteJournal, store: DiskObjects) -> None:
+async def test_accepting_a_loss_saves_a_copy_of_packs_that_no_journal_lists(journal: SqliteJournal, store: DiskObjects) -> None:
     """Otherwise the packs would count as obsolete and be deleted ten minutes later."""
     value = await pushed(journal, store, NAME)
     storage = SimpleNamespace(journal=journal, store=store, dirty=DirtySet(128))

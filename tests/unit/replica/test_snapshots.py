@@ -145,7 +145,7 @@ async def test_a_snapshot_is_used_when_needed_packs_are_gone(asked: list[Any], l
 
 
 @simulated
-async def test_a_lost_pack_is_not_waited_for_once_it_is_replaced() -> None:
+async def test_a_node_stops_waiting_for_a_lost_pack_once_the_pack_is_replaced() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await pushes(cluster, 1, 2)

@@ -76,7 +76,7 @@ async def test_the_timeline_has_every_phase_and_they_add_up_to_the_total() -> No
 
 
 @simulated
-async def test_the_slow_voter_that_completed_the_quorum_is_the_one_identified() -> None:
+async def test_the_voter_that_completed_the_quorum_is_identified_as_the_slow_one() -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[B].journal.write_s, cluster[C].journal.write_s = 0.4, 0.9
@@ -144,7 +144,7 @@ async def test_a_lost_prepare_counts_as_network_time() -> None:
 
 
 @simulated
-async def test_a_voter_of_an_older_version_reports_only_its_total_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_the_total_time_is_shown_for_a_voter_that_runs_an_older_release(monkeypatch: pytest.MonkeyPatch) -> None:
     complete = Messaging._complete_vote
 
     def older(messages: Messaging, vote: Vote, request: Any) -> Vote:
