@@ -68,7 +68,7 @@ class NodeListKeeper:
         """Edits the list by compare-and-set, so ``edit`` may run several times. Raises ``NodeError`` or ``edit``'s errors."""
 
         def write(lists: Lists) -> Mapping[str, bytes]:
-            # Peers may know a later list than the one in the repository, if an operator has accepted a loss of its history.
+            # Peers may know a later list than the repository does, if an operator has accepted the loss of some history.
             stored = decode_nodes(lists.cluster.get(NODES_KEY, b""))
             before = self._nodes.current if self._nodes.current.supersedes(stored) else stored
             if (after := edit(before)) == stored:
@@ -153,7 +153,7 @@ class NodeListKeeper:
                     log.warning("node marked as gone", peer=node)
 
     async def _publish_keys(self) -> None:
-        """Publishes a key rotation from this node's ``members`` setting, for the nodes whose own setting omits this node."""
+        """Publishes this node's rotated keys from its ``members`` setting, for peers whose own setting omits this node."""
         me = self._env.config.me
         listed, own = self._nodes.current.nodes.get(me), self._nodes.records[me]
         if listed is not None and listed.public_keys and listed != (wanted := replace(own, url=listed.url)):

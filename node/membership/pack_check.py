@@ -1,4 +1,4 @@
-"""Checks that every pack which the journal counts as stored is on disk, before the rejoin mark is removed (R4.4).
+"""Before the rejoin mark is removed, checks that every pack that the journal lists as stored is really on disk (R4.4).
 
 ``rm -rf data`` takes a while. The node notices that its journal is missing and rejoins, while ``rm`` goes on to remove the
 newly learned data. Without this check the node would count as a copy until the next scrub, hours later.
@@ -23,15 +23,15 @@ log = structlog.get_logger()
 
 
 async def check_packs(config: Config, storage: Storage) -> None:
-    """Sets aside each replica that lacks a pack, until a round finds none. The scrub repairs them as soon as the node is a
-    member. Raises ``StorageError``."""
+    """Sets aside each replica that lacks a pack, and repeats until a round finds no more. The scrub repairs these replicas as
+    soon as the node is a member. Raises ``StorageError``."""
     found: set[RepoId] = set()
     while await _round(config, storage, found):  # noqa: ASYNC110  (no event signals a removed file)
         await asyncio.sleep(AGAIN_S)
 
 
 async def report_missing_packs(config: Config, storage: Storage, nodes: Nodes) -> None:
-    """Reports missing packs on a node that already serves its replicas, so that they are repaired while in service."""
+    """Reports missing packs on a node that already serves its replicas, so that the replicas are repaired while in service."""
     after = ""
     while page := await storage.journal.integrity.keys(after, KEYS_PAGE):
         for repository in page:

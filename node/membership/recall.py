@@ -1,4 +1,4 @@
-"""Compares a starting node's journal with the files in its data directory and beside its key, before it sends anything.
+"""At startup, before anything is sent, compares the journal with the files in the data directory and beside the node's key.
 
 An operator may have emptied the data directory, restored an old copy of it, or failed to mount it. The key usually lives on
 another volume, so the files beside the key reveal what the data directory has lost (I3, I5).
@@ -71,8 +71,8 @@ def _merged(record: FoundingRecord | None, key_record: FoundingRecord | None) ->
 def _lacks_growth(
     config: Config, epoch: JournalEpoch, grown_at: JournalEpoch | None, nodes: NodeList | None, key_nodes: NodeList | None
 ) -> bool:
-    """Whether the journal predates a cluster growth. Earlier releases did not record ``grown_at``, so node lists are compared
-    too. The list beside the key is written last, so it has admitted more nodes only if the data directory was rolled back."""
+    """Whether the journal is from before the cluster grew. Earlier releases did not record ``grown_at``, so the node lists are
+    compared too. The list beside the key is written last, so it has more nodes only if the data directory was rolled back."""
     if grown_at and epoch.behind(grown_at):
         return True
     if key_nodes and nodes:
@@ -89,6 +89,6 @@ async def _save_nodes(data: NodeFolder, key: NodeFolder, nodes: NodeList) -> Non
 
 
 async def _drop_list(folder: NodeFolder) -> None:
-    """Removes another cluster's list of nodes. Call this before replacing the file that shows the list to be foreign."""
+    """Removes another cluster's node list. Call this before replacing the founding record, which identifies that cluster."""
     if folder.writable:
         await folder.save_nodes(None)

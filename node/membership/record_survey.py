@@ -66,7 +66,7 @@ async def survey(
 
 
 async def _remember(config: Config, journal: Journal, peers: Peers, pages: Mapping[NodeId, AcceptorPage]) -> None:
-    """Stores the sources' incarnations and epochs, because the lost journal may have held their only other copy."""
+    """Stores the incarnations and epochs that the sources know, because the lost journal may have held the only other copy."""
     epochs = journal.epochs
     for node, incarnation in merged(*(page.incarnations for page in pages.values())):
         if node != config.me and incarnation > newest(epochs.incarnations, node):

@@ -49,7 +49,7 @@ RESTORE_PAUSE_S = 0.5
 
 
 class Rejoining:
-    """One run of the state machine. ``sources`` are the members that an operator chose as sources, even a minority."""
+    """One run of the state machine. ``sources`` are the members that an operator chose to restore from, possibly a minority."""
 
     def __init__(
         self,
@@ -155,7 +155,7 @@ class Rejoining:
             self._events.put_nowait(Answered(to, answer))
 
     def _other_members(self, sender: NodeId, page: AcceptorPage) -> str:
-        """Detects a wrong ``members`` setting. This node has no data to compare it with, so it uses a peer's first reply."""
+        """Detects a wrong ``members`` setting. This node has no data yet, so the setting is compared with a peer's records."""
         voters = self._env.config.voters
         stored = [record.voters for record in page.records if record.committed.version]
         if not stored or voters in stored or self._cluster.nodes.listed:
@@ -163,8 +163,8 @@ class Rejoining:
         return f"an operator: {MembersChanged(voters.nodes, stored[0].nodes, f'the data of {sender}')}"
 
     def _counts(self, sender: NodeId, answer: Enrolment | AcceptorPage) -> bool:
-        """Whether the answer counts. First records the epochs that the sender has seen, since this node may have held their
-        only other copy. An answer from an older epoch of its sender does not count, unless an operator accepted a loss."""
+        """Whether the answer counts. An answer from an outdated epoch of its sender counts only if an operator accepted a loss.
+        First records the epochs that the sender has seen, since this node's lost journal may have held the only other copy."""
         if isinstance(answer, AcceptorPage):
             members = self._cluster.nodes.others
             self._seen.learn((node, epoch) for node, epoch in answer.seen if node in members)
@@ -186,7 +186,7 @@ class Rejoining:
             self._events.put_nowait(Kept(incarnation, epoch, problem))
 
     async def _end_restores(self) -> None:
-        """Stops the restores of an abandoned attempt. If one finished later, it could drop data learned by the next attempt."""
+        """Stops the restores of an abandoned attempt. A late restore could drop data that the next attempt has learned."""
         restores = list(self._restores)
         for restore in restores:
             restore.cancel()

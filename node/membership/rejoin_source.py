@@ -40,7 +40,7 @@ class RejoinSource:
         return replace(enrolment, life=self._epochs.epoch)
 
     async def records(self, node: NodeId, message: AcceptorRecords) -> AcceptorPage:
-        """Returns acceptor records, but only to an enrolled incarnation (R4, step 2). The check is repeated because another
+        """Returns acceptor records, but only to an enrolled incarnation (R4, step 2). Enrolment is checked again, as another
         process may have enrolled meanwhile. A node that asks for specific repositories is already enrolled by a majority."""
         epochs = self._epochs
         enrolment = await self.enrol(node, message.incarnation, message.life)
@@ -54,7 +54,7 @@ class RejoinSource:
         return replace(page, records=held, incarnations=epochs.incarnations, life=epochs.epoch)
 
     async def abstain(self, repository: RepoId) -> Status:
-        """Answers a query about an unrestored repository (P6). An error or a delay would count against the whole node."""
+        """Abstains from a query about an unrestored repository (P6). Peers would blame the whole node for an error or delay."""
         self._fence.hasten(repository)
         incarnation = self._epochs.epoch.incarnation
         status = Status(repository, ORIGIN.digest, incarnation, ORIGIN, NO_BALLOT, ORIGIN, False, 0, set_aside=UNRESTORED)

@@ -88,7 +88,7 @@ class Restoring:
         return own.number < wanted.number or (own.number == wanted.number and own.nodes != wanted.nodes)
 
     async def _load(self) -> Loaded:
-        """If a row is damaged, the whole repository is dropped and learned again."""
+        """Loads the repository. If a row is damaged, the whole repository is dropped and learned again."""
         journal, members = self._storage.journal, self._first_voters
         try:
             return await journal.load(self._repository, members)
@@ -101,8 +101,8 @@ class Restoring:
             return await journal.load(self._repository, members)
 
     async def _keep_copy(self) -> None:
-        """Keeps a copy of the folder, which may hold the last copy of abandoned pushes. Their packs would otherwise be removed
-        as obsolete (K4)."""
+        """Keeps a copy of the folder, which may hold the last copy of abandoned pushes. The packs of those pushes would
+        otherwise be removed as obsolete (K4)."""
         store, label = self._storage.store, f"before-loss-{self._storage.journal.identity.incarnation}"
         for name in await store.cleanup.namesakes(self._repository):
             if kept := await store.cleanup.keep_copy(name, self._register.packs, label):
@@ -148,7 +148,7 @@ class Restoring:
             self._storage.dirty.checked(self._register)
 
     async def _unsorted(self, synced: int) -> bool:
-        """Whether a folder may mix packs from before and after a deletion. Only the final value shows which packs to keep."""
+        """Whether the folder may mix packs from before and after a deletion. Only the final register shows which to keep."""
         return synced < self._register.deleted_at_version and bool(
             await self._storage.store.cleanup.namesakes(self._repository)
         )
@@ -208,7 +208,7 @@ class Restoring:
         """Adopts ``promised`` and ``accepted``, with their ballots. No vote is sent for them."""
         wanted = self._wanted
         if self._env.config.me not in wanted.voters.nodes:
-            return ""  # the history now shows that this node votes in neither this set nor an earlier one
+            return ""  # the restored history shows that this node is not a voter, and earlier voter sets have ended
         accepted = wanted.accepted
         change = accepted.change if accepted is not None else None
         packs: tuple[InlinePack, ...] = ()

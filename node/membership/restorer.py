@@ -1,7 +1,7 @@
 """Restores the repositories of a node that has rejoined a cluster with lists, one at a time (P6, P14).
 
-The node is a member meanwhile. The fence keeps each repository out of memory until it is restored. Repositories that are
-requested come first, and the others follow in batches. The journal records which ones remain, so a restart continues the work.
+The node is already a member meanwhile. The fence prevents each repository from being loaded until it is restored. Requested
+repositories come first, and the others follow in batches. The journal records which ones remain, so a restart resumes the work.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ class Restorer:
 
     @property
     def waits_for(self) -> str:
-        """Describes the remaining work for /health, or is empty if nothing is left."""
+        """Describes the remaining work for /health. Returns an empty string if nothing is left."""
         if not self.left:
             return ""
         stuck = ""
@@ -84,7 +84,7 @@ class Restorer:
                 await self._restore_batch(ids[start : start + RECORDS_PAGE])
             if len(self.left) < count and not self._storage.fence.refusal:
                 pause_s, count = PAUSE_S, len(self.left)
-                self._storage.fence.lift()  # so that maintenance handles their doubts, skipped history and large files
+                self._storage.fence.lift()  # lets maintenance handle the restored doubts, skipped history and large files
             if not self.left:
                 break
             log.info("still rejoining", reason=self.waits_for, repository=self._obstacle and self._obstacle[0])
@@ -117,7 +117,7 @@ class Restorer:
                 group.create_task(self._restore_once(repository, listed[repository], verdict, slots))
 
     async def _drop_unlisted(self, repository: RepoId) -> None:
-        """Drops an unlisted entry, usually a name rather than an ID. Any local copy was listed only in history that is lost."""
+        """Drops a key that is not in the list, usually a name rather than an ID. Only lost history listed any local copy."""
         founders = self._cluster.nodes.founders
         if await self._has_copy(repository, founders):
             nothing = Restore(repository, founders, NO_BALLOT, None, ORIGIN, ())
@@ -160,10 +160,10 @@ class Restorer:
         return ""
 
     async def _unless_abandoned(self, repository: RepoId, problem: str) -> str:
-        """A repository that an operator has abandoned need not be restored, and may have no history left on any node."""
+        """Returns ``problem``, unless an operator has abandoned the repository, which may have no history left on any node."""
         catalog = self._cluster.catalog
         if catalog.is_abandoned(repository):
-            await catalog.refresh()  # a recovery's new ID is listed as abandoned at first
+            await catalog.refresh()  # the new ID of a recovered repository is listed as abandoned at first
         return "" if catalog.is_abandoned(repository) else problem
 
     async def _has_copy(self, repository: RepoId, first_voters: VoterSet) -> bool:

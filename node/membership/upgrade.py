@@ -84,7 +84,7 @@ class Upgrade:
 
     async def found(self, *, first: bool) -> None:
         """Set the level of a founding member. If ``first`` is true, all journals are empty, and the cluster starts at the
-        highest level that all programs support. Otherwise the cluster already has a level."""
+        highest level that all programs support. If it is false, the cluster already has a level."""
         own = self._store.current
         level = common([own, *self._reports.values()])
         await self._advance(own.merged(Levels(level, level, level, level)) if first else own)
@@ -97,8 +97,8 @@ class Upgrade:
         return UpgradeState(own, tuple(sorted((me, *peers), key=lambda member: member.node)))
 
     async def finalize(self, level: int) -> UpgradeState:
-        """Raises the cluster to ``level``, and waits a few seconds for the upgrade to finish. If it is still in progress on
-        return, the nodes finish by themselves. Safe to repeat. Raises ``UpgradeRefused`` or ``StorageError``."""
+        """Raises the cluster to ``level``, and waits a few seconds for the upgrade to finish. If the upgrade takes longer, the
+        nodes finish it by themselves. The call is safe to repeat. Raises ``UpgradeRefused`` or ``StorageError``."""
         if level > HIGHEST:
             raise UpgradeRefused(f"{self._env.config.me} runs version {VERSION}, which supports level {HIGHEST} at most")
         state = await self.survey()

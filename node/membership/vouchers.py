@@ -1,8 +1,8 @@
 """Vouchers: how a node proves that it is a member to a peer that has forgotten it (I6).
 
 A founder that is restored from a copy older than the cluster's growth knows none of the later nodes, so it refuses their
-heartbeats and would serve alone. It still has its own key, though. Each node therefore signs a voucher for every member that
-its ``members`` setting lacks, and that member shows the voucher whenever its heartbeats go unanswered.
+heartbeats and would serve alone. It still has its own key, though. Each node therefore signs a voucher for every member missing
+from its ``members`` setting. That member presents the voucher whenever the signer stops answering its heartbeats.
 
 A voucher travels outside the envelopes and without mutual TLS, since both need the key that was forgotten. It holds no secret.
 """
@@ -33,8 +33,8 @@ class Voucher(msgspec.Struct, frozen=True):
     url: str = ""
     public_keys: tuple[str, ...] = ()
     joining_in: int = 0
-    """The version of the list of nodes, if ``node`` was still joining. Its admission may since have been cancelled without a
-    trace, so the voucher counts only if the issuer's list is older."""
+    """If ``node`` was still joining, the version of the node list at that time. The admission may since have been cancelled
+    without a trace, so the voucher counts only if the issuer's list is older than this version."""
 
 
 class Vouchers:
@@ -56,7 +56,7 @@ class Vouchers:
         """
         nodes = self._cluster.nodes
         founders = nodes.current.founders
-        # An operator may have added a later node to a founder's ``members``, and that file can be rolled back too.
+        # An operator may have added a non-founder to a founder's ``members`` setting, and settings can be rolled back too.
         remembered = nodes.configured(peer) and (peer in founders or self._env.config.me not in founders)
         if remembered or nodes.state(peer) in (None, "removed") or not self._identity.founders:
             return UNSET

@@ -1,4 +1,4 @@
-"""Asks git about ancestry for the pure decisions of ``outposts/decisions.py``, and only when a decision needs it."""
+"""Asks git about ancestry on behalf of the pure functions in ``outposts/decisions.py``, and only when they need it."""
 
 import asyncio
 from collections.abc import Iterable

@@ -16,7 +16,7 @@ from node.service.write.revalidation import Revalidation
 
 
 class Authors:
-    """Checks the authors of moved refs. Each author needs permission for the whole move, from home's value to the outpost's."""
+    """Checks the authors of moved refs. Each author must be allowed to move the ref from home's value to the outpost's."""
 
     def __init__(self, access: Access, protector: Protector, home: RepositoryName, credentials: Credentials) -> None:
         self.refusals: Refusals = {}
@@ -29,7 +29,7 @@ class Authors:
 
     async def admit(self, moves: Mapping[RefName, Move]) -> None:
         """Refuses each ref that has an author who may not write. Raises ``AccessRefused`` if the rights are unknown."""
-        if not self._access.snapshot.lists.is_live(self._home.key):  # its grants and protection are not in force
+        if not self._access.snapshot.lists.is_live(self._home.key):  # grants and branch protection do not apply in the trash
             self.refusals |= dict.fromkeys(moves, "the repository is in the trash")
             return
         admitted: dict[Admission, list[RefName]] = {}
@@ -46,7 +46,7 @@ class Authors:
                 self._moved_by.setdefault(decision.who, set()).update(refs)
 
     async def _decide(self, admission: Admission) -> Decision:
-        """Decides on one author. Retries after a refusal, which loads newer records that may have dropped an expired token."""
+        """Checks one author. Checks again after a refusal, because newly loaded records may have dropped an expired token."""
         credential = await self._credentials.of(admission)
         decision = await self._access.decide(credential, Right.WRITE, self._home.key)
         if decision.answer is Ruling.UNIDENTIFIED and not credential.flaw:

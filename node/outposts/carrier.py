@@ -124,7 +124,7 @@ class Carrier:
                 raise ReadUnavailable(f"this node cannot write the files of {register.name} now")
 
     async def share_packs(self, source: Register, target: Register) -> None:
-        """Links the source's packs, as a fork does, so that even a large new outpost needs no transfer and no disk space."""
+        """Links the source's packs, as a fork does, so that a new outpost needs no transfer or disk space, however large."""
         packs = tuple(pack for pack in source.needs(0).packs if pack.name not in target.packs)
         if not 0 < len(packs) <= PACKS_PER_REQUEST_MAX:
             return

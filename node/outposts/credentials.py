@@ -1,7 +1,7 @@
 """Traces a credential through the history of ``gitquorum/access``, after an outpost has accepted it for a push (H6).
 
-The credential still exists, has expired, or was revoked. ``access/succession.py`` determines which, for each change to the
-holder's record. Methods raise ``NodeError``.
+The credential still exists, has expired, or was revoked. ``access/succession.py`` determines which case applies after each
+change to the holder's record. Methods raise ``NodeError``.
 """
 
 from collections.abc import AsyncGenerator
@@ -41,7 +41,7 @@ class Credentials:
         self._home = home
 
     async def of(self, admission: Admission) -> Credential:
-        """Returns the push's credential for ``rules.decide``, or the current credential if history has none with that label."""
+        """Returns the push's credential for ``rules.decide``. If history lacks its label, the current credential is used."""
         recorded, _, label = admission.actor.rpartition("/")
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
@@ -81,7 +81,7 @@ class Credentials:
                 tag = moved.ref
 
     async def _version_at(self, register: Register, at_ms: int) -> int:
-        """Returns the version of the access records at home at that time. Below level 3, pushes do not record this version."""
+        """Returns the version of home's access records at ``at_ms``. Below level 3, pushes do not record that version."""
         low, high = 0, register.position.version
         while low < high:
             middle = (low + high + 1) // 2

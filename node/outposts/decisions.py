@@ -3,12 +3,12 @@
 A ref has three values: at home, at the outpost, and the *common* value, which is the outpost's value as home last saw it. An
 end has moved if its value differs from the common value.
 
-    send     home takes the outpost's moves, or keeps them as conflict refs. The push also writes a receipt that lists them
-    record   the outpost copies home's receipt, and makes the listed values common
-    follow   the outpost takes home's value of the refs that it has not moved
+    send     home applies the outpost's moves, or keeps them as conflict refs. The push also writes a receipt that lists them
+    record   the outpost copies home's receipt, and stores the listed values as the new common values
+    follow   the outpost adopts home's value for each ref that has not moved at the outpost
 
 Every push names the receipt that its job has read, and no receipt is written twice. So a job that has written a receipt at both
-ends has fenced all earlier jobs. A job does this at its start (``claim``), and again after each unknown outcome.
+ends has fenced all earlier jobs. A job writes such a receipt at its start (``claim``), and again after each unknown outcome.
 
 ``outposts/reconciler.py`` reads both ends, checks ancestry with git, and makes the pushes.
 """
@@ -42,7 +42,7 @@ class Verdict(Enum):
     SEND = "send"
     """Home takes the outpost's value."""
     CONFLICT = "conflict"
-    """The policy decides."""
+    """Both ends have moved, and the conflict policy decides."""
 
 
 class Values(NamedTuple):
@@ -65,7 +65,7 @@ class Values(NamedTuple):
 
 def compare(values: Values, contains: Contains) -> Verdict:
     _, home, outpost, common = values
-    if outpost in (common, home):  # an end that has not moved takes the other's value (H4)
+    if outpost in (common, home):  # an end that has not moved adopts the other end's value (H4)
         return Verdict.FOLLOW
     if home == common:  # only the outpost has moved (H4)
         return Verdict.SEND
@@ -78,7 +78,7 @@ def compare(values: Values, contains: Contains) -> Verdict:
 
 
 class Processed(NamedTuple):
-    """The value of a ref at the outpost, which home has already processed."""
+    """A value that a ref had at the outpost, and that home has already processed."""
 
     ref: RefName
     oid: Oid
@@ -155,7 +155,7 @@ class Ends:
 
     def record(self) -> Push:
         """Return the push that copies home's receipt to the outpost. It leaves the branches alone, as they may have moved. It
-        checks every old common value, even if unchanged, as the outpost may have followed home since it was read."""
+        checks every old common value, even an unchanged one, as the outpost may have followed home since the job read it."""
         refs, name = self.outpost.refs, self.receipt_ref
         updates = (RefUpdate(common_ref(ref), self.values(ref).common, oid) for ref, oid, _ in self.receipt.processed)
         return Push((*updates, RefUpdate(name, oid_of(refs, name), self.receipt.oid)), self.receipt)
@@ -171,7 +171,7 @@ class Ends:
         for values in sorted(map(self.values, pushed_ms), key=lambda each: each.outpost != ZERO_OID):  # deletions first
             ref, verdict = values.ref, compare(values, contains)
             later = verdict is Verdict.CONFLICT and self.policy == "last-writer-wins" and pushed_ms[ref] > home_ms[ref]
-            move = RefUpdate(ref, values.home, values.outpost)  # name home's old value, so no push to home is lost (H1)
+            move = RefUpdate(ref, values.home, values.outpost)  # check home's old value, so no push at home is lost (H1)
             wins = (verdict is Verdict.SEND or later) and ref not in refused and not draft.refuses(move)
             if wins:
                 draft.apply(move)
@@ -204,7 +204,7 @@ class Ends:
         for values in sorted(map(self.values, refs), key=lambda each: each.home != ZERO_OID):  # deletions first
             if values.equal or compare(values, contains) is not Verdict.FOLLOW or self.holds(values, contains):
                 continue
-            move = RefUpdate(values.ref, values.outpost, values.home)  # name the old value, so no outpost push is lost (H2)
+            move = RefUpdate(values.ref, values.outpost, values.home)  # check the old value, so no outpost push is lost (H2)
             if not draft.refuses(move):
                 draft.apply(move)
                 updates += _moving((move, RefUpdate(common_ref(values.ref), values.common, values.home)))

@@ -1,4 +1,4 @@
-"""Finds the refs that differ between two ends, at a cost that depends on what has changed."""
+"""Finds the refs that differ between an outpost and its home, at a cost that depends only on what has changed."""
 
 import asyncio
 from collections.abc import Callable, Sequence

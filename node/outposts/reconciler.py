@@ -42,7 +42,7 @@ from node.service.repositories.transitions import Transitions
 from node.service.write.protection import Protector
 
 PAGE = 1000
-"""The maximum number of refs per push. With their common values, they stay small enough for the change to be batched (C1)."""
+"""The maximum number of refs per push. Even with the common values added, the push stays small enough to be batched (C1)."""
 TRIES = 3
 
 log = structlog.get_logger()
@@ -61,7 +61,7 @@ class ReconcilerServices:
 
 
 class CutOff(ReadUnavailable):
-    """Retrying is useless until a peer comes back."""
+    """Too many peers are unreachable, so retrying is useless until one of them comes back."""
 
 
 class Reconciler:
@@ -87,11 +87,11 @@ class Reconciler:
         self._verdicts = Verdicts(storage.store, parts.carrier)
         self._page = PAGE
         self._failed: set[tuple[str, ...]] = set()
-        """Authors whose last push failed. Their refs are sent after the others."""
+        """The authors whose refs could not be sent last time. Their refs are now sent after all others."""
         self._refused: dict[RefName, PackRefused] = {}
         """Refs whose objects home has refused even when sent alone. They too are sent last."""
         self._sending = False
-        """Whether a round is sending to home. If it is still set between rounds, the last round failed while sending."""
+        """Whether a round is sending to home. If this flag is still set between rounds, the last round failed while sending."""
 
     @property
     def refusal(self) -> PackRefused | None:
@@ -209,7 +209,7 @@ class Reconciler:
     # ------------------------------------------------------------ to home
 
     async def _claim(self, ends: Ends) -> None:
-        """Claims the outpost for this job. If another job wins the claim, this raises, so that a pause follows."""
+        """Claims the outpost for this job. Raises if another job wins the claim, so that this job backs off."""
         outcome = await self._write(ends.claim(self._job), ends.outpost, ends.home)
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise ReadUnavailable(outcome.reason)
@@ -257,7 +257,7 @@ class Reconciler:
         return replace(ends, outpost=await self._local(self._name, recorded))
 
     async def _home_times(self, ends: Ends, refs: Collection[RefName]) -> Mapping[RefName, int]:
-        """Returns when home's conflicting refs were pushed. For outpost pushes, uses the receipt's time unless swept (H10)."""
+        """Returns when home's conflicting refs were pushed. An outpost push's time comes from its receipt, if kept (H10)."""
         if ends.policy != "last-writer-wins":
             return {}
         conflicts = [ref for ref in refs if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT]
@@ -308,7 +308,7 @@ class Reconciler:
     async def _write(
         self, push: Push, source: Register, target: Register, actor: str = SYSTEM, authors: Authors | None = None
     ) -> Outcome:
-        """Makes a push. Raises unless it commits, or is rejected because a ref has moved or its authors lack permission."""
+        """Makes a push. Returns if it commits, or is rejected for a moved ref or a missing permission. Otherwise raises."""
         job, self._job = self._job, self._env.entropy.txn_id()  # a new ID forces a new claim after an unknown outcome (H5)
         try:
             outcome = await self._carrier.push(push, source, target, actor, authors.check if authors else None)

@@ -22,7 +22,7 @@ QUERY_TIMEOUT_S = 10.0
 
 
 class Admission(NamedTuple):
-    """The details that history records about the credential that an outpost accepted for a push."""
+    """What history records about the credential that was used for a push to an outpost."""
 
     actor: str
     access_version: int
@@ -40,7 +40,7 @@ class Move(NamedTuple):
     first_ms: int
     last_ms: int
     admissions: tuple[Admission, ...]
-    """Each actor's last and first admission. Both are kept because the actor's name may have passed to another credential."""
+    """Each actor's last and first admission. Both are kept because another credential may have reused the actor's name."""
 
 
 class Moves:
@@ -52,7 +52,7 @@ class Moves:
         self._version = 0
 
     async def of(self, outpost: Register, refs: Collection[RefName]) -> Mapping[RefName, Move]:
-        """Returns, for each ref that differs from its common value, the pushes since it last had that value."""
+        """Returns, for each ref that differs from its common value, the pushes that have moved the ref from that value."""
         wanted = {ref: found.oid if (found := outpost.refs.get(common_ref(ref))) else ZERO_OID for ref in refs}
         moves: dict[RefName, Move] = {}
         await self._search(outpost, outpost.position.version, self._version, wanted, moves)

@@ -29,7 +29,7 @@ def home_was_recovered(outpost: Register, home: Register) -> bool:
 
 
 async def unsent_refs(outpost: Register) -> list[RefName]:
-    """Returns the refs that were not sent home, except deletions, which have no value to keep."""
+    """Returns the refs that were not sent home. Deleted refs are omitted, since they point to nothing that could be saved."""
     refs = outpost.refs
     return await offloaded(refs, lambda: [ref for ref in visible(refs) if is_unsent(refs, ref)])
 
@@ -45,11 +45,11 @@ class Salvage:
         self._home = home
 
     async def keep_unsent(self) -> int:
-        """Keeps the pushes that were not sent home. Returns how many conflict refs hold them."""
+        """Saves the unsent pushes as conflict refs at home. Returns the number of those refs."""
         return await self._keep(await unsent_refs(self._outpost))
 
     async def keep_forgotten(self) -> int:
-        """Keeps the values that home lost in its recovery. Returns how many conflict refs hold them."""
+        """Saves the ref values that home lost in its recovery as conflict refs. Returns the number of those refs."""
         if not home_was_recovered(self._outpost, self._home):
             return 0
         refs = self._outpost.refs

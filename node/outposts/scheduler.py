@@ -1,4 +1,4 @@
-"""Decides when to reconcile each outpost. The outpost's first live voter does so after a change at either end.
+"""Decides when to reconcile each outpost. The outpost's first live voter reconciles it after a change at either end.
 
 Two nodes may both consider themselves first for a while. That is safe (H5), and only costs time. A node without an outpost in
 its region does nothing here.
@@ -22,7 +22,7 @@ from node.replica.parts import ClusterView, Environment, Storage
 
 TICK_S = 0.1
 RETRY_S, RETRY_S_MAX = 1.0, 8.0
-"""The maximum pause after a failure doubles from the first value to the second. It is reset when a peer comes or goes."""
+"""The maximum pause after a failure doubles from ``RETRY_S`` to ``RETRY_S_MAX``. It is reset when a peer goes up or down."""
 AT_ONCE = 4
 KEPT_MAX = 256
 """The maximum number of reconcilers kept in memory. Each holds the refs of both ends."""
@@ -47,7 +47,7 @@ class Scheduler:
         """For each failed outpost, when its pause ends, and the maximum length of the pause."""
         self._reconcilers = BoundedDict[RepoId, Reconciler](KEPT_MAX)
         self._read = 0, 0
-        """The journal's incarnation, and the sequence up to which it was read."""
+        """The journal's incarnation, and the sequence number up to which the journal has been read."""
 
     def on_nodes_changed(self) -> None:
         self._relisted.set()
@@ -158,8 +158,8 @@ class Scheduler:
         return replica.votes and self._cluster.locator.first(outpost, replica.voters.nodes) == self._env.config.me
 
     async def _require_voter(self, outpost: RepoId) -> None:
-        """Raises if placement names this node first and the outpost's actual voters do not answer. After lost voters are
-        drained, placement names other nodes. If those reported nothing, all pushes would appear to have reached home."""
+        """Raises if placement ranks this node first and the outpost's actual voters do not answer. After lost voters are
+        drained, placement picks other nodes. Without a report from them, all pushes would appear to have reached home."""
         wanted = self._cluster.catalog.wanted(outpost)
         reports = wanted and self._cluster.locator.first(outpost, wanted) == self._env.config.me
         if reports and not await self._cluster.locator.find_all((outpost,)):
@@ -181,7 +181,7 @@ class Scheduler:
             self._due[outpost] = None
 
     def _report(self, outpost: RepoId, error: Exception | None) -> None:
-        """Updates the outpost's report. A failure that follows a partition is timed separately from the partition."""
+        """Updates the outpost's report. ``failing_since_ms`` restarts when a partition gives way to another kind of failure."""
         own, problem = self._cluster.outposts.own, _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))
         continues = before.problem and (before.problem == HOME_UNREACHABLE) == (problem == HOME_UNREACHABLE)

@@ -1,4 +1,4 @@
-"""Adds, changes and removes outposts in the list of repositories. Their voters do the rest."""
+"""Adds, changes and removes outposts in the list of repositories. Each outpost's voters then carry out the change."""
 
 import heapq
 from collections.abc import Sequence
@@ -93,8 +93,8 @@ class OutpostService:
         await self._transitions.change(actor, edit, admit)
 
     async def remove(self, name: RepositoryName, region: str, *, by: Credential, accept_loss: bool) -> None:
-        """Begins the removal, which the outpost finishes (H11). With ``accept_loss``, the outpost is removed at once. ``name``
-        may then be the outpost's own ID, which works even if its home is in the trash."""
+        """Begins the removal, which the outpost's voters finish (H11). With ``accept_loss``, the outpost is removed at once,
+        and ``name`` may be the outpost's own ID. That ID works even if the outpost's home is in the trash."""
         admit = partial(self._access.require, by, *((Right.OPERATOR, CLUSTER) if accept_loss else (Right.ADMIN, name)))
 
         def edit(access: Snapshot) -> Tags:

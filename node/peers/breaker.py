@@ -1,8 +1,8 @@
 """A circuit breaker for each peer, fed by real traffic: a peer that fails or is slow is not waited for until it recovers.
 
 Heartbeats (``heartbeats.py``) detect a peer that is down. They miss a peer that answers only heartbeats, or that answers late
-but within the timeout. Every push would wait out its grace period for such a peer. So every request to a peer is counted here,
-including pings:
+but within the timeout. Every push would wait out its grace period for such a peer. So the breakers observe every request to a
+peer, including pings:
 
     CLOSED ──failures in a row, or slow ones──▶ OPEN ──pause over, and a quick ping──▶ HALF_OPEN ──quick answers──▶ CLOSED
                                                  ▲                                        │
@@ -14,7 +14,7 @@ requests.
 
 Slowness is relative: a peer is slow if another peer answered meanwhile, and it is skipped only while the others still form a
 write quorum. An overloaded node finds all its peers slow, and must not cut itself off as a result. The same applies to
-recovery. If the write quorum needs a peer, its slow answers count as quick ones. If not, a peer that answers slowly after the
+recovery. If the write quorum needs a peer, its slow answers count as quick ones. Any other peer that answers slowly after the
 pause receives requests again, but is not waited for. Without this rule, a distant peer would never be used again.
 """
 
@@ -29,10 +29,10 @@ from node.protocol.model.ids import NodeId
 log = structlog.get_logger()
 
 FAILURES_MAX = 5
-"""This many failed requests in a row open the circuit."""
+"""The number of consecutive failed requests that opens the circuit."""
 
 SLOW_S = 0.3
-"""An answer is slow if it takes longer. This is three times the grace period in which a decided push awaits all votes."""
+"""The threshold for a slow answer. It is three times the grace period for which a decided push waits for remaining votes."""
 
 SLOW_MAX = 2
 """The circuit opens after this many slow answers in a row, if another peer answered meanwhile. An unanswered request counts as
@@ -46,7 +46,7 @@ TRIALS_MAX = 3
 """The maximum number of concurrent requests to a peer whose circuit is half-open."""
 
 GOOD_MAX = 4
-"""This many quick answers in a row, including pings, close the circuit. Without traffic, that takes two seconds."""
+"""The number of consecutive quick answers, including pings, that closes the circuit. Pings alone take two seconds."""
 
 
 class Circuit(Enum):
@@ -169,7 +169,7 @@ class Breakers:
             # A good heartbeat does not disprove failures: pings and votes take different paths.
             peer.failures = peer.failures if ping else 0
         elif peer.circuit is Circuit.HALF_OPEN:
-            # Pings do not count while a trial request is under way: the peer may answer nothing else.
+            # Pings do not count while a trial request is under way, because the peer might be answering only pings.
             peer.good += not (ping and peer.trials)
             if peer.good >= GOOD_MAX:
                 self._close(node, peer)
@@ -179,8 +179,8 @@ class Breakers:
             self._on_change()
 
     def failed(self, node: NodeId, reason: str, began_at: float, now: float) -> None:
-        """Records a timeout or a refused connection. If the peer gave other answers meanwhile, the failure is not counted,
-        because only this request is slow. It may be a vote that waits for history."""
+        """Records a timeout or a refused connection. If the peer answered other requests meanwhile, the failure is not counted,
+        because only this request is slow. For example, a vote may be waiting for missing history."""
         peer = self._peers.get(node)
         if peer is None or peer.spoke_at > began_at:
             return

@@ -50,7 +50,7 @@ class Catalog:
         self.version = 0
         """The version of ``gitquorum/access`` that the view reflects."""
         self.loaded = False
-        """Whether the view is at least as new as the journal was at startup."""
+        """Whether the view has caught up with the lists that the journal held at startup."""
         self.enabled = self.complete = False
         self.trash: dict[RepoId, int] = {}
         """The repositories in the trash, each with its ``Listing.until_ms``."""
@@ -151,11 +151,11 @@ class Catalog:
         await self.source.refresh()
 
     async def confirm(self, name: RepositoryName, label: int = 0) -> int:
-        """Checks a request against a list at least as new as the repository's ``label``, and returns its version (N5).
+        """Checks a request against a list at least as new as the repository's ``label``. Returns the list's version (N5).
 
         Raises:
-            RepositoryAbsent: it was deleted.
-            ReadUnavailable: the client's name now resolves to another repository, or may do so.
+            RepositoryAbsent: the repository was deleted.
+            ReadUnavailable: the name that the client used now resolves to another repository, or cannot be confirmed.
         """
         if label > self.version:
             await self.refresh()

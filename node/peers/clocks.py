@@ -1,7 +1,7 @@
 """Decides whether data is old enough to be removed. A majority of the members' clocks must agree.
 
 An age is the difference of two times, and a wrong clock can falsify either. A fast clock overstates the current time, and a
-slow clock writes timestamps that already look old. So peers are queried for both times. In doubt, data counts as too young,
+slow clock writes timestamps that already look old. So peers are queried for both times. When in doubt, the data is kept,
 which costs only disk space. Heartbeats are not used: a newly started node has none, and a cut-off node has only stale ones.
 """
 
@@ -38,7 +38,7 @@ class ClockQuorum:
         return sorted(times)[-self._majority]
 
     async def committed_before(self, entry: HistoryEntry, cutoff_ms: float, voters: VoterSet) -> bool:
-        """Whether a majority of the voters, including this node, recorded this entry of its history at or before the cutoff.
+        """Whether a majority of the voters, including this node, recorded this history entry at or before the cutoff.
 
         A node that backfills or repairs history copies a peer's timestamps. Equal timestamps may therefore come from a single
         clock, so they count only once unless every voter agrees.

@@ -1,8 +1,8 @@
 """Tracks journal epochs: this node's own epoch, which its envelopes carry, and the epochs seen from its peers (R4).
 
-An answer from an older epoch of its sender does not count. Every envelope carries its sender's journal epoch. The newest epoch
-of each node is stored in memory immediately, and on disk a few seconds later. The write is off the hot path, but early enough
-to detect a loss after all nodes have restarted.
+Every envelope carries its sender's journal epoch, and an answer from an outdated epoch does not count. The newest epoch of each
+node is stored in memory immediately, and on disk a few seconds later. The write is off the hot path, but early enough that a
+node's data loss is still detected after all nodes have restarted.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ class SeenEpochs:
         self._unkept: set[NodeId] = set()
         self._reported: Incarnations = ()
         self._admitted: dict[NodeId, tuple[str, bool]] = {}
-        """The journal in each peer's last heartbeat, and whether it belongs to this cluster."""
+        """The journal named in each peer's last heartbeat, and whether that journal belongs to this cluster."""
         self._numbers = count(1)
 
     # ------------------------------------------------------------ envelopes
@@ -61,7 +61,7 @@ class SeenEpochs:
 
     @property
     def incarnations(self) -> Incarnations:
-        """The newest incarnation of each node that this node has granted or learned of. It determines which answers count."""
+        """Each node's newest incarnation, whether granted here or learned from a peer. It determines which answers count."""
         own = self._epochs.incarnations
         return merged(own, self._reported) if self._reported else own
 

@@ -34,10 +34,10 @@ IDLE_SLOWER = 10
 """The factor by which an idle node's heartbeat interval grows."""
 
 ROUND_TRIPS = 8
-"""The distance to a peer is the shortest of this many round trips, because load can only lengthen them."""
+"""A peer's latency is the minimum over this number of round trips, because load can only make a round trip longer."""
 
 OVERDUE_S = 0.2
-"""If a timeout fires this much later than it was due, this process must have been suspended."""
+"""A timeout that fires later than this margin shows that the process was suspended."""
 
 log = structlog.get_logger()
 
@@ -72,7 +72,7 @@ class _Peer:
     """Whether the peer answers heartbeats. A node that is not a member answers only heartbeats."""
     reason: str = "not reached yet"
     booted_ms: float | None = None
-    """The peer's wall time when this machine's monotonic clock was 0. Jumps of the local wall clock do not affect it."""
+    """The peer's wall time at the zero point of this machine's monotonic clock. It is immune to local wall clock jumps."""
     round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=ROUND_TRIPS))
 
 
@@ -95,7 +95,7 @@ class Heartbeats:
         well: Callable[[], bool] = lambda: True,
         nodes: Nodes | None = None,
     ) -> None:
-        """``well`` returns true if no other component needs frequent heartbeats."""
+        """``well`` returns whether the other components allow heartbeats to slow down."""
         self.since: Callable[[NodeId], int | Unset] = lambda peer: UNSET
         """Supplies ``Ping.since``. It is used only with a list of nodes, because earlier releases do not know the field."""
         self.sent = 0
@@ -156,7 +156,7 @@ class Heartbeats:
         return min(self._table[node].round_trips_s, default=math.inf)
 
     def unheard_s(self, count: int, among: Container[NodeId]) -> float:
-        """Returns the time since at least ``count`` of these peers were last answering queries, or 0 if they still are."""
+        """Returns how long fewer than ``count`` of these peers have been answering queries, or 0 if enough of them answer."""
         now, peers = self._clock.now(), (peer for node, peer in self._table.items() if node in among)
         ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in peers)
         return max(ages[:count], default=0.0)
@@ -168,8 +168,8 @@ class Heartbeats:
         return frozenset(node for node, peer in peers if not peer.answers and (peer.answered_at or self._started_at) <= before)
 
     def wall_ms(self) -> int:
-        """Returns the median clock of the members that have answered. For an even count, it is the earlier of the two middle
-        values. So a single clock that jumps by a year has no effect."""
+        """Returns the median time of the members that have answered, or the earlier of the two middle values for an even
+        count. A single wrong clock, even one that jumps by a year, therefore has no effect."""
         now_ms = 1000 * self._clock.now()
         others = (int(peer.booted_ms + now_ms) for peer in self._table.values() if peer.booted_ms is not None)
         times = sorted((self._clock.wall_ms(), *others))
@@ -243,7 +243,7 @@ class Heartbeats:
             except Exception as error:  # an internal error: whether the peer is alive is unknown
                 self._unheard(self._table[node], f"it could not be queried: {error!r}")
                 raise
-            if node not in self._table:  # the peer's own answer carried a list that removes the peer
+            if node not in self._table:  # the peer's answer carried a node list in which the peer itself is removed
                 return
             self._hurry[node].clear()
             self._idle.discard(node)

@@ -1,6 +1,6 @@
 """Tracks which cluster this node belongs to, and which of its peers belong to another one (I1).
 
-Every heartbeat names its sender's cluster. A journal without a cluster permanently joins the first one that it learns of.
+Every heartbeat names its sender's cluster. A journal that has no cluster yet permanently joins the first cluster it learns of.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ class ClusterIdentity:
         known = known or FoundingRecord()
         self.vouchers = dict(known.vouchers)
         self.problem = ""
-        """Why a copy is not up to date."""
+        """Why a copy of the identity could not be updated."""
         self.changed = asyncio.Event()
         """Set by each save, since a voucher may have arrived or the save may have failed."""
         self._grown_at = known.grown_at

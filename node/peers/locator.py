@@ -51,7 +51,7 @@ class Locator:
         return self.ranked(repository, nodes)[0]
 
     async def find(self, repository: RepoId, *, fresh: bool = False) -> Location:
-        """Returns a voter's view, linearizable if ``fresh``. Without an answer, raises ``ReadUnavailable``, never "absent"."""
+        """Returns a voter's answer, which is linearizable if ``fresh``. Silence raises ``ReadUnavailable``, never "absent"."""
         if found := await self.find_all((repository,), fresh=fresh):
             return found[repository]
         voters = self.known.get(repository)

@@ -27,7 +27,7 @@ LATE_MAX = 256
 
 
 class VotersChanged(ReadUnavailable):
-    """An answer was for another voter set (P1). If that set is newer, ``later`` holds it. Otherwise a voter is catching up."""
+    """An answer was for another voter set (P1). ``later`` holds that set if it is newer. If it is older, the voter lags."""
 
     def __init__(self, later: Moved | None = None) -> None:
         super().__init__("the repository is moving to other nodes; try again")
@@ -114,7 +114,7 @@ class Majority:
         return [node for node in voters.others(self._me) if node not in silent]
 
     def _slow(self, voters: VoterSet) -> list[NodeId]:
-        """Returns the slow voters. They are the last resort if the others have frozen and are not suspected yet."""
+        """Returns the slow voters. They are the last resort if the other voters have frozen but are not suspected yet."""
         late = self._peers.late
         return [node for node in voters.others(self._me) if node in late]
 

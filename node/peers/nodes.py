@@ -1,7 +1,7 @@
 """The cluster's nodes as this node knows them: the ``members`` setting at first, and later the list of nodes.
 
-The list is committed to ``gitquorum/access``. Heartbeats also carry it to peers that have an older version, because a node
-needs the keys and addresses of that repository's voters before it can read it.
+The list is committed to ``gitquorum/access``. Heartbeats also carry the list to peers that have an older version, because a
+node cannot read that repository until it has the keys and addresses of the repository's voters.
 
 Only the list determines who is a member. The addresses and keys in the ``members`` setting apply unless the list has replaced
 them. Nodes that appear only in ``members`` are trusted as senders, so that they can deliver a newer list.
@@ -55,7 +55,7 @@ class Nodes:
         self.listed = current.version > 0
         self.replicas = current.replicas
         self.founders = VoterSet.of(current.founders)
-        """The founders. This is only a guess while a node with ``existing_cluster`` has no list."""
+        """The founders. On a node with ``existing_cluster``, this value is only a guess until the node list arrives."""
         self.members = current.having("joining", "active", "draining", "gone")
         self.others = tuple(node for node in self.members if node != self._config.me)
         merged = {node: _merged(record, self._configured.get(node)) for node, record in current.nodes.items()}
@@ -103,7 +103,7 @@ class Nodes:
 
     @property
     def joined(self) -> bool:
-        """Whether this node belongs to a cluster that exists already, so that it must never found one."""
+        """Whether this node belongs to an existing cluster, and therefore must never found a new one."""
         return self._config.existing_cluster or self.current.grown
 
     def state(self, node: NodeId) -> NodeStanding | None:
@@ -164,7 +164,7 @@ class Nodes:
         return encode_nodes(self.current) if self._peer_versions.get(peer, 0) < self.version else b""
 
     async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> None:
-        # A peer that does not know this node needs the list, whatever version it has reached on its own.
+        # A peer that does not know this node needs this node's list, whatever the version of the peer's own list.
         self._peer_versions[peer] = heartbeat.nodes_version if self._config.me in heartbeat.members else 0
         if heartbeat.nodes:
             try:

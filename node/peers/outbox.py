@@ -1,10 +1,10 @@
 """The outbox: how claims, prepares, aborts and commits reach the other voters, and their replies come back.
 
 Sending puts a message into its receiver's queue and returns. At the end of that event loop iteration, each non-empty queue
-becomes one envelope. There is no timer, so a single push never waits; under load, batches form by themselves, because one
-journal transaction wakes all its writers in one iteration.
+becomes one envelope. There is no timer, so a single push never waits. Under load, batches form naturally, because one journal
+transaction wakes all its writers in one iteration.
 
-A reply is matched to its request by id, and to a state machine by the repository that it names. No task or future waits for it.
+A reply is matched to its request by id, and to a state machine by repository. No task or future waits for the reply.
 Without a reply, the machine resends its request. This module only tracks how long a peer is silent while a reply is due, and
 reports that to the circuit breakers. ``router.py`` chooses between the broker and HTTP.
 
@@ -163,7 +163,7 @@ class Outbox:
         return self._owed.get((sender, number)) or self._clock.now()
 
     def reply(self, to: NodeId, number: str, message: TransportReply) -> None:
-        """Sends a reply. Whatever it promises must already be durable (M1)."""
+        """Sends a reply. Any promise or vote in the reply must already be durable (M1)."""
         if self._owed.pop((to, number), None) is not None:
             self._put(self._replies, to, TaggedMessage(number, message))
         if not self._owed:
@@ -176,7 +176,7 @@ class Outbox:
         boxes.setdefault(to, []).append(tagged)
 
     def _flush(self) -> None:
-        """Flushes all queues (M2). It calls no replica: an unreachable peer is reported in the next iteration (M4)."""
+        """Flushes all queues (M2). It calls no replica, so an unreachable peer is reported in the next loop iteration (M4)."""
         requests, self._requests = self._requests, {}
         replies, self._replies = self._replies, {}
         for boxes in (requests, replies):

@@ -1,6 +1,6 @@
 """Tracks the state of outposts, and decides when this node's clients should use one.
 
-No safety rule depends on that choice: both ends may take pushes at any time.
+No safety rule depends on that choice: both the outpost and its home may accept pushes at any time.
 """
 
 import heapq
@@ -47,7 +47,7 @@ class OutpostView:
         return None if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost)) else OutpostReport(outpost)
 
     def check_cut_off(self) -> frozenset[NodeId]:
-        """Records and returns the peers that count as cut off. The scheduler also calls this, so that no cut goes unnoticed."""
+        """Records and returns the peers that count as cut off. The scheduler also calls it, so no partition goes unnoticed."""
         heartbeats = self._peers.heartbeats
         away, now_ms = heartbeats.unheard_for(self._config.outpost_after_s), heartbeats.wall_ms()
         self._first_ms = self._first_ms or now_ms

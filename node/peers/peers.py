@@ -73,7 +73,7 @@ from node.protocol.recovery.founding import cluster_id
 
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, Download)
 QUICK = (Ping, Query, Transaction)
-"""A healthy peer answers these at once. For other kinds, a late answer says nothing about the peer."""
+"""The requests that a healthy peer answers at once. A late answer to any other request does not show that the peer is slow."""
 IDENTITY_LEVEL = 3
 """Programs that support this level check cluster IDs."""
 
@@ -294,7 +294,7 @@ class Peers:
             if not self.identity.founders:
                 return f"the cluster ID cannot be stored: {error}"
             same = True  # the failed write would only have added further founders
-        # Earlier releases rejoin before they know their cluster.
+        # Nodes of earlier releases rejoin before they know their cluster, so they are admitted without founders.
         self.epochs.set_admitted(peer, heartbeat.life, same and (bool(founders) or heartbeat.levels.supported < IDENTITY_LEVEL))
         if not same:
             return f"it belongs to cluster {cluster_id(founders)}, and this node to {self.identity.id}"

@@ -7,11 +7,11 @@
     one end is outside the broker's (home) region          over HTTP
 
 When a peer leaves the first state, its unanswered requests are repeated over HTTP. A reply takes every path on which its
-request arrived. So the first reply through the broker proves that it works in both directions, and ends the second state. A
-voter that was only slow costs a few duplicates.
+request arrived. So the first reply through the broker proves that the broker works in both directions, which ends the second
+state. If the voter was merely slow, the only cost is a few duplicate messages.
 
 Both paths carry the same signed envelopes, which may be lost, late or duplicated anyway (M1 to M6), so no safety rule depends
-on this module. A peer gets messages over HTTP only if its heartbeat says that it accepts them: older versions do not.
+on this module. A peer gets messages over HTTP only if its heartbeat advertises support for them, which older versions lack.
 """
 
 import asyncio
@@ -28,10 +28,10 @@ from node.protocol.model.ids import NodeId
 HEDGE_S = 0.25
 """How long the broker may be silent while a reply is due. A frozen broker delays a push by about this much."""
 COPY_S = 1.0
-"""A silent broker gets copies of all requests for this long, and then only one envelope per ``COPY_S``, because it delivers its
-whole backlog when it recovers."""
+"""A silent broker gets copies of all requests for this long. After that it gets only one envelope per ``COPY_S``, because the
+broker delivers its whole backlog when it recovers."""
 TRACKED_MAX = 4096
-"""How many unanswered requests per peer have their path remembered. The reply to an older request takes the default path."""
+"""How many unanswered requests per peer the router remembers the path of. Replies to older requests take the default path."""
 
 _BROKER, _HTTP = 1, 2
 """Paths, as bits."""
@@ -85,14 +85,14 @@ class Router:
 
     @property
     def unroutable(self) -> frozenset[NodeId]:
-        """Peers that need the broker, while this node has lost it."""
+        """The peers that are reachable only through the broker, if this node has lost its connection to the broker."""
         if self._transport.up:
             return frozenset()
         return frozenset(peer for peer, route in self._routes.items() if not route.accepts_http)
 
     @property
     def without_broker(self) -> frozenset[NodeId]:
-        """Peers with which this node does not share the broker, because one of the two has lost it."""
+        """The peers that cannot be reached through the broker, because either the peer or this node is disconnected from it."""
         return frozenset(peer for peer, route in self._routes.items() if not (self._connected(route) or peer in self.far))
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:

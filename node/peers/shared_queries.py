@@ -1,6 +1,6 @@
 """Lets reads that query one peer at the same time share a request (M7).
 
-A query is sent at once if none is in flight. Otherwise it waits in a group until a request ends, for ``GATHER_S`` at most.
+A query is sent at once if no request is in flight. Otherwise it waits in a group until a request ends, or ``GATHER_S`` passes.
 Queries about the same repository become one message. No read joins a group that was already sent: the group's answer may be
 older than the read. The circuit breakers count a group as one request.
 """
@@ -25,7 +25,7 @@ class _Group:
         self.closed = asyncio.Event()
         self.answers: asyncio.Task[Answers]
         self.again: dict[Query, asyncio.Task[DirectReply]] = {}
-        """The queries that the peer left out. Each is repeated once, however many reads wait for it."""
+        """The queries that the peer left out of its answer. Each is resent once, however many reads are waiting for it."""
 
 
 class SharedQueries:

@@ -1,6 +1,6 @@
 """The journal data that lets a node compare itself with its peers, at a cost that does not grow with idle repositories.
 
-All of it can be rebuilt. It is stored in the journal so that it is never newer than the changes that it summarizes.
+All of this data can be rebuilt. It is stored in the journal so that it is never newer than the changes that it summarizes.
 """
 
 from collections.abc import Mapping, Sequence
@@ -46,8 +46,8 @@ class Tree(Protocol):
         ...
 
     async def grow(self, limit: int) -> str | None:
-        """Adds at most ``limit`` changed repositories, and returns the root if none remain. After a rejoin, or damage to the
-        tree, it rebuilds from scratch."""
+        """Adds at most ``limit`` changed repositories to the tree, and returns the root if no more are waiting. After a rejoin,
+        or after damage, the tree is rebuilt from scratch."""
         ...
 
     async def subtrees(self, prefixes: Sequence[str], peer: str = "") -> Sequence[Subtree]:

@@ -1,4 +1,4 @@
-"""The epoch of a journal, and the epochs of other nodes that it knows (R4)."""
+"""The epoch of a journal, and the epochs of other nodes that the journal stores (R4)."""
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -25,7 +25,7 @@ class Epochs(Protocol):
 
     @property
     def incarnations(self) -> Incarnations:
-        """The newer incarnations that this node has granted to other nodes."""
+        """For each other node, the newer incarnation that this node has granted to it."""
         ...
 
     @property
@@ -42,8 +42,8 @@ class Epochs(Protocol):
         ...
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        """Mark this journal as rejoining. An existing mark keeps its reason, and is written again: a ``clear_rejoining`` that
-        was cancelled may still be executed."""
+        """Mark this journal as rejoining. An existing mark keeps its reason, but is written again, because a cancelled
+        ``clear_rejoining`` may still run."""
         ...
 
     async def keep_attempt(self, incarnation: int) -> None:
@@ -51,8 +51,8 @@ class Epochs(Protocol):
         ...
 
     async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, at_ms: int) -> None:
-        """Ends a rejoin: from now on this is a member's journal, in that incarnation. It also stores the incarnations of other
-        nodes that its sources know."""
+        """Ends a rejoin: from now on this is a member's journal, in the given incarnation. Also stores the other nodes'
+        incarnations, as reported by the sources of the rejoin."""
         ...
 
     async def forget(self, repository: RepoId) -> None:
@@ -76,7 +76,7 @@ class Epochs(Protocol):
 
     @property
     def unrestored(self) -> Collection[RepoId]:
-        """A live view of the repositories whose records may lack what this node had promised (P6)."""
+        """A live view of the repositories whose acceptor records may be missing this node's earlier promises (P6)."""
         ...
 
     async def set_unrestored(self, repositories: Collection[RepoId]) -> None:
@@ -93,7 +93,7 @@ class Origin:
     epoch: JournalEpoch
     """The epoch of the sender's journal."""
     incarnations: Incarnations = ()
-    """Newer incarnations of other nodes that the sender has granted."""
+    """The newer incarnations that the sender has granted to other nodes."""
 
 
 class Origins(Protocol):

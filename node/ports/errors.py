@@ -12,26 +12,26 @@ NodeError
 │   │   └── JournalDamaged      a row differs from what was written
 │   ├── BucketFailed            the bucket for large files does not answer, or refuses
 │   │   └── BucketUnavailable   a retry may succeed
-│   └── DiskRefused             it is full or failing; nothing was promised
+│   └── DiskRefused             the disk is full or failing; no promise depends on the write
 │       ├── DiskFull            it works again once there is space
-│       ├── DiskFailed          what was written before may be lost as well
+│       ├── DiskFailed          earlier writes may be lost as well
 │       ├── OutOfResources      no memory, descriptors or processes are left
 │       ├── PermissionDenied    a file has the wrong owner or mode
 │       └── WrongKind           the disk works, but a folder is where a file should be, or the other way round
-├── PackRefused                 the client's objects, in git's own words
+├── PackRefused                 the client's objects are invalid; the message is git's own
 ├── FileRefused                 bytes that do not match the large file's checksum
 │   └── FileTooLarge            a limit on large files was reached
 ├── PreReceiveFailed             the operator's program did not validate a push
 ├── FetchFailed                  git could not answer a fetch
-│   └── FetchRefused            because of what the client asked for
+│   └── FetchRefused            the client's request is at fault
 ├── Busy                        a limit on concurrent work was reached
 │   ├── ShortOfMemory           git processes used too much memory in total
-│   └── TooSlow                 a reader lost its turn
+│   └── TooSlow                 a slow client lost its slot to another client
 ├── AccessRefused               the caller may not do this
 └── ReadRefused                 a repository cannot be read; includes this node's position, if it is known
     ├── RepositoryAbsent        never existed, or was deleted
     └── ReadUnavailable         no majority answered in time, or this replica is set aside
-        ├── VersionNotReached   the version that the reader has already seen is not applied in time
+        ├── VersionNotReached   this node did not catch up in time to a version that the reader has seen
         └── NotAMember          this node may not serve any repository now
 """
 
@@ -131,7 +131,7 @@ class DiskFull(DiskRefused):
 
 
 class DiskFailed(DiskRefused):
-    """An I/O error. After a failed fsync, a successful one proves nothing, because the kernel has marked the pages clean."""
+    """An I/O error. After a failed fsync, a later successful fsync proves nothing, as the kernel has marked the pages clean."""
 
 
 class OutOfResources(DiskRefused):
@@ -176,7 +176,7 @@ class FileTooLarge(FileRefused):
 
 
 class PreReceiveFailed(NodeError):
-    """The program ``pre_receive`` cannot be run, or took too long. Nothing was written, and the client is not the cause."""
+    """The ``pre_receive`` program cannot be run, or took too long. Nothing was written, and the client is not at fault."""
 
 
 class FetchFailed(NodeError):
@@ -233,7 +233,7 @@ class ReadUnavailable(ReadRefused):
 
 
 class HistorySkipped(ReadUnavailable):
-    """This node took a snapshot, and does not have that part of history yet (K10)."""
+    """This node caught up from a snapshot, and has not backfilled the requested part of history yet (K10)."""
 
     def __init__(self, repository: RepoId, version: int) -> None:
         lacks = f"this node lacks version {version} of {repository}, and downloads it if another node has it"

@@ -34,10 +34,10 @@ class Receivers(Protocol):
 
 
 class MarkFile(Protocol):
-    """Persists marks across restarts, without guarantees: a lost mark only repeats an event. Methods raise ``StorageError``."""
+    """Persists marks across restarts, best effort: losing a mark only resends an event. Methods raise ``StorageError``."""
 
     async def load(self, hooks: Collection[str]) -> Sequence[HookMark]:
-        """Returns the marks of these hooks, and removes those of all others."""
+        """Returns the marks of these hooks, and removes the marks of all other hooks."""
         ...
 
     async def save(self, marks: Sequence[HookMark]) -> None: ...
@@ -48,6 +48,6 @@ class HookEdges:
     """The adapters that a node needs to send events."""
 
     keys: Callable[[], Sequence[bytes]]
-    """The content of ``hook_key``, followed by the new key during a rotation. It is one empty key without ``hook_targets``."""
+    """The content of ``hook_key``, then the new key during a rotation. If ``hook_targets`` is unset, the only key is empty."""
     receivers: Receivers
     file: MarkFile

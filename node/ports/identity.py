@@ -1,4 +1,4 @@
-"""What a node remembers of its cluster outside its journal, and how it reaches a peer that has forgotten it."""
+"""What a node stores about its cluster outside its journal, and how the node reaches a peer that has forgotten it."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol

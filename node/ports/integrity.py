@@ -17,7 +17,7 @@ class NamedFiles(NamedTuple):
 
     listed: set[LargeFile]
     accepted: set[LargeFile]
-    """The files of changes in doubt."""
+    """The large files that are named by changes in doubt."""
 
 
 class JournalIntegrity(Protocol):
@@ -54,7 +54,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def verify(self, repository: RepoId, since: int) -> tuple[Sequence[JournalDamaged], int | None]:
-        """Returns the damaged rows, and the version to continue after. Start with ``since`` 0; ``None`` marks the end."""
+        """Returns the damaged rows, and the next value for ``since``. Start with 0, and stop when that value is ``None``."""
         ...
 
     async def verify_database(self, rest_s: float) -> str:
@@ -66,7 +66,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
-        """Compresses one block of changes older than ``before_ms`` (K7). Returns the bytes saved; ``None`` means no block."""
+        """Compresses one block of changes older than ``before_ms`` (K7). Returns bytes saved, or ``None`` if none is due."""
         ...
 
     async def erase_deleted(self) -> bool:
@@ -79,8 +79,8 @@ class JournalIntegrity(Protocol):
 
     async def rebuild(self) -> None:
         """Rewrites the whole file, with no other access meanwhile. It is allowed only while the rejoin mark is set, because
-        rows may be missing afterwards. Raises ``StorageError`` if that fails or leaves damage. The journal has then failed, and
-        the next start moves the file aside."""
+        rows may be missing afterwards. Raises ``StorageError`` if the rewrite fails or leaves damage. In that case the journal
+        has failed, and the next start moves the file aside."""
         ...
 
     async def repair_history(self, entry: HistoryEntry) -> None:

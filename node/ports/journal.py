@@ -56,7 +56,7 @@ class Identity:
     node: NodeId
     cluster: str
     journal: str
-    """uuid, created with the journal."""
+    """A UUID that is created with the journal."""
     incarnation: int
     """Rises when a node rejoins after losing its journal (R4)."""
 
@@ -101,7 +101,7 @@ class TransactionRecord:
     """The aborted transaction that this one retries."""
     settled_at_ms: int | None = None
     settled_by: str = ""
-    """Which node found or made the decision, and how, if the transaction was in doubt."""
+    """If the transaction was in doubt, which node settled it, and how."""
 
 
 class Journal(Protocol):
@@ -151,7 +151,7 @@ class Journal(Protocol):
 
     @property
     def files_removed(self) -> Mapping[str, int]:
-        """How often a repository has dropped a large file since startup, by the first two digits of the file's name."""
+        """How many large files repositories have dropped since startup, keyed by the first two digits of the file name."""
         ...
 
     @property
@@ -183,8 +183,8 @@ class Journal(Protocol):
         of an accepted change, or the history row, refs and certificate of a commit. Writes are performed, and their futures
         resolved, in call order. A write is durable when its future has a result.
 
-        ``later`` is for a commit that is already in effect. It waits for the next transaction (J1), survives a full disk (J2),
-        and is written before history is read (J3)."""
+        ``later`` is for a commit that is already in effect. Such a write waits for the next transaction (J1), survives a full
+        disk (J2), and is performed before history is read (J3)."""
         ...
 
     async def depart(self, repository: RepoId, moved: Moved) -> bool:
@@ -193,7 +193,7 @@ class Journal(Protocol):
         ...
 
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
-        """Durably stores why this replica casts no votes. Of two reasons, it keeps the one that is harder to remove."""
+        """Durably stores why this replica casts no votes. If a reason exists already, the one harder to remove is kept."""
         ...
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
@@ -214,7 +214,7 @@ class Journal(Protocol):
         ...
 
     async def in_doubt(self) -> Sequence[RepoId]:
-        """Repositories with an accepted change on top of the committed position."""
+        """Returns the repositories that have an accepted change based on their committed position."""
         ...
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
@@ -259,7 +259,7 @@ class Journal(Protocol):
         ...
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
-        """Returns a bounded page with the position of each repository changed after ``since``, and the sequence reached."""
+        """Returns a page of the positions of repositories changed after ``since``, and the last sequence number covered."""
         ...
 
     async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:

@@ -8,7 +8,7 @@ from node.ports.errors import NodeError
 from node.protocol.model.lfs import LargeFile
 
 SYNC_BYTES = 64 * 1024**2
-"""A node syncs a file after this many bytes. An upload never runs more than this far ahead of a quorum (L2)."""
+"""A node syncs a file after this many bytes. An upload is never further than this ahead of what a quorum has stored (L2)."""
 
 
 class IncomingFile(Protocol):
@@ -38,7 +38,7 @@ class FileStore(Protocol):
     """The large files on this node's disk. Methods raise ``StorageError``."""
 
     async def lacking(self, files: Collection[LargeFile], *, durably: bool = False) -> Sequence[LargeFile]:
-        """Returns the files that are absent or incomplete. With ``durably``, the others will survive a power cut."""
+        """Returns the files that are absent or incomplete. With ``durably``, the files that are present are made durable."""
         ...
 
     def kept(self, files: Collection[LargeFile]) -> AbstractContextManager[None]:
@@ -67,7 +67,7 @@ class FileStore(Protocol):
         ...
 
     async def own(self, journal: str) -> None:
-        """Records that this journal owns the folder, which means that it lists every file that is needed."""
+        """Records that this journal owns the folder, which means that the journal lists every file that is needed."""
         ...
 
 

@@ -48,7 +48,7 @@ class Suspicion:
 
 
 Spend = Callable[[int], Awaitable[None]]
-"""Called with the number of bytes just read. Returns when the rate limit allows reading that many bytes again."""
+"""Called with the number of bytes just read. Returns when the rate limit allows the next read of that size."""
 
 
 class IntegrityChecker(Protocol):
@@ -71,11 +71,11 @@ class IntegrityChecker(Protocol):
         ...
 
     async def verify_presence(self, name: str, packs: Sequence[PackRef]) -> Sequence[Finding]:
-        """Which of these packs are missing or have the wrong length. Their content is not read."""
+        """Reports which of these packs are missing or have the wrong length. Their content is not read."""
         ...
 
     async def intact_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-        """Returns those of these small packs whose checksums are correct. ``verify_pack`` gives details on the others."""
+        """Returns the given small packs whose checksums are correct. ``verify_pack`` gives details on the damaged ones."""
         ...
 
     async def verify_index(self, name: str) -> Finding | None:

@@ -13,7 +13,7 @@ class ObjectReader(Protocol):
     """Reads packs, blobs and exports from repositories. It is available as ``ObjectStore.reader``."""
 
     async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
-        """Reads those small packs that are in memory or in repository ``name``, all at once, for a peer that is behind."""
+        """Reads the given small packs from memory or from repository ``name`` in one batch, for a peer that is behind."""
         ...
 
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
@@ -25,11 +25,11 @@ class ObjectReader(Protocol):
         ...
 
     def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
-        """The answer of ``git upload-pack --stateless-rpc`` to one request, streamed with back-pressure; the process is
-        ended when the iterator is closed. ``protocol`` is the client's ``Git-Protocol`` header (checked), or empty.
+        """Streams the answer of ``git upload-pack --stateless-rpc`` to one request, with back-pressure. Closing the iterator
+        ends the process. ``protocol`` is the client's validated ``Git-Protocol`` header, or an empty string.
 
-        Raises, while it is read:
-            RepositoryAbsent: it is not on this disk.
+        Raises, during iteration:
+            RepositoryAbsent: the repository is not on this disk.
             FetchFailed: git failed. If nothing was yielded yet, the error contains git's output so far.
         """
         ...

@@ -40,7 +40,7 @@ class Quarantine(Protocol):
     """The packs that are small enough for messages and the journal."""
 
     async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
-        """Returns the updates with ``peeled`` filled in, and why git would refuse each ref (missing object, no commit …)."""
+        """Returns the updates with ``peeled`` filled in, and git's reason to refuse each bad ref, such as a missing object."""
         ...
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
@@ -55,7 +55,7 @@ class Quarantine(Protocol):
         self, program: Path, updates: Sequence[RefUpdate], environment: Mapping[str, str], say: Callable[[str], None]
     ) -> str:
         """Runs the operator's program like git's ``pre-receive`` hook. Returns why it refuses the push, or an empty string.
-        ``say`` gets its output. The repository must exist on this disk. Call it only before ``promote``.
+        ``say`` is called with the output. The repository must exist on this disk. Call this method only before ``promote``.
 
         Raises:
             Busy: too many pushes are under way.
@@ -73,8 +73,8 @@ class Quarantine(Protocol):
         ...
 
     async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
-        """Returns the large file that each LFS pointer in its packs refers to (L4). Call it only before ``promote``. Without
-        ``with_git``, it returns nothing for a pack that is too large to be read in memory."""
+        """Returns the large file that each LFS pointer in the packs refers to (L4). Call it only before ``promote``. If
+        ``with_git`` is false, a pack that is too large to be read in memory is skipped."""
         ...
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
@@ -138,8 +138,8 @@ class ObjectStore(Protocol):
     ) -> Quarantine:
         """Runs git to index and check the pack of a push. ``head`` is all of a small pack, or the start of a large one whose
         ``rest`` streams in with bounded memory. An exception from ``rest`` is passed on. With ``urgent``, the remaining disk
-        space may be used up. ``source_bytes`` is set if this node makes the pack from a stored repository of that size. The
-        limits on the size and the CPU time of a client's push then do not apply.
+        space may be used up. If this node makes the pack from a stored repository, ``source_bytes`` is that repository's size,
+        and the limits on the size and the CPU time of a client's push do not apply.
 
         Raises:
             PackRefused: in git's own words; nothing is left behind.
@@ -152,8 +152,8 @@ class ObjectStore(Protocol):
         ...
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
-        """Returns the packs of ``change`` that are neither staged nor in the repository. Its other packs are retained until the
-        change is applied or discarded (O4)."""
+        """Returns the packs of ``change`` that are neither staged nor in the repository. The packs that are present are
+        retained until the change is applied or discarded (O4)."""
         ...
 
     async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
@@ -192,7 +192,7 @@ class ObjectStore(Protocol):
         ...
 
     async def clear(self, register: Register) -> None:
-        """Removes all unlisted packs, since the folder may belong to a deleted repository of this name, ignoring case."""
+        """Removes all unlisted packs, since a deleted repository with the same name (ignoring case) may have left them."""
         ...
 
     async def write_small_packs(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
@@ -208,9 +208,9 @@ class ObjectStore(Protocol):
         ...
 
     async def sync(self, name: str) -> str:
-        """Fsyncs everything that was applied to the repository, or its deletion. Returns git's message if git could not read
-        all packs for the multi-pack index. After an error, apply and materialise the changes again before the next call,
-        because both steps write new files."""
+        """Fsyncs everything that was applied to the repository, including a deletion. Returns git's message if git could not
+        read all packs for the multi-pack index. After an error, apply and materialise the changes again before the next call:
+        both steps write new files, which can then be synced."""
         ...
 
     async def close(self) -> None:
@@ -232,7 +232,7 @@ class ObjectStore(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """Bytes of a file that are still in the page cache. They are sent from there without being read."""
+    """A range of a file that is still in the page cache, and is sent from there without being read into this process."""
 
     file: IO[bytes]
     """The file. It is closed if its reader lost its slot, and the response is then truncated."""
@@ -255,5 +255,5 @@ class Spool(Protocol):
         ...
 
     def close(self) -> None:
-        """Call it when no read or write is under way. May be called again."""
+        """Releases the storage. Call it only when no read or write is under way. It is safe to call again."""
         ...

@@ -14,7 +14,7 @@ GIT_VERSION_MIN = (2, 34)
 
 
 class Repacker(Protocol):
-    """Runs one job and one bitmap at a time, at the lowest priority (K8). Raises ``PackRefused`` or ``StorageError``."""
+    """Runs at most one job and one bitmap build at a time, at lowest priority (K8). Raises ``PackRefused``/``StorageError``."""
 
     async def join(self, name: str, packs: Sequence[PackRef]) -> PackRef:
         """Stages one pack with the objects of these packs of repository ``name``. The new pack is not checked yet."""
@@ -49,8 +49,8 @@ class Repacker(Protocol):
         ...
 
     async def make_bitmap(self, register: Register) -> None:
-        """Builds a bitmap for the packs and refs of ``register``, replacing the last one. It may take minutes, so it runs
-        concurrently with other jobs, which a peer may be waiting for."""
+        """Builds a bitmap for the packs and refs of ``register``, replacing the old bitmap. This may take minutes, so it runs
+        concurrently with other jobs, because a peer may be waiting for those jobs."""
         ...
 
 
@@ -80,8 +80,8 @@ class ObsoletePacks(Protocol):
     async def remove(
         self, on_disk: Register, hide: AbstractSet[str], delete: AbstractSet[str], needed: Callable[[], Collection[str] | None]
     ) -> tuple[int, int]:
-        """Hides packs that were left out, and deletes hidden ones. Returns the number of packs and bytes deleted. A pack is
-        kept if a change after ``on_disk`` uses it, or if ``needed`` names it at the last moment. If ``needed`` returns
+        """Hides the packs that ``leave_out`` dropped, and deletes hidden packs. Returns the number of packs and bytes deleted.
+        A pack is kept if a change after ``on_disk`` uses it, or if a final call to ``needed`` names it. If ``needed`` returns
         ``None``, all packs are kept."""
         ...
 

@@ -23,7 +23,7 @@ class Clock(Protocol):
 
 
 class Stamp(NamedTuple):
-    """A majority confirmed this version at this time."""
+    """A version, and the time at which a majority confirmed it."""
 
     version: int
     wall_s: float

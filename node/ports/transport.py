@@ -58,8 +58,8 @@ class Transport(Protocol):
         ...
 
     async def renew_copies(self, *, empty: bool) -> None:
-        """Renews the message copies that the broker keeps for inspection (K3). ``empty`` removes them all. The broker then
-        stops copying a node's messages until that node calls this method.
+        """Renews the message copies that the broker keeps for inspection (K3). With ``empty``, all copies are removed, and the
+        broker stops copying each node's messages until that node calls this method.
 
         Raises:
             PeerUnreachable: the copies were not renewed.
@@ -80,7 +80,7 @@ class Respondent(Protocol):
     """Answers peers' requests over direct HTTP."""
 
     async def on_question(self, sender: NodeId, message: DirectRequest, /) -> DirectReply:
-        """Answers any request except a download. Anything that the reply promises is durable on return."""
+        """Answers any request except a download. Any state that the reply vouches for is durable on return."""
         ...
 
     async def on_download(self, sender: NodeId, message: AnyDownload, /) -> AsyncIterator[bytes] | None:

@@ -76,7 +76,7 @@ class StageObjects:
 
 @dataclass(frozen=True, slots=True)
 class CheckHistory:
-    """Check a commit at or below this node's version against history. Store its certificate; a mismatch is an alarm (V3)."""
+    """Compare a commit of an already known version with history, and store its certificate. A mismatch raises an alarm (V3)."""
 
     certificate: Certificate
 
@@ -88,8 +88,8 @@ class CatchUp:
     version: int
     holders: tuple[NodeId, ...]
     known_committed: Position | None = None
-    """A position that a verified message reported as committed. Like a base (V2), it proves the chain up to it, even if the
-    certificate of the last change was lost with its coordinator (``catch_up.steps``)."""
+    """A position that a verified message reported as committed. Like a base (V2), it proves all changes up to that position,
+    even if the certificate of the last change was lost with its coordinator (``catch_up.steps``)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +111,7 @@ class Discard:
 
 @dataclass(frozen=True, slots=True)
 class Aborted:
-    """Record in a change's transactions that the change is definitely aborted, although some voter had accepted it."""
+    """Update a change's transaction records: the change is definitely aborted, although some voter had accepted it."""
 
     change: Change
     reason: str
@@ -139,8 +139,8 @@ class Wake:
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """Report a problem to the operator. ``set_aside`` marks something that must never happen: this replica is set aside, and
-    the runtime receives ``KeepAside`` instead."""
+    """Report a problem to the operator. ``set_aside`` marks a problem that must never happen. In that case the replica is set
+    aside, and the runtime receives ``KeepAside`` instead of this effect."""
 
     reason: str
     set_aside: bool = False

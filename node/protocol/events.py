@@ -84,14 +84,14 @@ class Submitted:
     inline_bytes: int = 0
     """The number of bytes that its small packs add to a prepare message."""
     patient_until: float = 0.0
-    """The limit up to which the deadline may be extended while other changes of the repository are being decided."""
+    """The latest time to which the deadline may be extended while other changes of the repository are being decided."""
     after: int | None = None
-    """The expected version of the last deletion; the request is rejected if it differs. Otherwise a creation would inherit the
-    deleted repository's settings, and a push would link to its objects."""
+    """The expected version of the last deletion; the request is rejected if the actual version differs. Without this check, a
+    creation would inherit the deleted repository's settings, and a push would link to that repository's objects."""
     judged_head: RefName | None = None
-    """The default branch when branch protection was checked. If it has changed, updates to the new default are refused."""
+    """The default branch at the time of the protection check. If it has changed, updates to the new default are refused."""
     listed: int | None = None
-    """The version of the repository list used to check the request. The request is rejected if the label is newer (N5)."""
+    """The version of the repository list that the request was checked against. A newer label rejects the request (N5)."""
     tries: int = 1
     """The number of the request's next try, which is above 1 if another node has already proposed it (C6)."""
 
@@ -109,7 +109,7 @@ class SettleNow:
     """A majority was queried and no node knows the outcome, so the coordinator must settle the doubt (R1)."""
 
     version: int | None = None
-    """The committed version on which a read found an accepted change (R5), or ``None`` for this node's own doubt."""
+    """The committed version on which a read found an accepted change (R5). It is ``None`` if the doubt is this node's own."""
 
 
 @dataclass(frozen=True, slots=True)

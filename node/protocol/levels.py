@@ -1,16 +1,16 @@
 """Cluster levels: which formats and features the nodes may use, and how a running cluster moves to the next level.
 
-A new program keeps to the cluster's level, so old and new programs can run side by side. An operator raises the level by
-preparing one node. Heartbeats carry each node's ``Levels``, and ``advance`` takes every node through three stages:
+A new program uses only the cluster's current level, so old and new programs can run side by side. An operator raises the level
+by preparing one node. Heartbeats carry each node's ``Levels``, and ``advance`` takes every node through three stages:
 
-    prepared   as soon as any member is    its journal has the new format, which older programs refuse to open
-    sending    once all are prepared       its envelopes have the new version, which older programs refuse to read
-    active     once all are sending        it refuses older envelopes (U5), and offers the new features to clients
+    prepared   once any member is prepared   its journal has the new format, which older programs refuse to open
+    sending    once all are prepared         its envelopes have the new version, which older programs refuse to read
+    active     once all are sending          it refuses older envelopes (U5), and offers the new features to clients
 
-No node coordinates this, so a crash only delays it. Each stage waits for the previous one on every member (U4), so nodes keep
-understanding each other throughout. A node whose disk was lost or rolled back copies the stages of its peers.
+No node coordinates the upgrade, so a crash only delays it. Each stage waits until every member has reached the previous stage
+(U4), so nodes understand each other throughout. A node whose disk was lost or rolled back copies the stages of its peers.
 
-Data of a level never reaches a journal that an older program could open (U2). Only a prepared node accepts an envelope of the
+Data in a new format never reaches a journal that an older program could open (U2). Only a prepared node accepts envelopes of a
 new level, and from then on it sends no envelope of a lower level.
 """
 
@@ -41,7 +41,7 @@ class Levels:
         return self.active <= level <= self.prepared
 
     def received(self, level: int) -> "Levels":
-        """Return the levels after accepting an envelope of ``level``. The node's own messages may now repeat its content."""
+        """Return the levels after accepting an envelope of ``level``, whose content this node may now pass on to its peers."""
         return replace(self, sending=level) if level > self.sending else self
 
     def restarted(self) -> "Levels":
@@ -49,7 +49,7 @@ class Levels:
         return replace(self, sending=self.prepared)
 
     def merged(self, other: "Levels") -> "Levels":
-        """The higher level in each stage, as far as this node's program supports it."""
+        """Return the higher of the two levels in each stage, capped at the level that this node's program supports."""
         stages = ((self.prepared, other.prepared), (self.sending, other.sending), (self.active, other.active))
         return Levels(self.supported, *(min(max(pair), self.supported) for pair in stages))
 

@@ -64,7 +64,7 @@ class VoteKind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """Asks a voter to promise a round to the sender. This is Paxos phase 1 (V1)."""
+    """Asks a voter to promise the sender's round. This is Paxos phase 1 (V1)."""
 
     repository: RepoId
     voters: Digest
@@ -92,7 +92,7 @@ class Promise:
     packs: tuple[InlinePack, ...] = ()
     """The accepted change's small packs."""
     seen: Seen | Unset = UNSET
-    """The newest known epoch of every voter, including the sender. They reveal a voter whose disk was rolled back (R4)."""
+    """The newest known epoch of every voter, including the sender. These reveal a voter whose disk was rolled back (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +105,7 @@ class Moved:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """Refuses a request, because a higher ballot is promised or because the voter can promise nothing (``reason``)."""
+    """Refuses a request, because a higher ballot was promised or because ``reason`` prevents the voter from promising."""
 
     repository: RepoId
     ballot: Ballot
@@ -152,7 +152,7 @@ class Abort:
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """The answer to a prepare or abort. A yes names what was accepted, and is signed for the certificate."""
+    """The answer to a prepare or abort. A yes vote identifies the accepted value, and is signed for the certificate."""
 
     repository: RepoId
     voters: Digest
@@ -229,7 +229,7 @@ class StageFile:
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """Data that the sender lacks and could not fetch from any node. Another copy counts as complete without it."""
+    """Data that the sender lacks and could not fetch from any node. The receiver's copy counts as complete without it."""
 
     versions: tuple[int, int] = (0, 0)
     """A range of skipped history."""
@@ -245,7 +245,7 @@ class MakeCopy:
     holders: tuple[NodeId, ...]
     size_bytes: int
     urgent: bool
-    """False for a move that only improves the balance."""
+    """Whether the move is urgent. A move that only improves the balance is not urgent."""
     lost: Lost = Lost()
 
     def __post_init__(self) -> None:
@@ -335,7 +335,7 @@ class Summary:
 
 @dataclass(frozen=True, slots=True)
 class SummaryPage:
-    """The reply to ``Summaries``, oldest first. Repeat the request from ``sequence`` until that stops growing."""
+    """The reply to ``Summaries``, oldest first. Repeat the request from ``sequence`` until ``sequence`` stops growing."""
 
     journal: str
     sequence: int
@@ -345,13 +345,13 @@ class SummaryPage:
 @dataclass(frozen=True, slots=True)
 class Ping:
     """A heartbeat, which asks whether the receiver is alive and whether its history has grown. To detect a rollback, it also
-    carries the sender's journal epoch and the newest epoch that the sender has seen of the receiver (R4)."""
+    carries the sender's journal epoch, and the receiver's newest epoch as seen by the sender (R4)."""
 
     life: JournalEpoch | None = None
     seen: JournalEpoch | None = None
     member_record: MemberRecord | None = None
     granted: int = 1
-    """The newest incarnation of the receiver that the sender knows. Answers from an older one no longer count."""
+    """The receiver's newest incarnation, as known to the sender. Answers from an older incarnation no longer count."""
     levels: Levels = UNAWARE
     members: tuple[NodeId, ...] = ()
     """The sender's ``members`` setting. Earlier releases do not send it."""
@@ -360,7 +360,7 @@ class Ping:
     nodes: bytes = b""
     """The node list itself, unless the receiver is known to have it."""
     unreached: tuple[NodeId, ...] | Unset = UNSET
-    """Peers that a starting sender cannot reach. Before it replies, the receiver asks them for the sender's epoch (R4)."""
+    """Peers that a starting sender cannot reach. The receiver first asks them which epoch of the sender they have seen (R4)."""
     about: NodeId | Unset = UNSET
     """The starting node on whose behalf the sender is asking."""
     since: int | Unset = UNSET
@@ -409,17 +409,17 @@ class Pong:
     progress: Progress | None = None
     """The progress of the sender's repository moves, once the cluster has a node list."""
     others: Seen | Unset = UNSET
-    """The newest known epochs of ``unheard`` and ``Ping.about``, as the sender cannot warn those nodes of a rollback (R4)."""
+    """The newest known epochs of ``unheard`` and ``Ping.about``. The asking node relays them to expose rollbacks (R4)."""
     outposts: tuple[OutpostReport, ...] | Unset = UNSET
     changes: SummaryPage | Unset = UNSET
     """The summaries after ``Ping.since``, if there are any and they could be read immediately."""
     voucher: bytes | Unset = UNSET
-    """Proof of the asking node's membership. That node stores it, and presents it if the answering node forgets it (I6)."""
+    """Proof of the asking node's membership, which it presents later if the answering node has forgotten that member (I6)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Enrol:
-    """Asks the receiver to store the sender's new incarnation (R4, step 1). Incarnation 0 only asks for the one it knows."""
+    """Asks the receiver to store the sender's new incarnation (R4, step 1). Incarnation 0 only queries the stored value."""
 
     incarnation: int
     life: str
@@ -461,7 +461,7 @@ class HeldRecord:
     accepted: Accepted | None
     committed: Position
     set_aside: bool = False
-    """If set, the replica serves no history, which may be damaged. Its promise and acceptance still count."""
+    """If set, the replica's history may be damaged, and is not served. Its promise and accepted value still count."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -516,7 +516,7 @@ class Status:
     in_force: VoterSet | Unset = UNSET
     """After a handover, the voter set whose digest is ``voters``. It tells a node that is behind which nodes to query (P1)."""
     old_version: int | Unset = UNSET
-    """The version on the rolled-back disk of a voter that has not restored this repository yet (P6)."""
+    """If the voter has not restored this repository yet, the version that it found on its rolled-back disk (P6)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -558,12 +558,12 @@ class HistoryPage:
     packs: tuple[InlinePack, ...] = ()
     """Small packs of these changes, up to ``INLINE_TOTAL_BYTES_MAX``; the others are downloaded one by one."""
     snapshot_is_shorter: bool = False
-    """If set, the page has only the first change, which is enough to show that both nodes have the same history."""
+    """If set, a snapshot is shorter, and the page has only the first change, to show that both nodes share one history."""
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotWanted:
-    """Asks for the receiver's current value, if it is past version ``since`` (K9). Later page requests give ``version``."""
+    """Asks for the receiver's current value, if newer than version ``since`` (K9). Requests for later pages set ``version``."""
 
     repository: RepoId
     since: int
@@ -691,7 +691,7 @@ class DownloadFile:
 
 @dataclass(frozen=True, slots=True)
 class Uploads:
-    """Asks which files in the bucket the receiver's journal lists, among those whose names begin with these two digits."""
+    """Asks which of the bucket's files with this two-digit name prefix are listed in the receiver's journal."""
 
     prefix: str
 
@@ -708,7 +708,7 @@ class UploadPage:
 
 @dataclass(frozen=True, slots=True)
 class HookMarks:
-    """Asks for the webhook delivery marks that have advanced since the last page, which supplied ``run`` and ``since``."""
+    """Asks for the webhook delivery marks that have advanced since the last page. ``run`` and ``since`` come from that page."""
 
     run: str = ""
     since: int = 0
@@ -722,7 +722,7 @@ class HookMark:
     hook: str
     repository: RepoId
     taken: int
-    """The last version in the last event that the receiver accepted, or 0 if it has accepted none."""
+    """The highest version covered by an event that the receiver has accepted, or 0 if it has accepted no event."""
     seen: int
     """The version up to which nothing is left to deliver."""
 
@@ -732,7 +732,7 @@ class HookMark:
 
 @dataclass(frozen=True, slots=True)
 class HookPause:
-    """A pause that a webhook's receiver requested with ``Retry-After`` or 410. The later of two pauses for one hook applies."""
+    """A pause that a webhook's receiver requested with ``Retry-After`` or 410. If a hook has two, the later pause applies."""
 
     hook: str
     at_ms: int = 0

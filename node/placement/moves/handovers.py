@@ -27,7 +27,7 @@ REQUEST_TIMEOUT_S = ANSWER_S + 10.0
 NEAR, ROUNDS_MAX = 8, 8
 """The handover is proposed once a new voter is fewer than ``NEAR`` changes behind, or after ``ROUNDS_MAX`` attempts."""
 KEEP_S = 5.0
-"""How long a copy is kept after it took part in a handover. By then, any handover that relies on the copy has been proposed."""
+"""How long a copy is kept after it was used for a handover. Any handover that relies on the copy is proposed in this time."""
 
 log = structlog.get_logger()
 
@@ -47,7 +47,7 @@ class Handovers:
         self._reader = Reader(env, cluster)
 
     async def current(self, repository: RepoId) -> ReplicaHost:
-        """Returns the replica once it knows the current voters. All of its last known voters may have left."""
+        """Returns the replica once it knows the current voters, which may differ entirely from the last voters that it knew."""
         replica = await self._registry.get(repository)
         try:
             await self._reader.linearizable(replica)
@@ -110,7 +110,7 @@ class Handovers:
     async def release(self, repository: RepoId) -> bool:
         """Deletes a non-voting copy if every voter has a complete copy (P13). Returns false if the copy is still needed.
 
-        Every node keeps ``gitquorum/access``. For it, this method only confirms that a majority no longer needs this node (P8).
+        ``gitquorum/access`` is never deleted: the method only confirms that a majority no longer needs this node's copy (P8).
         """
         replica = await self.current(repository)
         register = replica.register

@@ -28,13 +28,13 @@ class ReadReplicas:
         self, config: Config, cluster: ClusterView, transfers: Transfers, registry: Registry, copies: IncomingCopies
     ) -> None:
         self.uncreated = BoundedDict[RepoId, None](UNCREATED_MAX)
-        """Listed repositories that their voters had not created yet. There is nothing to copy until a peer announces them."""
+        """Listed repositories that their voters have not created yet. There is nothing to copy until a peer announces them."""
         self._config, self._cluster, self._transfers = config, cluster, transfers
         self._registry = registry
         self._copies = copies
 
     def defers(self, replica: ReplicaHost) -> bool:
-        """Whether a repository that a peer announces is left to the rebalancer, which limits the rate of first copies."""
+        """Whether the rebalancer, which limits the rate of first copies, should copy this announced repository instead."""
         if (
             replica.voter.abstains is None
             or replica.has_copy
@@ -67,8 +67,8 @@ class ReadReplicas:
         await self.compare([Held(repository, state.committed, state.voters, found.exists)])  # announcements were deferred
 
     async def compare(self, copies: Sequence[Held]) -> bool:
-        """Catches up on changes that no summary has announced, because a peer announces only the repositories that it believes
-        this node keeps. Returns whether a voter has answered for each of the copies."""
+        """Catches up on changes that no summary has announced. A peer omits a repository from its summaries if it does not know
+        that this node keeps a copy. Returns whether a voter has answered for each of the copies."""
         found = await self._cluster.locator.find_all([each.repository for each in copies])
         for each in copies:
             if (location := found.get(each.repository)) and location.position.version > each.position.version:

@@ -1,8 +1,8 @@
 """Moves repositories to the voters that placement has chosen, adds and drops read replicas, and counts the remaining work.
 
 A pass over the journal finds the work. It runs when the list, the live nodes or any voters have changed. The first live voter
-moves a repository, and the others step in if that takes long. Two nodes that try the same move do no harm: a handover names the
-set that it replaces. Nothing is stored, so a restart continues with the next pass.
+moves a repository, and the other voters step in after a timeout. Two nodes may safely try the same move, because a handover
+names the voter set that it replaces. Nothing is stored, so a restart continues with the next pass.
 """
 
 import asyncio
@@ -40,18 +40,18 @@ PASS_S, IDLE_PASS_S = 1.0, 3600.0
 REST_SHARE = 20
 """After a pass, the rebalancer pauses for the time that the pass spent on the event loop, multiplied by this factor."""
 BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
-"""While clients write, an optional move is followed by a pause: its duration multiplied by this factor, up to the maximum."""
+"""While clients write, an optional move is followed by a pause of (move time * this factor), capped at the maximum."""
 STEP_IN_S, OPTIONAL_STEP_IN_S = 60.0, 600.0
-"""How long each voter waits for the voter ranked before it to make a move, since that voter may be pausing."""
+"""How long a voter waits before it takes over a move from the voter ranked before it, which may only be pausing."""
 RETRY_S, RETRY_S_MAX = 1.0, 60.0
 COPIES_MIN = 3
-"""While a node is gone, voter sets keep this size, unless ``replicas`` sets a different size."""
+"""The minimum size of a voter set while a node is gone. The ``replicas`` setting overrides it."""
 
 log = structlog.get_logger()
 
 
 class _Job(NamedTuple):
-    """A repository to move. Jobs sort so that a parent precedes its forks, which link its packs."""
+    """A repository to move. A parent sorts before its forks, because the forks link to the parent's packs."""
 
     urgency: Urgency
     rank: int
@@ -199,8 +199,8 @@ class Rebalancer:
         return 0.0 if restoring else tally.again_at
 
     async def _pages(self) -> AsyncIterator[list[Held]]:
-        """Yields this node's copies, its missing read replicas, and listed repositories that name it as a first voter but do
-        not exist here yet. The latter may still be created, so they must be moved off a node that is leaving."""
+        """Yields this node's copies and its missing read replicas. Also yields listed repositories that name this node as a
+        first voter but do not exist here yet: they may still be created, so they too must be moved off a leaving node."""
         journal, catalog, me = self._storage.journal, self._cluster.catalog, self._env.config.me
         after = ""
         while True:

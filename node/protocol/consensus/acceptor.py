@@ -63,7 +63,7 @@ class AcceptorRecord:
         return AcceptorRecord(self.promised, self.accepted, committed)
 
     def updated(self, written: "AcceptorRecord") -> "AcceptorRecord":
-        """Returns this record merged with ``written``, which a write left in the journal. A record only advances, because
+        """Returns this record merged with ``written``, the result of a journal write. The merge never moves backwards, because
         results may arrive out of order, and the node may know of a commit that is not in the journal yet (J1)."""
         if written.promised < self.promised:
             return self
@@ -78,10 +78,10 @@ class WriteVerdict(Enum):
     REPEATED = "repeated"
     """The record already had this value. Nothing was written, and the same answer may be sent again."""
     REFUSED = "refused"
-    """A higher ballot was promised. If the returned record shows no higher promise, the disk has failed, and its content is
-    unknown until the node restarts."""
+    """A higher ballot was promised. If the returned record shows no higher promise, the disk has failed instead, and what it
+    stored is unknown until the node restarts."""
     MOVED = "moved"
-    """The base is not the committed position; check again."""
+    """The base is not the committed position, so the caller must check the request again."""
     DIVERGENT = "divergent"
     """One ballot has two values, or one version has two digests. Raises an alarm, and stops voting on the repository."""
 
@@ -144,7 +144,7 @@ class CommitOp:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotOp:
-    """Raises ``committed`` to the decided ``change``, which leads to ``register`` (K9). Promised and accepted stay."""
+    """Raises ``committed`` to the decided ``change``, which leads to ``register`` (K9). Promised and accepted are unchanged."""
 
     repository: RepoId
     change: Change
@@ -158,7 +158,7 @@ class SnapshotOp:
 
 @dataclass(frozen=True, slots=True)
 class RejoinOp:
-    """Adopts a majority's record of a repository, once its history is restored (R4). This lowers nothing and causes no vote."""
+    """Adopts a majority's record once the repository's history is restored (R4). No ballot is lowered, and no vote is sent."""
 
     repository: RepoId
     promised: Ballot

@@ -1,7 +1,7 @@
 """Group commit: combines the requests that wait for one repository into one change, in order (C1).
 
-Requests that fail by themselves (stale old values, names, conflicts) are rejected here, before any prepare, and leave the
-batch. After the prepare the batch has one outcome. Pushes share a change, and so do uploads. Any other request gets its own
+Requests that are invalid on their own (stale old values, bad names, conflicts) are rejected here, before any prepare, and leave
+the batch. After the prepare the batch has one outcome. Pushes share a change, and so do uploads. Any other request gets its own
 change.
 """
 
@@ -29,7 +29,7 @@ CHANGE_BYTES_MAX = 6 * 1024 * 1024
 HEAD = RefName("HEAD")
 
 UPDATE_BYTES = 220
-"""Size of an update as JSON, without the name of the ref. A large file takes less."""
+"""The size of a ref update as JSON, excluding the ref's name. The entry for a large file is smaller."""
 
 _SHARED = (ChangeKind.UPDATE, ChangeKind.UPLOAD)
 
@@ -108,7 +108,7 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
 
 
 def _change(register: Register, kind: ChangeKind, requests: tuple[Request, ...], name: str = "") -> Change:
-    """Builds a change that carries the digest of the value that it leads to (K6)."""
+    """Builds a change, including the digest of the register's value after the change (K6)."""
     parts = register.repository, register.position, kind, requests, name, register.voters if name else None
     return Change(*parts, register.value_after(Change(*parts)))
 
@@ -139,7 +139,7 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
 
 
 def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Request | None:
-    """Returns the part of a push that the draft accepts, or ``None`` after adding the whole push to ``batch.rejected``."""
+    """Returns the part of a push that the draft accepts. If the push is rejected, adds it to ``batch.rejected`` instead."""
     asked = pending.submitted
     if not register.exists:
         batch.rejected.append((pending, "repository does not exist"))
@@ -166,7 +166,7 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
 
 
 def _sift(draft: Draft, request: Request, judged_head: RefName | None) -> tuple[list[RefUpdate], list[tuple[RefName, str]]]:
-    """Splits a push into the updates that fit and the rest. Deletions go first, so ``a/b`` can replace ``a``; HEAD is last."""
+    """Splits a push into accepted and refused updates. Deletions go first, so ``a/b`` can replace ``a``, and HEAD goes last."""
     trial = draft.copy()
     fitting: list[RefUpdate] = []
     refused: list[tuple[RefName, str]] = []

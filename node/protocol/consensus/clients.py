@@ -40,7 +40,7 @@ class Doubt:
     change: Change
     pendings: list[Pending]
     proposal: Proposal
-    """The proposal in which the change was first proposed. Clients see its votes."""
+    """The first proposal of this change. Its votes are the ones reported to clients."""
     reason: str = ""
     fruitless: bool = False
     """Whether the change was abandoned because no quorum answered. If so, an immediate retry would not help."""
@@ -143,14 +143,14 @@ class Clients:
             self.doubt = None
 
     def on_given_up(self, proposal: Proposal) -> None:
-        """Records that ``proposal`` missed its quorum. The outcome is uncertain until "no change" is accepted instead (C5)."""
+        """Records that ``proposal`` missed its quorum. The outcome is uncertain until the voters accept "no change" (C5)."""
         if self.doubt is not None:
             self.doubt.reason = shortfall(proposal, self._reach)
             self.doubt.fruitless = True
 
     def on_committed(self, event: Committed, counted: Proposal | None, now: float) -> list[Answer]:
-        """Settles the doubt using the change at ``history[base.version + 1]`` (C6). ``counted`` is the proposal if this node
-        has just decided it; the answer then waits for more votes."""
+        """Settles the doubt using the change at ``history[base.version + 1]`` (C6). If this node has just decided the change,
+        ``counted`` is its proposal, and the answer waits for more votes."""
         doubt = self.doubt
         self._grant_time(self._queue, now)
         if doubt is None or event.change.base.version < doubt.change.base.version:
@@ -234,7 +234,7 @@ class Clients:
         return [self.refuse(pending, why_queued()) for pending in late]
 
     def _admit_doubt(self, now: float) -> list[Answer]:
-        """Answers ``unknown`` to clients whose change may still be committed, once the time for an abort has also run out."""
+        """Answers ``unknown`` to clients whose change may still be committed, once the deadline for an abort has passed too."""
         answers: list[Answer] = []
         if self.doubt is not None:
             for pending in self.doubt.pendings:

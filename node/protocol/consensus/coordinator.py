@@ -6,8 +6,8 @@ or "no change" to abort or settle. ``coordinator_states.py`` has the transition 
 Client requests wait in ``clients.py``, which tracks the change in doubt and decides the outcome reported to each client.
 Ownership is kept in memory only: after a restart a node owns nothing and claims a higher round.
 
-The machine tracks the newest known incarnation of each node, and ignores votes and promises from older ones. Votes and promises
-that were already counted are dropped if the count is not finished (R4).
+The machine tracks the newest known incarnation of each node, and ignores votes and promises from older incarnations. If such
+votes or promises are already part of an unfinished count, they are dropped from it (R4).
 """
 
 import math
@@ -49,7 +49,7 @@ _BETWEEN_CLAIMS = (State.IDLE, State.WAITING)
 
 
 class Coordinator:
-    """Coordinates one repository's changes on this node. ``spread``, in [0, 1), makes its pauses differ from other nodes'."""
+    """Coordinates one repository's changes on this node. ``spread``, in [0, 1), adds a per-node jitter to its pauses."""
 
     def __init__(
         self,
@@ -172,8 +172,8 @@ class Coordinator:
             self._resume_at = now + self._timing.resend_s
 
     def _claim(self, now: float) -> None:
-        """Start a claim. Before sending it, this node promises itself a round above any that it has promised (C2, V1). It skips
-        a round for each claim that it has lost, so if two nodes claim at once, the more frequent loser wins (C7)."""
+        """Start a claim. First this node promises itself a round above any that it has promised (C2, V1). It skips one round
+        per claim that it has lost, so when two nodes claim at once, the node that has lost more often wins (C7)."""
         if self.state is State.IDLE or self.state is State.WAITING:
             self._move(Trigger.WORK)
         self._seen_round = max(self._seen_round, self.register.voters.first_round)  # each voter set has its own rounds (P11)
@@ -196,7 +196,7 @@ class Coordinator:
             self._clients.on_proposed(batch.change, batch.included, proposal)
 
     def _ready(self, pending: Pending, new: VoterSet, now: float) -> bool:
-        """Whether a majority of the new voters has the base (P3). If not, the handover briefly stays first in the queue."""
+        """Whether a majority of the new voters has caught up to the base (P3). If not, the handover briefly holds the queue."""
         readiness, base = self._readiness, self.register.position
         if readiness is None or (readiness.txn, readiness.base) != (pending.txn, base):
             readiness = self._readiness = Readiness(pending.txn, base, new, now + self._timing.ready_s)
@@ -213,7 +213,7 @@ class Coordinator:
         return False
 
     def _issue(self, kind: ProposalKind, base: Position, change: Change | None, deadline_at: float, now: float) -> Proposal:
-        """Start the next attempt. This ends the count for the previous one, whose late votes are dropped (C4)."""
+        """Start the next attempt. Late votes for the previous attempt are dropped from now on (C4)."""
         self._ballot = self._ballot.next_attempt()
         self._move(Trigger.ISSUE)
         position = change.position if change else base
@@ -251,7 +251,7 @@ class Coordinator:
             self._examine(now)
 
     def _examine(self, now: float) -> None:
-        """Finish the highest accepted change, if any. Otherwise settle any doubt with "no change", or own the round (C3)."""
+        """Finish the highest accepted change, if any. If not, settle a doubt with "no change", or just own the round (C3)."""
         here = self.register.position
         top = self._promises.top(here)
         if top is not None and top.change is not None:
@@ -305,7 +305,7 @@ class Coordinator:
         return incarnation >= latest
 
     def _record_incarnations(self, table: Incarnations) -> None:
-        """Record newer incarnations, and drop the promises and votes of older ones (R4)."""
+        """Record newer incarnations, and drop the promises and votes that came from older incarnations (R4)."""
         known = merged(self._incarnations, table)
         if known == self._incarnations:
             return
@@ -378,7 +378,7 @@ class Coordinator:
             holders = tuple(dict.fromkeys((*moved.voters.others(self.me), sender)))
             self._out.append(CatchUp(moved.committed.version, holders, known_committed=moved.committed))
         elif refused.promised.set_number > self.register.voters.number:
-            self._note(f"{sender} has promised for a later set")  # never outbid another set; a resend returns ``moved`` (P11)
+            self._note(f"{sender} has promised for a later set")  # never outbid a later set; a resend gets ``moved`` (P11)
         elif refused.promised > self._ballot and not refused.promised.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, refused.promised.round)
             self._pause(now)
@@ -445,7 +445,7 @@ class Coordinator:
 
     def _on_own_acceptance(self, event: Written, proposal: Proposal, now: float) -> None:
         if event.verdict is WriteVerdict.MOVED:
-            return  # the commit that moved the base is about to reach ``_on_committed``
+            return  # a commit has changed the base, and ``_on_committed`` is about to handle it
         if event.verdict is WriteVerdict.REFUSED:
             # If a higher promise caused the refusal, the change was never sent or accepted, even locally, so its requests can
             # wait for the next change. If a disk error caused it, the disk may still hold the change, so the doubt remains.
@@ -570,7 +570,7 @@ class Coordinator:
             self._out.append(Wake(max(now, min(wishes))))
 
     def _pause(self, now: float) -> None:
-        """Back off after losing a round or a claim. Pauses grow each time, and are shorter for the preferred voter (C6, C7)."""
+        """Back off after losing a round or a claim. Pauses grow each time, but are shorter on the preferred voter (C6, C7)."""
         self._move(Trigger.LOST)
         self._proposal = None
         self._readiness = None
@@ -585,7 +585,7 @@ class Coordinator:
 
     def _pause_end(self) -> float:
         """Return when the pause ends. A live rival is given time for its turn, and extra time if a large change is in doubt.
-        Otherwise two nodes could preempt each other forever (C7)."""
+        Without this delay, two nodes could preempt each other forever (C7)."""
         timing, reach, rival = self._timing, self._reach, self.record.promised.node
         if rival == self.me or rival in reach.suspected or reach.alive < self.register.voters.majority:
             return self._resume_at
@@ -596,8 +596,8 @@ class Coordinator:
 
     def _turn_is_over(self) -> bool:
         """Whether this node has accepted a change that the owner of the highest round proposed for its own clients (C7). A new
-        claim would then find that change instead of undoing it. If the quorum is larger than a majority, its votes may take
-        longer than a claim, so the decision is awaited."""
+        claim would then finish that change instead of undoing it. If the quorum is larger than a majority, the vote may take
+        longer than a claim, so the turn lasts until the change is decided."""
         accepted, promised = self.record.accepted, self.record.promised
         if self._reach.quorum > self.register.voters.majority and self.record.in_doubt is not None:
             return False

@@ -44,7 +44,7 @@ class VoterReport:
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """The version of a repository on which a transaction was proposed. The next change determines the outcome (C6)."""
+    """The repository version on which a transaction was proposed. The change committed next determines the outcome (C6)."""
 
     repository: RepoId
     version: int
@@ -56,7 +56,7 @@ class Outcome:
 
     kind: OutcomeKind
     txn: TxnId
-    """The transaction that has this outcome. It differs from the submitted one if the request was retried (C6)."""
+    """The transaction that has this outcome. It differs from the submitted transaction if the request was retried (C6)."""
     quorum: int = 0
     voters: int = 0
     votes: tuple[VoterReport, ...] = ()
@@ -69,7 +69,7 @@ class Outcome:
     rejections: tuple[tuple[RefName, str], ...] = ()
     """Why each refused ref was refused. A committed outcome may also have rejections, if the push was not atomic."""
     sent: bool = True
-    """Whether anything was sent to a voter. If this is false for an aborted request, the request was refused at once (C8)."""
+    """Whether anything was sent to a voter. An aborted request for which nothing was sent was refused at once (C8)."""
     base: Base | None = None
     """The base of ``txn``, if the outcome is unknown. The runtime adds it (``replica/waiting_clients.py``)."""
 
@@ -80,7 +80,7 @@ class Outcome:
 
     @property
     def moved(self) -> bool:
-        """Whether the request was aborted because this node does not vote on the repository. It may then go to a voter."""
+        """Whether the request was aborted because this node is not a voter. The request may then be forwarded to a voter."""
         return not self.sent and self.reason in (Abstention.NO_VOTER.value, Abstention.SUPERSEDED.value)
 
     @property

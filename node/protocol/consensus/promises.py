@@ -1,6 +1,6 @@
 """The promises that a claim has collected, and what the coordinator derives from them (C3).
 
-The promises count only once a majority has sent one. The coordinator checks this; this module decides nothing.
+The promises count only once a majority of the voters has promised. The coordinator checks that; this module decides nothing.
 """
 
 from node.protocol.consensus.acceptor import Accepted
@@ -18,7 +18,7 @@ class Promises:
         self._of: dict[NodeId, Promise] = {}
 
     def add(self, node: NodeId, promise: Promise) -> None:
-        """Add a promise. Drop any promise if another promise reports a newer epoch of its sender (R4)."""
+        """Add a promise. If any promise reports a newer epoch of some node, drop that node's outdated promise (R4)."""
         self._of[node] = promise
         if promise.seen:
             told = [(sender, each) for sender, held in self._of.items() for each in held.seen or ()]
@@ -54,7 +54,7 @@ class Promises:
         return tuple(node for node, promise in self._of.items() if promise.committed.version >= version)
 
     def top(self, base: Position) -> Accepted | None:
-        """Return the accepted record on ``base`` with the highest ballot (P5). It determines what must be finished (C3)."""
+        """Return the highest-ballot accepted record on ``base`` (P5), which the coordinator must finish first (C3)."""
         records = (promise.accepted for promise in self._of.values())
         accepted = (record for record in records if record is not None and record.base == base)
         return max(accepted, key=lambda record: record.ballot, default=None)

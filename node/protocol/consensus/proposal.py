@@ -47,7 +47,7 @@ class Proposal:
     others: dict[NodeId, str] = field(default_factory=dict)
     """Replies that are neither yes nor no: lagging, behind-coordinator or already-committed."""
     voters: VoterSet | None = None
-    """The voters that were asked. They are kept because clients may be answered after a handover."""
+    """The voters that were asked. The set is stored here because clients may be answered after a handover has replaced it."""
 
     def verdict(self, reach: Reach) -> Verdict:
         """Tally the votes. An abort needs a blocking set, whatever the configured quorum (docs/rules.md, Terms)."""

@@ -1,7 +1,7 @@
 """Why a replica is set aside: it casts no votes and serves no reads until the cause is removed.
 
 Causes are ordered by how hard they are to remove. The first reason is kept, because later ones usually follow from it. Only a
-reason that is harder to remove replaces it, so that fixing the easier one does not clear both.
+reason that is harder to remove replaces it, so that fixing the easier problem does not put the replica back into service.
 """
 
 from dataclasses import dataclass
@@ -12,11 +12,11 @@ class Cause(IntEnum):
     """Why a replica is set aside. The journal stores the last three causes, by name."""
 
     CLOSED = 1
-    """This object is closed. The next request gets a new object."""
+    """The in-memory replica is closed. The next request loads a new one."""
     NOT_APPLIED = 2
     """A committed change cannot be written to disk. The node replays the journal at its next start."""
     DAMAGED = 3
-    """Stored bytes are not what was written. The node repairs them without an operator."""
+    """The stored data differs from what was written. The node repairs it without an operator."""
     INTERNAL_ERROR = 4
     """The program raised an unexpected exception. An operator can clear this by requesting a repair."""
     HISTORY = 5

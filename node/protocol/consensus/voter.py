@@ -55,7 +55,7 @@ JOURNAL_REFUSED = "its journal refused the write"
 
 
 class Voter:
-    """One repository's voter on this node. ``spread`` in [0, 1) makes its timing differ from other nodes' (R1)."""
+    """One repository's voter on this node. ``spread``, in [0, 1), adds a per-node jitter to its timers (R1)."""
 
     def __init__(
         self,
@@ -81,11 +81,11 @@ class Voter:
         self._spread = spread
         self._sessions: dict[int, VoterSession] = {}
         self._staged: dict[Digest, tuple[Change, Ballot]] = {}
-        """Changes with durable objects on this node that are neither committed nor abandoned, each with the highest ballot at
+        """Changes whose objects are staged here and that are neither committed nor abandoned, each with the highest ballot at
         which it was prepared. An abort abandons only lower ballots (V4), as a pending write may still accept a higher one."""
         self._suspected: frozenset[NodeId] = frozenset()
         self._held: dict[tuple[int, NodeId], float] = {}
-        """The release time of each round's claim. It is set on first arrival, so that a duplicate cannot pass sooner (C7)."""
+        """When each round's held claim is released. The time is set on first arrival, so duplicates wait too (C7)."""
         self._accepted_at = now
         self._settle_at = self._next_settle(now)
         self._out: list[Effect] = []
@@ -169,7 +169,7 @@ class Voter:
                 self._check_commit(session, session.message)
 
     def _check_other_set(self, session: VoterSession) -> None:
-        """Handle a request for another voter set (P1). Answer ``moved`` if this voter is ahead; catch up first if behind."""
+        """Handle a request for another voter set (P1). Answer ``moved`` if this voter is ahead, or catch up if it is behind."""
         message, register = session.message, self.register
         ballot = message.certificate.ballot if isinstance(message, Commit) else message.ballot
         committed = _committed_by(message)
@@ -182,7 +182,7 @@ class Voter:
         elif ballot.set_number == register.voters.number or committed.version <= register.position.version:
             self._out.append(Alarm(f"{session.sender} names another voter set"))
             self._refuse(session, "the voter set differs")
-        elif isinstance(message, Commit):  # its certificate could not be checked, so it must not be kept
+        elif isinstance(message, Commit):  # the commit's certificate could not be checked, so it must not be stored
             self._lag(session, committed)
             self._end(session)
         elif len(self._sessions) > SESSIONS_MAX:
@@ -203,8 +203,8 @@ class Voter:
             self._out.append(Write(PromiseOp(claim.repository, claim.ballot)))
 
     def _hold_until(self, claim: Ballot) -> float:
-        """Return the time until which a claim is held for the change in doubt (C7). A claim is held only once, and not at all
-        (0) if the change's owner is suspected or is the claimant."""
+        """Return the time until which a claim is delayed so that the change in doubt can be decided (C7). A claim is delayed
+        only once. Return 0, meaning no delay, if the change's owner is suspected or is the claimant."""
         accepted = self.record.accepted
         if accepted is None or self.record.in_doubt is None:
             return 0.0
@@ -279,7 +279,7 @@ class Voter:
             self._diverged(session, f"{session.sender} uses ballot {held.ballot} for two values")
 
     def _grow(self, session: VoterSession, base: Position) -> None:
-        """Advance to a base that is ahead. If the accepted change leads to that base, the change must be committed (V2)."""
+        """Catch up to a later base. If the accepted change leads to that base, that change has been committed (V2)."""
         own = self.record.in_doubt
         if own is not None and own.base == self.register.position and own.position == base:
             session.move(VoterTrigger.INFER)
@@ -304,7 +304,7 @@ class Voter:
             self._lag(session, commit.position)
 
     def _lag(self, session: VoterSession, committed: Position) -> None:
-        """Catch up to ``committed``, unless this voter was merely the slowest and is still accepting that very change."""
+        """Catch up to ``committed``, unless this voter is merely slow and is still accepting the change that leads there."""
         session.move(VoterTrigger.LAG)
         for other in self._in_phase(Phase.ACCEPTING):
             if isinstance(other.message, Prepare) and other.message.change.position == committed:
@@ -410,7 +410,7 @@ class Voter:
     # ------------------------------------------------------------ helpers
 
     def _drop_stages(self, base: Position, below: Ballot | None = None) -> None:
-        """Discard the other staged changes on this base. An abort allows that (V4), and a commit makes them impossible."""
+        """Discard the other staged changes on this base. This is safe after an abort (V4), or after a commit on the base."""
         for digest, (change, ballot) in list(self._staged.items()):
             if change.base.version <= base.version and (below is None or ballot < below):
                 del self._staged[digest]

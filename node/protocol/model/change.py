@@ -26,7 +26,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.unset import UNSET, Unset
 
 PACKS_PER_REQUEST_MAX = 2048
-"""The limit is high because a fork must name all its packs at once: their objects refer to each other."""
+"""The limit is high because a fork must name all its packs in one request, since their objects refer to each other."""
 UPDATES_PER_REQUEST_MAX = 25_000
 REQUESTS_PER_CHANGE_MAX = 64
 REPLACED_MAX = 2048
@@ -36,11 +36,11 @@ class ChangeKind(Enum):
     """What a change does to the register."""
 
     CREATE = "create"
-    """Creates an empty repository that never existed or was deleted."""
+    """Creates an empty repository, either for the first time or after a deletion."""
     UPDATE = "update"
     """Updates refs atomically."""
     DELETE = "delete"
-    """Writes a tombstone, so that a deletion is a version rather than an absence."""
+    """Writes a tombstone, so that a deletion has a version like any other change."""
     PACK = "pack"
     """Replaces packs with new ones, without moving a ref (K1)."""
     MARK = "mark"
@@ -90,7 +90,7 @@ class RefUpdate:
 
 @dataclass(frozen=True, slots=True)
 class PackRef:
-    """A reference to one pack and its index (a claim check). It identifies them whichever node they are downloaded from."""
+    """A reference to one pack and its index (the claim check pattern). It is the same whichever node serves the download."""
 
     name: str
     """``pack-<sha1>``, as git named it."""
@@ -111,7 +111,7 @@ class PackRef:
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """The ``version`` of the list that changed this repository's name or state (N5). The register keeps only the version."""
+    """Records which ``version`` of the list changed this repository's name or state (N5). The register omits ``text``."""
 
     version: int
     text: str = ""
@@ -153,7 +153,7 @@ class Request:
     handover: Handover | Unset = UNSET
     label: Label | Unset = UNSET
     access_version: int | Unset = UNSET
-    """The version of the access records in which ``actor`` names the credential. Outpost pushes set it from level 3 (H6)."""
+    """The version of the access records in which to look up ``actor``. Pushes to an outpost set it from level 3 on (H6)."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -204,9 +204,9 @@ class Change(_Remembered):
     name: str = ""
     """``owner/name`` as the creator spelled it. Only a creation sets it."""
     voters: VoterSet | None = None
-    """The voter set. Only a creation sets it, and it survives deletion and re-creation."""
+    """The voter set. Only a creation sets this field. The voter set survives deletion and re-creation."""
     value: str = ""
-    """``Register.value`` after this change (K6). Coordinators always set it. A change without it cannot prove a snapshot."""
+    """``Register.value`` after this change (K6). Coordinators always set it, and a snapshot cannot be verified without it."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)

@@ -58,8 +58,8 @@ class Abstention(Enum):
 
 
 def abstention(me: NodeId, voters: VoterSet, departed: int) -> Abstention | None:
-    """Return why this node must abstain, or ``None``. ``departed`` is the number of a voter set without this node, saved when
-    it dropped or lost its record. A new copy replays earlier sets, but the node has forgotten its promises to them (P7)."""
+    """Return why this node must abstain, or ``None``. ``departed`` is the number of a voter set that excludes this node, saved
+    when the node dropped or lost its record. A new copy passes through earlier sets, whose promises it has forgotten (P7)."""
     if me not in voters.nodes:
         return Abstention.NO_VOTER
     return Abstention.SUPERSEDED if voters.number < departed else None

@@ -33,14 +33,14 @@ ZERO_OID = Oid("0" * 40)
 """Git's value for "no object". It is the old value when a ref is created, and the new value when a ref is deleted."""
 
 ROUNDS_PER_SET = 10**12
-"""Voter set n starts at round ``n * ROUNDS_PER_SET``, so a ballot identifies its set, and later sets have higher ones (P11)."""
+"""Voter set n starts at round ``n * ROUNDS_PER_SET``, so a ballot identifies its set, and later sets use higher ones (P11)."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Ballot:
     """A Paxos round number. ``node`` owns ``(round, node)``. Attempt 0 is the claim, and later attempts are proposals.
 
-    Invariant: a ballot's value never changes, so a resent message is identical to the original.
+    Invariant: the value proposed at a ballot never changes, so a resent message is identical to the original.
     """
 
     round: int
@@ -56,7 +56,7 @@ class Ballot:
         return self.round // ROUNDS_PER_SET
 
     def owned_by_same(self, other: "Ballot") -> bool:
-        """Whether both belong to the same round of the same node, and differ at most in the attempt."""
+        """Whether both ballots belong to the same round of the same node, and differ at most in the attempt."""
         return (self.round, self.node) == (other.round, other.node)
 
     def next_attempt(self) -> "Ballot":
@@ -74,7 +74,7 @@ NO_BALLOT = Ballot(0, NodeId(""), 0)
 class Position:
     """A point in a repository's history: the number of committed changes, and the hash chained over them.
 
-    A base is always a position. If two have the same version but different digests, neither is newer, and an alarm is raised.
+    A base is always a position. Two positions with the same version but different digests are unordered, and raise an alarm.
     """
 
     version: int

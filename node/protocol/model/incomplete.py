@@ -5,6 +5,6 @@ INCOMPLETE_PREFIXES = "refs/gitquorum/incomplete/", "refs/notes/gitquorum/incomp
 ``restore``. The second prefix is for cluster level 1, which accepts only branches, tags and notes."""
 
 PIECES_PREFIXES = "refs/gitquorum/pieces/", "refs/notes/gitquorum/pieces/"
-"""These refs hold the pieces of a large update to a repository that is complete."""
+"""These refs hold the pieces of a large update to an existing repository, which does not count as incomplete meanwhile."""
 
 TEMPORARY_PREFIXES = (*INCOMPLETE_PREFIXES, *PIECES_PREFIXES)

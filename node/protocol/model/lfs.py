@@ -20,7 +20,7 @@ PATH_BYTES_MAX = 1024
 
 @dataclass(frozen=True, slots=True)
 class LargeFile:
-    """A reference to one large file, whose content travels separately (a claim check)."""
+    """A reference to one large file, whose content is transferred separately (the claim check pattern)."""
 
     sha256: Digest
     size_bytes: int

@@ -25,7 +25,7 @@ REFUSED_NAMESPACES = {
     **dict.fromkeys(("pull", "merge-requests", "changes", "for"), "it belongs to another server's code review"),
     **dict.fromkeys(("home", "conflicts"), "it is reserved for gitquorum"),
 }
-"""Maps each refused ``refs/NAME/`` (ignoring case) to the reason. Never add one, as stored changes are checked too (U1)."""
+"""Why each ``refs/NAME/`` (ignoring case) is refused. Never add an entry, because stored changes are validated too (U1)."""
 
 HIDDEN_PREFIX, CONFLICTS_PREFIX = NODE_PREFIXES = "refs/home/", "refs/conflicts/"
 """From cluster level 2 on, nodes write refs with these prefixes for outposts (``outpost_refs.py``)."""
@@ -34,7 +34,7 @@ REF_NAME_LENGTH_MAX = 1024
 _HIDDEN_LENGTH_MAX = REF_NAME_LENGTH_MAX + 16
 
 RESTORE_KEY_PREFIX = "restore-"
-"""The idempotency key prefix of creations by ``gitquorum restore``, which may use any name that a release has ever allowed."""
+"""Prefixes the idempotency key of a creation by ``gitquorum restore``. Such a creation may use any name ever allowed."""
 
 _SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")
@@ -93,7 +93,7 @@ class RepositoryName:
 
     @classmethod
     def new(cls, text: str) -> "RepositoryName":
-        """Parse the name of a new repository. Unlike existing names, it may not end in a dot, which was once allowed."""
+        """Parse the name of a new repository. It must not end in a dot, although earlier releases allowed such names."""
         found = cls.parse(text)
         for what, part in (("owner", found.owner), ("repository", found.name)):
             _check_last(what, part)

@@ -1,11 +1,11 @@
-"""The refs that only nodes write, for outposts. They are refs so that they change atomically with branches, and keep their
-objects through a sweep (K3).
+"""The refs that only nodes write, for outposts. This state is stored in refs so that it changes atomically with the branches,
+and so that a sweep keeps its objects (K3).
 
     refs/home/3/heads/main                      at the outpost: the last value of refs/heads/main that home knew of
     refs/home/receipts/1a2b3c4d                 at both ends: what home last accepted from that outpost
     refs/conflicts/eu/heads/main/1a2b3c4d5e     at home, and so at every outpost: a value that lost a conflict
 
-The number is the depth of the ref. With it, common values of both ``a`` and ``a/b`` can be stored while one ref replaces the
+The number is the depth of the ref. It lets the common values of both ``a`` and ``a/b`` be stored while one ref replaces the
 other. Clients never see ``refs/home/``.
 """
 
@@ -51,7 +51,7 @@ def conflict_ref(region: str, ref: str, oid: Oid) -> RefName:
 
 
 def conflict_refs(region: str, ref: str, oid: Oid) -> Iterator[RefName]:
-    """Yields names for a losing value, best first. The last one is never too long, and conflicts with no other ref."""
+    """Yields ref names for a value that lost a conflict, best first. The last name is never too long, and never clashes."""
     if len((name := conflict_ref(region, ref, oid)).encode()) <= REF_NAME_LENGTH_MAX:
         yield name
     yield RefName(f"{CONFLICTS_PREFIX}{region}/{_UNNAMED}/{oid}")

@@ -15,7 +15,7 @@ from node.protocol.model.table import Table
 
 @dataclass(frozen=True, slots=True)
 class Ref:
-    """Where a ref points, and what that peels to if it is an annotated tag."""
+    """A ref's object ID and, for an annotated tag, its peeled object ID."""
 
     oid: Oid
     peeled: Oid | None = None

@@ -1,7 +1,7 @@
 """The register's value (refs, HEAD, packs, large files, locks, "deleted"), and pure functions of it.
 
 ``refuses`` returns why a change is impossible, and ``applied`` returns the value after a change. Both depend only on the value,
-so all voters at one base give the same answer. No voter can refuse a found change for a reason that the others do not share.
+so all voters at one base give the same answer. A change that a claim finds passes these checks on every voter or on none.
 """
 
 from collections.abc import Iterable

@@ -15,8 +15,8 @@ from node.protocol.recovery.incarnations import Incarnations, older
 
 @dataclass(frozen=True, slots=True)
 class Barrier:
-    """The read may be served once version ``applied`` is applied. If ``doubtful`` is set, that version might not be committed.
-    It must then be settled after the prepare deadline (C3), and may turn out not to exist."""
+    """The read may be served once this node has applied version ``applied``. If ``doubtful`` is set, that version might not be
+    committed. The version must then be settled after the prepare deadline (C3), and may turn out not to exist."""
 
     applied: int
     doubtful: bool

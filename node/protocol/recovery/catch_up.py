@@ -39,9 +39,9 @@ def steps(
     flaw: Callable[[Change, Certificate], str | None],
     known_committed: Collection[Position] = (),
 ) -> list[Step]:
-    """Return the proven prefix of ``page``. The chain proves all changes up to a certified one, or up to a position that a
-    verified claim, prepare, vote or status reported as committed (``known_committed``). These positions are needed if the
-    certificate was lost with the coordinator, and a voter knows of the commit only by inference (V2).
+    """Return the proven prefix of ``page``. The digest chain proves all changes up to a certified change, or up to a position
+    that a verified claim, prepare, vote or status reported as committed (``known_committed``). These positions are needed if
+    the certificate was lost with the coordinator, and a voter knows of the commit only by inference (V2).
 
     Raises:
         HistoryRefused: if the chain does not start at ``here``, or a certificate is flawed.
@@ -70,7 +70,7 @@ def steps(
 
 
 def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, VoterSet]:
-    """Returns the voters in force at the base of each change after ``here`` (P12). Version 1 names the first voters itself."""
+    """Returns the voters in force at the base of each change after ``here`` (P12). The first change names its own voters."""
     found: dict[Position, VoterSet] = {}
     voters = here.voters
     for change in (entry.change for entry in entries if entry.change.base.version >= here.position.version):

@@ -119,7 +119,7 @@ async def test_with_read_only_keys_a_second_founding_is_reported_and_harms_neith
 
 
 @simulated
-async def test_another_cluster_does_not_raise_the_level_and_is_no_source_for_a_rejoin():
+async def test_a_node_of_another_cluster_neither_raises_the_level_nor_serves_as_a_rejoin_source():
     cluster = InProcessCluster()
     cluster[C].journal.levels.current = UNAWARE
     async with cluster:
@@ -138,7 +138,7 @@ async def test_another_cluster_does_not_raise_the_level_and_is_no_source_for_a_r
 
 
 @simulated
-async def test_a_founder_with_data_from_before_the_cluster_grew_is_fenced_by_the_list_in_its_key_folder():
+async def test_the_node_list_beside_the_key_fences_a_founder_whose_data_predates_the_growth_of_the_cluster():
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, _ = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -207,7 +207,7 @@ async def test_a_founder_whose_whole_machine_is_restored_is_fenced_by_a_voucher_
 
 @pytest.mark.parametrize("missed", [0, 300])
 @simulated
-async def test_a_founder_that_served_alone_sets_its_own_changes_aside_and_rejoins(missed):
+async def test_a_founder_that_served_alone_rejoins_and_sets_its_own_changes_aside(missed):
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}

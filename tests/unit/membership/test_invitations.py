@@ -65,7 +65,7 @@ async def test_an_invalid_join_request_adds_no_node(flaw):
 
 
 @simulated
-async def test_another_machine_needs_tls():
+async def test_inviting_a_node_on_another_machine_requires_tls():
     async with InProcessCluster((A,), access="tokens") as cluster:
         with pytest.raises(RecordRefused, match="without TLS"):
             await cluster[A].service.nodes.invite("operator", B, NodeRecord("http://git2.invalid"))
@@ -80,7 +80,7 @@ async def test_a_single_node_refuses_to_grow_if_it_could_forget_that_it_has_grow
                 await grow()
 
 
-def test_a_truncated_invitation_is_explained():
+def test_a_truncated_invitation_is_refused_with_an_explanation():
     text = InvitationText(B, RECORD.url, (public_text(KEY),)).encode()
     for length in range(len(text)):
         with pytest.raises(KeyRefused, match="copy all of it"):

@@ -1,4 +1,4 @@
-"""Operations that finish after a rejoin, but began before it or during an abandoned attempt to rejoin."""
+"""Operations that begin before a rejoin, or during an abandoned attempt to rejoin, and finish after the rejoin."""
 
 import asyncio
 from dataclasses import replace

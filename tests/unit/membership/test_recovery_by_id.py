@@ -147,7 +147,7 @@ async def test_the_former_names_of_a_recovered_repository_keep_working():
 
 
 @simulated
-async def test_the_suggested_commands_drain_dead_nodes_first_and_a_voter_without_its_data_does_not_count():
+async def test_the_suggested_commands_drain_dead_nodes_first_and_a_wiped_voter_is_reported_as_unrestored():
     async with stored_on_abc() as (cluster, client, key):
         await cluster[A].crash()
         await lose_disk(cluster[B])
@@ -163,7 +163,7 @@ async def test_the_suggested_commands_drain_dead_nodes_first_and_a_voter_without
 
 
 @simulated
-async def test_a_newer_copy_on_a_rolled_back_disk_is_named_and_the_last_such_copy_is_not_given_up():
+async def test_a_newer_copy_on_a_rolled_back_disk_is_reported_and_recovery_is_refused_if_it_is_the_last_copy():
     async with stored_on_abc() as (cluster, _, key):
         await cluster[C].crash()
         committed(await Client(cluster, A).push(key, 2, 1))
@@ -224,7 +224,7 @@ async def test_a_copy_that_is_set_aside_is_reported_and_does_not_block_the_recov
 
 
 @simulated
-async def test_an_interrupted_recovery_is_finished_from_its_copy_after_its_source_is_lost_too():
+async def test_an_interrupted_recovery_finishes_from_the_new_copy_if_the_source_node_is_lost_too():
     async with stored_on_abc(node_ids(7)) as (cluster, client, key):
         await lose(cluster, A, B)
         first = await client.service.recovery.recover("op", parse(key), accept_loss=True)

@@ -89,7 +89,7 @@ async def test_a_wiped_node_restores_everything_and_votes() -> None:
 
 @simulated
 async def test_files_deleted_during_a_rejoin_are_fetched_again_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
-    """``rm -rf`` deletes the journal first, and reaches the repository after it has been restored (R4.4)."""
+    """``rm -rf`` deletes the journal first, and deletes the repository only after the node has restored it (R4.4)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 3)
@@ -141,7 +141,7 @@ async def test_a_rejoining_node_answers_no_requests() -> None:
 
 
 @simulated
-async def test_no_push_replaces_an_acknowledged_one_with_one_holder_down_and_one_wiped() -> None:
+async def test_an_acknowledged_push_is_not_overwritten_when_one_of_its_voters_is_down_and_the_other_is_wiped() -> None:
     """node-1 and node-2 acknowledge a push that node-3 misses. Then node-1 goes down, and node-2 returns with an empty disk."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -190,7 +190,7 @@ async def test_an_old_copy_of_a_disk_is_detected_from_the_epochs_that_peers_have
 
 @simulated
 async def test_a_disk_rolled_back_past_its_last_prepare_is_detected_without_a_heartbeat() -> None:
-    """B may count A's vote and its own, answer its client and crash before any heartbeat reflects its vote. If the rollback
+    """B may count A's vote and its own, answer its client, and crash before any heartbeat reflects B's vote. If the rollback
     went undetected, two changes could be decided for one version.
     """
     async with InProcessCluster() as cluster:
@@ -242,7 +242,7 @@ async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: InProces
 
 @simulated
 async def test_a_wiped_node_does_not_restore_from_an_undetected_rolled_back_disk() -> None:
-    """Only nodes 2, 3 and 5 had the push. Nodes 1 and 4 refuse node-2, but node-3 has forgotten the epochs it had seen."""
+    """Only nodes 2, 3 and 5 had the push. Nodes 1 and 4 refuse node-2, but node-3 has forgotten node-2's later epoch."""
     async with InProcessCluster((A, B, C, D, E)) as cluster:
         await _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster)
         await cluster.settle(10)
@@ -271,7 +271,7 @@ async def test_a_rejoined_node_learns_and_stores_the_peer_epochs_that_its_source
 
 
 @simulated
-async def test_a_source_reports_its_own_epoch_and_those_of_all_peers_but_the_requester() -> None:
+async def test_a_source_reports_its_own_epoch_and_the_epochs_of_all_peers_except_the_requester() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -329,7 +329,7 @@ async def test_an_old_copy_is_detected_even_after_all_nodes_restart() -> None:
 
 
 @simulated
-async def test_of_two_processes_with_one_identity_exactly_one_survives() -> None:
+async def test_exactly_one_of_two_processes_with_the_same_identity_survives() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 3)
@@ -545,7 +545,7 @@ async def test_a_push_that_is_queued_when_a_rejoin_begins_is_answered() -> None:
 
 @simulated
 async def test_two_concurrent_operator_overrides_start_one_attempt() -> None:
-    """With two attempts, the slower one would keep running after the node has rejoined, and supersede the new incarnation."""
+    """With two attempts, the slower attempt would keep running after the rejoin, and supersede the new incarnation."""
     async with InProcessCluster() as cluster:
         for node in (B, C):
             await cluster[node].crash()
@@ -561,7 +561,7 @@ async def test_two_concurrent_operator_overrides_start_one_attempt() -> None:
 
 
 @simulated
-async def test_a_node_fenced_twice_reports_a_duplicate_as_only_one_possible_cause() -> None:
+async def test_a_node_that_is_fenced_twice_reports_a_duplicate_process_as_a_possible_but_not_certain_cause() -> None:
     """A second incarnation is granted after the rejoin, but no other process uses the node's identity any more."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)

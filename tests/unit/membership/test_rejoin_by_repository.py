@@ -46,7 +46,7 @@ async def main_on(box, name):
 
 
 @simulated
-async def test_a_dead_peer_delays_only_the_repositories_that_it_shares():
+async def test_a_dead_peer_delays_the_restore_only_of_the_repositories_that_it_votes_on():
     async with InProcessCluster(FIVE, replicas=3) as cluster:
         shared, own, foreign = [await created_on(cluster, *each) for each in ((A, B, C), (C, D, E), (A, D, E))]
         await cluster[B].crash()
@@ -114,7 +114,7 @@ async def test_a_requested_repository_is_restored_first():
 
 @pytest.mark.parametrize("old_copy", [False, True])
 @simulated
-async def test_a_replaced_first_voter_learns_again_that_it_was_replaced(old_copy):
+async def test_a_replaced_voter_that_loses_its_disk_learns_again_that_it_was_replaced(old_copy):
     async with InProcessCluster((A, B, C, D), replicas=3) as cluster:
         name = await created_on(cluster, A, B, C)
         await cluster.settle(2)

@@ -42,7 +42,7 @@ async def test_a_node_whose_list_has_diverged_uses_the_cluster_s_list_after_rejo
 
 
 @simulated
-async def test_a_disk_that_returns_with_a_longer_list_does_not_set_the_majority_aside():
+async def test_a_returning_node_with_a_longer_divergent_list_does_not_cause_the_majority_to_be_set_aside():
     async with InProcessCluster(**NEW) as cluster:
         committed(await Client(cluster).create("acme/kept"))
         await cluster[A].crash()
@@ -113,7 +113,7 @@ async def test_a_trash_that_is_configured_but_not_enabled_yet_is_not_bypassed(mo
 
 @pytest.mark.parametrize("nodes", [(A,), (A, B)])
 @simulated
-async def test_an_operator_readmits_a_node_whose_peers_are_not_a_majority(nodes):
+async def test_an_operator_can_readmit_a_node_whose_peers_are_too_few_to_form_a_majority(nodes):
     async with InProcessCluster(nodes, **NEW) as cluster:
         committed(await Client(cluster).create("acme/web"))
         cluster[A].runtime.membership.lose("a record is damaged")

@@ -42,7 +42,7 @@ async def test_an_empty_disk_does_not_raise_the_level(upgraded):
 
 
 @simulated
-async def test_finalize_names_every_obstacle_and_changes_nothing():
+async def test_a_refused_finalize_reports_every_obstacle_and_changes_nothing():
     async with at_level_1(upgraded=False) as cluster:
         await cluster[B].crash()
         with pytest.raises(UpgradeRefused, match=r"node-2: no answer.*node-3: version .* does not support level 3"):
@@ -104,7 +104,7 @@ async def test_a_full_disk_delays_the_upgrade_until_there_is_space():
 
 @pytest.mark.parametrize("lost", [True, False])
 @simulated
-async def test_a_lost_or_rolled_back_disk_learns_the_level_again(lost):
+async def test_a_node_with_a_lost_or_rolled_back_disk_learns_the_level_again(lost):
     async with at_level_1() as cluster:
         await cluster.create()
         before = cluster[B].copy_disk()

@@ -108,7 +108,7 @@ async def test_rest_reports_the_outpost_and_invalid_requests_change_nothing(tmp_
 
 
 @pytest.mark.slow
-async def test_ssh_leads_to_the_outpost_through_a_node_without_a_copy(tmp_path):
+async def test_an_ssh_client_reaches_the_outpost_through_a_node_without_a_copy(tmp_path):
     need("ssh")
     async with world(tmp_path, ("us", "eu", "eu"), ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "ssh.key") as w:
         await w.add_outpost()

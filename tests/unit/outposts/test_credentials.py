@@ -1,4 +1,4 @@
-"""A push reaches its branch if its credential has since expired, but becomes a conflict if it was revoked (H6)."""
+"""An outpost push is applied at home if its credential has since expired, but becomes a conflict after a revocation (H6)."""
 
 from unittest.mock import patch
 

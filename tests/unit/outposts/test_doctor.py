@@ -41,7 +41,7 @@ def limit_packs(w, node, size_bytes):
     w.cluster[node].store._shared.limits = git.limits
 
 
-async def test_a_persistent_failure_is_reported_and_a_backlog_above_the_pack_limit_then_goes_home(tmp_path):
+async def test_a_persistent_failure_is_reported_and_once_it_is_fixed_a_backlog_above_the_pack_limit_is_sent_home(tmp_path):
     program = tmp_path / "pre-receive"
     program.write_text("#!/bin/sh\n")
     program.chmod(0o755)

@@ -60,7 +60,7 @@ async def test_home_applies_its_current_permissions_rules_and_pre_receive_hook(t
         assert any("bob is disabled" in each["reason"] for each in w.logs if each["event"] == "conflict kept")
 
 
-async def test_large_files_are_copied_both_ways_and_a_dropped_file_returns_only_with_a_pointer(tmp_path):
+async def test_large_files_are_copied_both_ways_and_a_dropped_file_is_copied_back_only_if_a_push_points_to_it(tmp_path):
     """Large files are copied first, so that no pointer lacks its file (H9)."""
 
     async def upload(node, content):
@@ -184,7 +184,7 @@ async def test_a_ref_that_home_refuses_delays_no_other_ref_in_either_direction(t
         assert "refs/heads/large" in await w.equal()
 
 
-async def test_an_outpost_promises_no_freshness_hides_its_refs_and_counts_toward_quotas(tmp_path):
+async def test_an_outpost_serves_local_reads_hides_its_internal_refs_and_counts_toward_quotas(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob, refs = await w.clone("ada", A), await w.clone("bob", w.leader()), f"/repos/{WEB}/refs"

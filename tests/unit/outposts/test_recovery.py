@@ -1,4 +1,4 @@
-"""An outpost or its home permanently loses its majority. Any of its data on a surviving node stays reachable (H12)."""
+"""If an outpost or its home permanently loses its majority, the data on the surviving nodes stays reachable (H12)."""
 
 import asyncio
 import json

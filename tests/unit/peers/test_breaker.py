@@ -52,7 +52,7 @@ def test_a_request_that_fails_while_others_are_answered_does_not_count_against_t
     assert not changes.breakers.open
 
 
-def test_a_slow_peer_is_skipped_only_if_another_answers_and_a_quorum_is_left() -> None:
+def test_a_slow_peer_is_skipped_only_if_another_peer_answers_and_a_quorum_remains() -> None:
     alone = Changes()
     for _ in range(10):
         alone.breakers.slow(B, 1.0, 1.3)
@@ -79,7 +79,7 @@ def test_a_slow_peer_is_skipped_only_if_another_answers_and_a_quorum_is_left() -
 
 
 def test_a_slow_peer_is_waited_for_again_once_the_other_peer_is_down() -> None:
-    """Otherwise the peer would be skipped for up to eight more seconds, and pushes would fail with two of three nodes up."""
+    """If the slow peer stayed skipped for up to eight more seconds, pushes would fail although two of three nodes are up."""
     suspected: set[NodeId] = set()
     both = Breakers((B, C), needed=2, suspected=lambda: frozenset(suspected), on_change=lambda: None)
     both.answered(C, 0.01, 2.0)

@@ -52,7 +52,7 @@ async def sweep(cluster, node=C):
         pytest.param((0, 0, 0), (15, 15, 15), B, False, id="old, with a node down"),
     ],
 )
-async def test_a_sweep_removes_only_data_that_is_old_by_most_clocks(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
+async def test_a_sweep_removes_only_data_that_most_clocks_consider_old(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     async with InProcessCluster(disks=tmp_path) as cluster:
         set_clocks(cluster, *at_push)
@@ -117,7 +117,7 @@ async def test_history_compression_uses_the_time_of_a_majority_and_pauses_during
 
 @pytest.mark.parametrize(("days", "said"), [(30, "30 days ahead of"), (-1, "24 hours behind")])
 @simulated
-async def test_health_metric_and_doctor_name_the_wrong_clock(days, said):
+async def test_health_the_metric_and_doctor_all_report_the_wrong_clock(days, said):
     async with InProcessCluster() as cluster:
         cluster[C].clock.ahead_ms = days * DAY_MS
         await cluster.settle()

@@ -215,7 +215,7 @@ async def test_a_reply_that_arrives_after_its_deadline_is_dropped() -> None:
 
 
 @simulated
-async def test_a_peer_is_doubted_after_150_ms_of_silence_and_again_at_the_deadline() -> None:
+async def test_a_silent_peer_is_pinged_after_150_ms_and_again_at_the_deadline() -> None:
     here = await desk()
     await here.asked(claim(), wait_s=1.0)
     (answered,) = await here.asked(claim(), to=THREE)
@@ -269,7 +269,7 @@ async def test_an_undeliverable_envelope_counts_as_one_failure_and_cancels_no_re
 
 @simulated
 async def test_a_recovered_peer_gets_messages_immediately_despite_earlier_losses() -> None:
-    """Requests that were lost with a connection do not occupy the breaker's trial slots, or fail again at their deadline."""
+    """Requests that were lost with a connection neither occupy the breaker's trial slots nor fail again at their deadline."""
     here = await desk()
     lost = await here.asked(*(claim(round_=number) for number in range(1, 9)), wait_s=2.0)
     for _ in range(FAILURES_MAX):

@@ -59,7 +59,7 @@ async def test_concurrent_reads_share_requests_and_each_gets_its_own_answer() ->
 
 
 @simulated
-async def test_no_read_gets_an_answer_from_before_it_arrived() -> None:
+async def test_no_read_gets_an_answer_that_is_older_than_the_read() -> None:
     pair, reads = Pair(), []
     for pair.version in range(300):
         reads += pair.reads(["same"])
@@ -82,7 +82,7 @@ async def test_a_broken_or_slow_repository_does_not_block_answers_about_the_othe
 
 @simulated
 async def test_an_omitted_query_is_retried_once_on_behalf_of_all_its_reads() -> None:
-    """Otherwise sixteen reads of one broken repository would count as sixteen failures and open the peer's circuit."""
+    """Separate retries for sixteen reads of a broken repository would count as sixteen failures and open the peer's circuit."""
     pair = Pair()
     _, _, *errors = await asyncio.gather(*pair.reads(["first", "good", *["broken"] * 16]), return_exceptions=True)
     assert all("it is broken" in str(error) for error in errors)
