@@ -167,8 +167,8 @@ def _forwarded(app: ASGIApp, config: Config, forwarding: HttpForwarding, ssh: Ss
 
 
 class _Application(FastAPI):
-    """FastAPI, extended to report its own errors as problem documents. ``smart_http`` and ``replicate`` bypass its routing,
-    because FastAPI's overhead per request exceeds the whole cost of answering a peer's query."""
+    """FastAPI, extended to report its own errors as problem documents. ``smart_http`` and ``replicate`` bypass FastAPI's
+    routing, because its overhead per request exceeds the whole cost of answering a peer's query."""
 
     sub_path: SubPath | None = None
     forwarded: ASGIApp | None = None
@@ -243,7 +243,7 @@ async def _explain_status(request: Request, error: Exception) -> Response:
 
 
 def _methods_of(request: Request) -> list[str]:
-    """Returns all methods of the path, as RFC 9110 (10.2.1) requires. Starlette lists only those of the first match."""
+    """Returns all methods that the path allows (RFC 9110, 10.2.1). Starlette lists only the first matching route's methods."""
     found: set[str] = set()
     for router in request.app.state.routers:
         for route in router.routes:

@@ -33,7 +33,7 @@ class On(Enum):
     NOTHING = "nothing"
     """Open to every client, with any credential or none."""
     SELF = "self"
-    """Any valid credential is enough. The handler or service checks again once it knows the request's target."""
+    """Any valid credential is enough. The handler or service checks the rights once it knows the request's target."""
     CLUSTER = "cluster"
     REPOSITORY = "repository"
     """The repository named in the path."""
@@ -77,14 +77,14 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/conflicts"): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/outposts"): Needs(Right.READ, On.REPOSITORY),
     ("PUT", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),
-    ("DELETE", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),  # accepting a loss needs an operator
+    ("DELETE", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),  # accept_loss also requires an operator
     ("GET", "/-/outposts"): ADMIN,
     ("PATCH", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("DELETE", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),  # also needs admin on the old and the new owner
     ("GET", "/-/trash"): ANYBODY,  # filtered to the repositories that the caller may undelete
     ("PATCH", "/-/trash"): ADMIN,
-    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,  # the list of repositories names the last owner
+    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,  # the last owner is looked up in the repository list
     ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,
     ("GET", "/transactions/{transaction_id}"): ANYBODY,  # the transaction's record names the repository
     ("GET", "/access"): ANYBODY,  # filtered to the records that the caller may edit
@@ -191,8 +191,8 @@ async def admitted(
     *,
     read: bool = False,
 ) -> Who:
-    """Identifies the caller. Refused requests are counted by address, because an invalid token has no name. ``read`` means
-    that the request changes nothing, although it needs more than the right to read.
+    """Authorizes and identifies the caller. Refused requests are rate-limited by address, because an invalid token has no name.
+    ``read`` marks a request that changes nothing, even though it requires more than read access.
 
     Raises:
         AccessRefused, Problem.
@@ -216,7 +216,7 @@ async def admitted(
 
 
 def note(access: Access, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
-    """Logs every operator request and every read of a non-public repository, because history does not record them."""
+    """Logs every operator request and every read of a non-public repository, because history does not record these."""
     if access.open:
         return
     if who.holder == CLUSTER or (reads and repository and not access.snapshot.repository(repository).public):
@@ -264,7 +264,7 @@ def by(request: Request) -> Credential:
 
 
 def named(request: Request) -> RepositoryName:
-    """Returns the repository in the path. Its name is resolved if the route requires a right on it; other routes take IDs."""
+    """Returns the repository in the path. If the route requires a right on it, the name is resolved; otherwise it is an ID."""
     resolved: RepositoryName | None = getattr(request.state, "name", None)
     return resolved or RepositoryName.parse("{owner}/{repo}".format_map(request.path_params))
 
@@ -277,7 +277,7 @@ def client_of(access: Access, who: Who, scope: Scope) -> str:
 
 
 def authorizations(request: Request) -> list[str]:
-    """Returns the ``Authorization`` headers. Without any, it returns the token headers that GitLab tools send."""
+    """Returns the ``Authorization`` headers. If there are none, falls back to the token headers that GitLab tools send."""
     tokens = (value for name in ("private-token", "job-token", "deploy-token") for value in request.headers.getlist(name))
     return request.headers.getlist("authorization") or [f"Bearer {token}" for token in tokens if token]
 
@@ -285,8 +285,8 @@ def authorizations(request: Request) -> list[str]:
 def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
     """Returns the secret in a request's ``Authorization`` headers, or an empty string if there is no such header.
 
-    With ``basic``, the secret may also be the password or the user name. REST refuses this form from browsers, which attach
-    a stored password to any site's requests. Browsers send ``Origin`` whenever another site could write or read.
+    With ``basic``, the secret may also be the Basic password or user name. REST refuses Basic from browsers, because they add a
+    stored password to requests that any site triggers. Browsers send ``Origin`` whenever another site could write or read.
 
     Raises:
         Problem: 400 if the headers have any other form.

@@ -1,8 +1,8 @@
 """Checks the ``Host`` header against this node's names, to prevent DNS rebinding.
 
 A web page can make its own host name resolve to this node's address. The browser then lets the page read the responses, as if
-they came from its own site. But the browser still sends the page's name as ``Host``, and such a request is rejected before any
-other processing.
+they came from the page's own site. But the browser still sends the page's host name as ``Host``, so the node rejects such a
+request before any other processing.
 """
 
 from functools import lru_cache

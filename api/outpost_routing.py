@@ -1,4 +1,4 @@
-"""Defines which requests an outpost may serve. ``node/peers/outpost_view.py`` decides whether it actually serves them."""
+"""Defines which requests an outpost may serve. ``node/peers/outpost_view.py`` decides whether an outpost is actually used."""
 
 from starlette.types import Scope
 

@@ -160,7 +160,7 @@ def new_request_id() -> str:
 
 
 def request_id_of(headers: Iterable[tuple[bytes, bytes]]) -> str:
-    """The client's ``X-Request-Id`` if there is exactly one and it is valid, else a new one."""
+    """Returns the client's ``X-Request-Id`` if it sent exactly one valid header. Otherwise generates a new id."""
     given = [value for name, value in headers if name == b"x-request-id"]
     if len(given) == 1:
         text = given[0].decode("latin-1")

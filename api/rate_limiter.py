@@ -8,7 +8,7 @@ from node.common.bounded_dict import BoundedDict
 from node.config import Config
 
 BURST_S = 10.0
-"""The burst size, in seconds' worth of requests."""
+"""The burst size: a client may send this many seconds' worth of requests at once."""
 CLIENTS_MAX = 10_000
 ARCHIVES_BURST, ARCHIVE_INTERVAL_S = 30, 2
 
@@ -50,7 +50,7 @@ class RateLimiter:
             raise problem("too-many-requests", f"{client} sends more than {per_s} requests a second: try again in a second.")
 
     def count_anonymous_archive(self, client: str) -> None:
-        """An archive costs about as much as a clone, and crawlers follow links to archives. Raises ``Problem`` (429)."""
+        """Limits archive downloads, which cost about as much as a clone and attract crawlers. Raises ``Problem`` (429)."""
         if not self._archives.consume(client, 1 / ARCHIVE_INTERVAL_S, ARCHIVES_BURST):
             said = f"Too many archives were requested without a token. Send a token, or retry in {ARCHIVE_INTERVAL_S} seconds."
             raise problem("too-many-requests", said, headers={"Retry-After": str(ARCHIVE_INTERVAL_S)})

@@ -1,8 +1,8 @@
 """``POST /replicate/{kind}``: the endpoint for other nodes. ``ports.DirectEndpoint`` validates the content of the envelope.
 
-This module only limits the size of an envelope, and the total size of the envelopes being read. Any client can send one, and
-its signature can be verified only when it is complete. The endpoint is not public, so the OpenAPI document omits it. It
-bypasses FastAPI for speed, because every linearizable read passes through here.
+This module only limits the size of an envelope, and the total size of the envelopes being read: any client can send an
+envelope, and its signature can be verified only after it has fully arrived. The endpoint is not public, so the OpenAPI document
+omits it. The endpoint bypasses FastAPI for speed, because every linearizable read passes through it.
 """
 
 import json
@@ -42,7 +42,7 @@ class Replicate:
             raise problem("no-such-path")
         if scope["method"] != "POST":
             raise problem("method-not-allowed", headers={"Allow": "POST"})
-        if kind != VOUCHER:  # a voucher comes from a node whose key this node no longer has
+        if kind != VOUCHER:  # vouchers are exempt, because this node does not know the sender's current key
             require_mutual_tls(scope, self._config)
         answer = await self._replicate(kind, Request(scope, receive))
         await answer(scope, receive, send)

@@ -36,7 +36,7 @@ log = structlog.get_logger(__name__)
 
 @dataclass(slots=True)
 class RequestLogEntry:
-    """One request's log fields. Only ``route`` and ``result`` become metric labels, as clients cannot choose them (W3)."""
+    """One request's log fields. Only ``route`` and ``result`` become metric labels, as clients cannot invent values (W3)."""
 
     request_id: str
     route: str = "rest"
@@ -53,12 +53,12 @@ class RequestLogEntry:
     """The event name that an earlier release logged for this result (``node.common.log_aliases``)."""
 
     def record(self, result: RequestResult, reason: str = "") -> None:
-        """Records the result, unless one is already set: a client that disconnects after a refusal was still refused."""
+        """Records the result, unless it is already set. So a disconnect after a refusal still counts as a refusal."""
         if self.result is None:
             self.result, self.reason = result, reason[:DETAIL_LENGTH_MAX]
 
     def refuse(self, problem: Problem) -> None:
-        """Records a problem. ``version-not-reached`` is a client error: any client can cause it, so it must not alert."""
+        """Records a problem. ``version-not-reached`` counts as a client error, so that no client can trigger an alert."""
         kind = problem.kind
         self.transaction = problem.fields.get("transaction_id", self.transaction)
         ours = kind.status >= 500 and kind.slug != "version-not-reached"

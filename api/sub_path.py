@@ -1,8 +1,8 @@
 """Serves a ``public_url`` with a path, such as ``https://example.org/git``.
 
-Links and redirects always carry the path. Requests may omit it: proxies usually strip it, and peers never send it. If
-the path is also the name of an owner or of a REST route, requests are ambiguous: the proxy must strip it, and send
-``X-Forwarded-Prefix``.
+Links and redirects always include this path prefix. Requests may omit it: proxies usually strip it, and peers never send it. If
+the prefix is also the name of an owner or of a REST route, requests are ambiguous. The proxy must then strip the prefix, and
+send ``X-Forwarded-Prefix``.
 """
 
 from functools import lru_cache
@@ -42,7 +42,7 @@ class SubPath:
         return cls(root, service) if (root := root_of(config)) else None
 
     def adapt(self, scope: Scope, send: Send) -> Send:
-        """Strips the path from the request, and returns a ``send`` that adds it to REST's links. Pages add it themselves."""
+        """Strips the prefix from the request, and returns a ``send`` that adds it to REST's links. Pages add it themselves."""
         if self._parts[1] in _ROUTES:
             return send
         parts, count = scope["path"].split("/"), len(self._parts)

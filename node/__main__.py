@@ -75,7 +75,7 @@ def serve(
 def main(arguments: list[str] | None = None) -> int:
     """Runs the command. Every expected failure becomes one line on stderr and an exit code."""
     if arguments is None:  # if arguments are given, the caller owns the process
-        gc.disable()  # until ``resume_collection``
+        gc.disable()  # ``resume_collection`` enables it again
     try:
         app(arguments, standalone_mode=True)
     except SystemExit as ended:
@@ -90,7 +90,7 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 def _explained(error: Exception) -> tuple[str, Exit]:
-    """Returns the message and exit code of an expected error, and re-raises others. Its imports are loaded only on failure."""
+    """Returns the message and exit code of an expected error, and re-raises other errors. Imports are deferred for speed."""
     from pydantic import ValidationError
 
     from node.command.client import NodeSilent

@@ -41,7 +41,7 @@ _END: Message = {"type": "http.request", "body": b"", "more_body": False}
 
 
 class _Context(msgspec.Struct, frozen=True):
-    """The parts of a client's request that forwarding changes."""
+    """The parts of a client's request that would be lost in forwarding, and are therefore sent separately."""
 
     method: str
     scheme: str
@@ -221,7 +221,7 @@ class _Relay:
             message = await body.next()
             if message["type"] != "http.request":
                 self._sent.set()
-                await asyncio.Future()  # until ``run`` cancels the exchange: the voter must not see a complete body
+                await asyncio.Future()  # block until ``run`` cancels the exchange: the voter must not see a complete body
             body.ended = not message.get("more_body")
             if message.get("body"):
                 yield message["body"]

@@ -1,11 +1,11 @@
-"""Sends a signed, streaming request to a voter, and fails over to others while that is safe.
+"""Sends a signed, streaming request to a voter, and fails over to other voters as long as a retry is safe.
 
 The body is sent only after ``100 Continue``. So a voter that is down, frozen, overloaded or replaced never gets the body, and
 the next voter can be tried. Once a body has been sent, the outcome is unknown unless the voter answers.
 
-A request is first sent as an offer. A voter that is cut off from the others declines it before reading or doing anything. If
-no voter accepts, the first one that declined gets the request anyway: it can still serve a local read, or name the nodes
-missing from the quorum. Release 0.3.0 ignores the offer header and never sends it.
+A request is first sent as an offer. A voter that is cut off from the others declines the offer before reading or doing
+anything. If no voter accepts, the first one that declined gets the request anyway: it can still serve a local read, or report
+which nodes are missing from the quorum. Release 0.3.0 ignores the offer header and never sends it.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from node.service.routing import NodeRouting, RoutedRequest
 PATH = "/replicate/forward/"
 CONTEXT_HEADER, SIGNATURE_HEADER = "x-gitquorum-forwarded", "x-gitquorum-signature"
 OFFER_HEADER = "x-gitquorum-offer"
-"""It is ``read`` or ``write`` in a request that the voter may decline, and ``declined`` in a response that declines it."""
+"""The value is ``read`` or ``write`` in a request that the voter may decline, and ``declined`` if the response declines it."""
 
 CONNECT_S, IDLE_S = 2.0, 12.0
 SILENT_S = 5.0
@@ -66,7 +66,7 @@ class Outgoing:
     headers: Sequence[tuple[str, str]] = ()
     body: Callable[[], AsyncIterator[bytes]] | None = None
     buffered: bool = False
-    """Whether ``body`` can be read again, so that another voter can be tried if one reports that it has not acted."""
+    """Whether ``body`` can be read again. If so, the next voter can be tried after a voter reports that it has not acted."""
     node: NodeId | None = None
     """If set, the only node to try."""
 
@@ -157,7 +157,7 @@ class Upstream:
 
 
 class _Request(aiohttp.ClientRequest):
-    """aiohttp leaks a task's exception if the connection closes before ``100 Continue``. The response reports the error."""
+    """Suppresses the exception that aiohttp leaks if the connection closes before ``100 Continue``. The response reports it."""
 
     async def write_bytes(self, *args: Any, **kwargs: Any) -> None:
         with suppress(ConnectionError):

@@ -2,10 +2,10 @@
 
 The fetch capabilities are byte for byte those of ``git upload-pack`` 2.39, except for the agent (a test compares them). They
 assume that ``uploadpack`` sets ``allowFilter``, ``allowReachableSHA1InWant`` and ``allowSidebandAll``. ``object-info`` is
-omitted: only some git versions offer it by default, and a node may run one that does not. Large repositories add
-``bundle-uri``. The push capabilities are those that ``receive_pack.py`` and the node implement. Advertisements are generated in
-pieces, so that 100,000 refs never form one string. There is no function call per ref. git orders refs by the bytes of their
-names, which for UTF-8 is the order of ``sorted``.
+omitted, because a node's git version may not offer it by default. Large repositories also advertise ``bundle-uri``. The push
+capabilities are those that ``receive_pack.py`` and the node implement. Advertisements are generated in pieces, so that 100,000
+refs never form one string. For speed, the loops make no function call per ref. git orders refs by the bytes of their names;
+for UTF-8, ``sorted`` produces the same order.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -38,7 +38,7 @@ RECEIVE_PACK = (
 )
 
 PIECE_BYTES = 64 * 1024
-"""A stalled client ties up a few pieces of memory. A piece may be twice this size if all its refs are annotated tags."""
+"""The size of one piece; a stalled client keeps a few in memory. A piece of only annotated tags may be twice this size."""
 _LINE_BYTES = 46
 """The length of a line, excluding the ref name."""
 
@@ -65,7 +65,7 @@ def upload_pack_v2(*, bundles: bool = False) -> bytes:
 def receive_pack(register: Register, before: bytes = b"") -> Iterator[bytes]:
     """Advertises refs for a push, without HEAD or peeled values. An empty repository sends one placeholder line.
 
-    Kept refs (``kept_refs.py``) appear as ``.have``: a mirror push cannot delete them, and need not send their objects."""
+    Kept refs (``kept_refs.py``) appear as ``.have``, so a mirror push neither deletes them nor resends their objects."""
     refs, names, first = register.refs, visible(register.refs), []
     for prefix in KEPT_PREFIXES:
         part = below(names, prefix)

@@ -61,7 +61,6 @@ class RequestBody:
         self._waited_s = 0.0
         self._received = 0
         self.ended = not self._declared.strip(b"0") and b"transfer-encoding" not in headers
-        """Whether the body has ended."""
 
     async def pieces(self, bytes_max: int, what: str, advice: str = "") -> AsyncGenerator[bytes, None]:
         """Yields the decoded body, which may be at most ``bytes_max`` long. ``what`` names the body in error messages,
@@ -105,7 +104,7 @@ class RequestBody:
                 while not self.ended and skipped < bytes_max:
                     skipped += len(await self._next())
         except (TimeoutError, BodyRefused):
-            return  # the connection is closed after this answer anyway
+            return  # the connection is closed after this response anyway
 
     async def gone(self) -> None:
         """Waits until the client disconnects. Call it only after the body has ended."""

@@ -2,9 +2,9 @@
 
 Each request has its own limit, but five hundred large ones at once would still use too much memory. So they share one budget:
 
-- Small requests are not counted. The connection limit bounds them, and large requests cannot starve them.
+- Small requests are not counted, so large requests cannot starve them. The connection limit bounds their total memory.
 - A request that grows large waits, in FIFO order, until it can reserve its maximum size. It never waits a second time,
-  so half-read requests cannot deadlock. It releases the unused part when it is complete.
+  so half-read requests cannot deadlock. Once the request is complete, it releases the unused part of its reservation.
 - Identical requests share one copy. Concurrent clones of a repository with 20,000 tags cost 1 MB in total, not 1 MB each.
 
 Limitation: four clients that send large requests very slowly can block all other large requests.
@@ -21,7 +21,7 @@ SMALL_BYTES = 64 * 1024
 
 BYTES_MAX = 64 * 1024**2
 AT_ONCE_MIN = 4
-"""The budget always has room for this many requests of the maximum size, even if the settings raise that size."""
+"""The budget always has room for this many maximum-size requests, even if the configured maximum is raised."""
 
 WAIT_S = 45.0
 """How long a request waits for memory. No keepalive can be sent yet, and proxies disconnect after 60 idle seconds."""
@@ -39,7 +39,7 @@ class Budget:
     """The memory that all large requests share."""
 
     def __init__(self, request_bytes_max: int, waiting_max: int) -> None:
-        """``waiting_max`` bounds the queue. The connection limit cannot, because waiting requests do not detect disconnects."""
+        """``waiting_max`` bounds the queue. The connection limit does not, as a request keeps waiting after a disconnect."""
         self.held = 0
         self._bytes_max = max(BYTES_MAX, AT_ONCE_MIN * request_bytes_max)
         self._queue_slots = waiting_max
@@ -68,7 +68,7 @@ class Budget:
         self._freed.set()
 
     def keep(self, key: Hashable, body: bytes) -> bytes:
-        """Takes over a body and its reservation. Returns the first body stored under this key; the last ``drop`` frees it."""
+        """Takes over a body and its reservation until the last ``drop``. Returns the first body stored under ``key``."""
         if key in self._copies:
             self.release(len(body))
         copy = self._copies.setdefault(key, _Copy(body))
@@ -113,7 +113,7 @@ class Share:
         self._hold(self._size)
 
     def one_copy(self, key: Hashable, body: bytes) -> bytes:
-        """Returns the complete request's ``body``. If an earlier request has the same ``key``, returns its body instead."""
+        """Returns ``body``, which must be complete. If an earlier request has the same ``key``, returns that request's copy."""
         if not self._held:
             return body
         self._held, self._key = 0, key

@@ -1,7 +1,7 @@
 """Bundle URIs (git's ``Documentation/technical/bundle-uri``): a clone downloads most objects as a file that caches may keep.
 
     command=bundle-uri                   returns the URL of the newest bundle, if there is one
-    GET bundles/KEEPER-SHA256.bundle     returns its bytes, from the node that stores it
+    GET bundles/KEEPER-SHA256.bundle     returns the bundle, from the node that stores it
 
 Voters forward the command to the first voter, so a cluster normally has one bundle URL per repository. If the download fails,
 git warns and clones as usual, whereas an error in the command would abort the clone.
@@ -42,7 +42,7 @@ def offered(service: Service, config: Config, name: RepositoryName, register: Re
 
 
 async def bundle_list(service: Service, config: Config, name: RepositoryName, base_url: str, register: Register) -> bytes:
-    """Answers ``bundle-uri`` with an absolute URL. A relative one inherits the clone's password, which git prints on errors."""
+    """Answers ``bundle-uri`` with an absolute URL. A relative URL would inherit the password, which git prints on errors."""
     lines = ["bundle.version=1", "bundle.mode=all"]
     if offered(service, config, name, register):
         require_first(register.repository)

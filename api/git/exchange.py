@@ -6,9 +6,9 @@ client that stops reading does not tie up a process.
 If a response starts before the request has been read completely, the rest of the request is drained, within limits, before the
 response ends and the connection closes. Otherwise a client that is still sending would see a reset instead of the response.
 
-An error (``problems.Problem``) can replace a response that has not started. Stock git prints a plain-text error to its first
-request (``remote: …``) and ignores other formats, so it gets plain text; all other clients get RFC 9457. For later requests of
-a fetch, git prints only an ``ERR`` packet in a 200 response, so retryable errors are sent in that form.
+An error (``problems.Problem``) can replace a response that has not started. For its first request, stock git prints only
+plain-text errors (``remote: …``), so it gets plain text; all other clients get RFC 9457. For the later requests of a fetch,
+git prints an error only if it is an ``ERR`` packet in a 200 response, so retryable errors are sent in that form.
 """
 
 import asyncio
@@ -62,7 +62,7 @@ class GitExchange:
         self.position: Position | None = None
         """The repository's position, once it has been read. Every response includes it."""
         self.consistency: ReadConsistency | None = None
-        """The consistency of the repository read. Every response includes it too."""
+        """The consistency at which the repository was read. Every response includes it too."""
         self.client = ""
         """Identifies the client for fair queuing."""
         self.warning = ""
@@ -165,6 +165,6 @@ class GitExchange:
 
 
 def take_txn(scope: Scope) -> TxnId | None:
-    """Returns the ID that a forwarding node chose for this push. Only the first call returns it, to keep IDs unique."""
+    """Returns the transaction ID that a forwarding node chose for this push. Later calls return ``None``, to prevent reuse."""
     txn: TxnId | None = scope.get("state", {}).pop("txn", None)
     return txn

@@ -1,7 +1,7 @@
 """The response to a fetch: progress messages while the client is queued, then git's output.
 
-Messages travel in side-band 2 (``remote: …``), which the protocol allows only after the answer's opening (``Objects.opening``).
-So this module sends the opening itself and strips it from git's output. A waiting client gets a packet every few seconds, so
+Messages travel in side-band 2 (``remote: …``), which may be used only after the response's first lines (``Objects.opening``).
+So this module sends those lines itself and strips them from git's output. A waiting client gets a packet every few seconds, so
 that no proxy closes the connection as idle. Where the protocol allows no messages, the client waits in silence.
 """
 
@@ -19,7 +19,7 @@ from node.service.read.shared_answer import Waiting
 RESULT = b"application/x-git-upload-pack-result"
 ERROR_BYTES_MAX = 1000
 ONCE, OVERWRITTEN = b"\n\n", b"\r"
-"""Line endings. git before 2.44 strips one trailing newline first, and then prints only lines that still end in one."""
+"""Line endings for messages. git before 2.44 strips one trailing newline, and prints a line only if another one remains."""
 
 _ERR = b"ERR "
 

@@ -25,7 +25,7 @@ REF_PREFIXES_MAX = 65_536
 
 _V0_WORDS = (b"want ", b"have ", b"shallow ", b"deepen ", b"deepen-since ", b"deepen-not ", b"deepen-relative", b"filter ")
 _MALFORMED = re.compile(rb"shallow (?![0-9a-f]{40}\Z)|deepen(-since)? (?![0-9]+\Z)")
-"""Lines that git would echo in an error message, where the client's text would look like git's own."""
+"""Matches malformed lines that git would echo in an error message, where the client's text could pass for git's own words."""
 _V2_CAPABILITIES = (b"agent", b"object-format", b"server-option")
 _WHO_ASKS = re.compile(rb"(agent|session-id)=[!-~]*")
 """Matches printable ASCII only: git ignores the capabilities after a NUL, and treats a tab as a separator."""
@@ -72,11 +72,11 @@ class Objects:
     """A well-formed request for ``git upload-pack``."""
 
     same: bytes
-    """A digest that is equal for requests that differ only in their sender."""
+    """A digest of the request. Requests that differ only in their sender have the same digest."""
     opening: bytes | None
-    """The exact bytes that git's response starts with, before progress messages are allowed; ``None`` if unknown."""
+    """The exact bytes that must precede any progress message in git's response, or ``None`` if they are unknown."""
     quiet: bool
-    """Whether the client asked for no progress."""
+    """Whether the client has disabled progress messages."""
 
 
 FetchRequest = Nothing | BundleUri | LsRefs | Objects
@@ -99,7 +99,7 @@ def read_request(body: bytes, version: int) -> FetchRequest:
 
 
 def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
-    """Parses a v0 request. After ``done`` without haves, git sends NAK and then uses side-bands, if the client supports it."""
+    """Parses a v0 request. After ``done`` without haves, git sends NAK and then uses side-bands, if the client offered them."""
     if not (isinstance(first, bytes) and first.startswith(b"want ")):
         raise BadFetchRequest("a fetch must begin with a want line")
     want, oid, *capabilities = first.split(b" ")
@@ -194,7 +194,7 @@ def _ls_refs(arguments: list[bytes]) -> LsRefs:
 
 
 def _shortest(prefixes: list[str]) -> tuple[str, ...]:
-    """Returns the prefixes sorted, without those that a shorter one covers."""
+    """Sorts the prefixes, and drops each one that starts with a shorter prefix in the list."""
     kept: list[str] = []
     for prefix in sorted(prefixes):
         if not kept or not prefix.startswith(kept[-1]):

@@ -1,8 +1,8 @@
 """Translates the push commands that name a kept ref, which is a conflict ref or its copy below ``refs/recovered/``.
 
-``git push --mirror`` and ``--prune`` delete every advertised ref that the client lacks, and a kept ref may be the only ref of
-an acknowledged push. So kept refs are not advertised to pushes (``advertise.py``). git then sends zero as their old value, both
-when it deletes one by name and when it pushes its own copy. A kept ref's name ends in its value, so no old value is needed.
+``git push --mirror`` and ``--prune`` delete every advertised ref that the client lacks, and a kept ref may be the only ref to
+an acknowledged push. So kept refs are not advertised to pushes (``advertise.py``). git then sends zero as the old value when it
+deletes or pushes a kept ref. The old value is not needed, because a kept ref's name ends in the object id that it points to.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,7 +19,7 @@ class Translated(NamedTuple):
 
     commands: Sequence[Command]
     written_as: Mapping[str, str | None]
-    """Maps a client's ref to the name under which it is written. ``None`` means that the repository already has its value."""
+    """Maps a pushed ref to the name under which it is written, or to ``None`` if the repository already stores that value."""
 
 
 def names_kept_refs(commands: Sequence[Command]) -> bool:
@@ -27,7 +27,8 @@ def names_kept_refs(commands: Sequence[Command]) -> bool:
 
 
 def translate(commands: Sequence[Command], refs: Mapping[RefName, Ref]) -> Translated:
-    """Only nodes create conflict refs. If a pushed one is missing here, it goes below ``refs/recovered/``, as in a restore."""
+    """Only nodes create conflict refs, so a pushed conflict ref that this repository lacks is written below
+    ``refs/recovered/``. A restore does the same."""
     translated: list[Command] = []
     written_as: dict[str, str | None] = {}
     created: set[Command] = set()
@@ -43,7 +44,7 @@ def translate(commands: Sequence[Command], refs: Mapping[RefName, Ref]) -> Trans
                 continue
             if copy != ref:
                 written_as[ref] = copy
-            if (creation := Command(copy, ZERO_OID, command.new)) not in created:  # a mirror may have both names
+            if (creation := Command(copy, ZERO_OID, command.new)) not in created:  # a mirror may push both the ref and its copy
                 created.add(creation)
                 translated.append(creation)
         else:

@@ -1,7 +1,7 @@
-"""Tells the user of a former name where the repository is now.
+"""Tells a client that uses a repository's former name where the repository is now.
 
-The notice names the current name, which may be private, so callers send it only after they have authorized the request. It is
-not an HTTP redirect: git drops the credentials of a URL when it follows one, and some clients follow none.
+The notice reveals the current name, which may be private, so callers send it only after they have authorized the request. An
+HTTP redirect is not used: git drops a URL's credentials when it follows a redirect, and some clients do not follow redirects.
 """
 
 import re
@@ -11,7 +11,7 @@ from node.catalog.repositories import Resolved
 from node.protocol.model.names import RepositoryName
 
 LINE_BYTES_MAX = 900
-"""A packet of the older side-band has at most 1,000 bytes."""
+"""The original side-band (without 64k) limits a packet to 1,000 bytes."""
 
 _LENGTH = re.compile(rb"[0-9a-f]{4}")
 _PACK_BEGINS = (b"\x01PACK", b"\x02")
@@ -35,7 +35,7 @@ class NoticeInserter:
     def __init__(self, text: str) -> None:
         self._packets = b"".join(pkt(b"\x02" + line.encode()[:LINE_BYTES_MAX] + b"\n") for line in text.splitlines())
         self.held = b""
-        """An incomplete packet. The caller sends it if the answer ends here."""
+        """A buffered incomplete packet. The caller must send it if the response ends before the packet is complete."""
 
     @property
     def pending(self) -> bool:

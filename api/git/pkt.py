@@ -1,4 +1,4 @@
-"""pkt-lines, git's framing: four hexadecimal digits give the length, including themselves, and the payload follows.
+"""pkt-lines, git's framing: four hexadecimal digits give the packet's total length, and the payload follows.
 
 The parser is sans-IO: the caller feeds it bytes and takes packets. Leftover bytes, such as a push's pack, belong to the next
 reader. No packet may be longer than git allows, and each parser has a limit on the total size of its packets.

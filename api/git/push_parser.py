@@ -34,7 +34,7 @@ class PushRequest:
     shallow: tuple[Oid, ...] = ()
     options: tuple[bytes, ...] = ()
     refusal: str = ""
-    """The limit that the request exceeds, if any. It goes in the report, because git shows only an HTTP error's status."""
+    """Describes the exceeded limit, if any. It is sent in the report, because git shows only the status of an HTTP error."""
 
     @property
     def atomic(self) -> bool:

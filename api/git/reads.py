@@ -39,8 +39,8 @@ async def to_fetch(service: Service, exchange: GitExchange, name: RepositoryName
 
 
 async def for_capabilities(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """Reads locally for the v2 capabilities, which only reveal that the repository exists. Refs come in a separate request,
-    which consults the peers. That request's errors are already raised here, because git reports errors best at this step."""
+    """Reads locally for the v2 capabilities, which reveal only that the repository exists. The later request for refs consults
+    the peers. If that request is certain to fail, the error is raised now, because git displays errors best at this step."""
     register = await service.reads.require_exists(name, fresh.consistency, client=exchange.client)
     exchange.position, exchange.consistency = register.position, Consistency.LOCAL
     return register
@@ -48,10 +48,10 @@ async def for_capabilities(service: Service, exchange: GitExchange, name: Reposi
 
 async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """Returns the refs that a push is compared with. If no majority is reachable, the local state is enough: the coordinator
-    rechecks the old values and reports, for each ref, which nodes are missing from the quorum. Only a missing repository must
-    be confirmed by the peers, however long that takes, because it may be new and not yet known here.
+    rechecks the old values and reports, for each ref, which nodes are missing from the quorum. But if the repository is missing
+    locally, the peers must confirm that, however long it takes, because the repository may have just been created.
 
-    A node that is catching up, as after a restart, waits like any other read, because stale refs would make the push fail."""
+    While the node is catching up (after a restart, say), this read waits like any other, as stale refs would fail the push."""
     try:
         async with asyncio.timeout(None) as deadline:
             timer = asyncio.get_running_loop().call_later(READ_TO_PUSH_S, _expire_unless_behind, deadline, name)

@@ -45,9 +45,9 @@ SKIP_S = 2.0
 """Limits for discarding the rest of the body before answering a push that is refused or needs no pack."""
 
 LINGER_S = 600.0
-"""How long a larger body is drained after the report: git sends its whole pack before it reads the response."""
+"""How long the rest of a large body is drained after the report, because git sends its whole pack before it starts to read."""
 LINGER_BYTES = 1024**4
-"""In effect only ``LINGER_S`` ends the draining. A push far above ``pack_bytes_max`` would otherwise never see the reason."""
+"""Effectively unlimited. Otherwise a client that pushes far more than ``pack_bytes_max`` would never see why it was refused."""
 
 USE_IMPORT = (
     "send it in pieces with: gitquorum repo import --update PATH OWNER/REPO, "
@@ -106,7 +106,7 @@ async def answer_push(
 
 
 async def refuse_oversized(exchange: GitExchange, what: Problem) -> None:
-    """Refuses on the error side-band: git shows only an HTTP error's status, and a report would have to list every ref."""
+    """Refuses on the error side-band. git would show only the status of an HTTP error, and a report must list every ref."""
     exchange.log_entry.refuse(what)
     exchange.linger = (LINGER_BYTES, LINGER_S)
     await exchange.answer(HTTPStatus.OK, RESULT, pkt(f"\x03nothing was written: {what.detail}\n".encode()) + FLUSH_PKT)
@@ -150,8 +150,8 @@ async def _push(
     pack: AsyncIterator[bytes],
     band: SideBand,
 ) -> tuple[Outcome | NodeError, Mapping[str, str | None]]:
-    """Returns the outcome (or the error that prevented the write) and ``Translated.written_as``. If the response has not
-    started, most errors are raised instead, unless the client is stock git, which shows only the status of an HTTP error."""
+    """Returns the outcome (or the error that prevented the write) and ``Translated.written_as``. Before the response starts,
+    most errors are raised instead. Stock git is the exception, because it shows only the status of an HTTP error."""
     commands: Sequence[Command] = request.commands
     written_as: Mapping[str, str | None] = {}
     try:

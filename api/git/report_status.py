@@ -1,7 +1,7 @@
 """Formats the result of a push for each ref. Does no I/O.
 
-It uses git's own messages where they exist. The format is "Report Status" in gitprotocol-pack(5). Version 2 only adds optional
-lines for refs that the server renamed, which this server does not send.
+The format is "Report Status" in gitprotocol-pack(5), with git's own messages where they exist. Version 2 of the format only
+adds optional lines for refs that the server has renamed, and this server does not send such lines.
 """
 
 from collections.abc import Mapping, Sequence

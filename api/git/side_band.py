@@ -1,7 +1,7 @@
 """Streams the response to a push: progress lines, keepalives, and finally the report.
 
 In git's side-band-64k, band 1 carries the report and band 2 carries messages for the user (``remote: …``). Nothing is sent
-until there is output, so a quick push is answered in one piece. A slow one gets an empty packet every few seconds, as with
+until there is output, so a quick push is answered in one piece. A slow push gets an empty packet every few seconds, as with
 git's ``receive.keepAlive``, so that clients and proxies stay connected. If the client stops reading, the response is dropped
 and the push continues.
 """
@@ -27,7 +27,7 @@ _COLOR = re.compile(r"(\x1b\[[0-9;]*m)")
 
 
 class SideBand:
-    """The response to one push. If the client did not request side-bands (``enabled``), it receives only the plain report."""
+    """The response to one push. Unless the client requested side-bands (``enabled``), it receives only the plain report."""
 
     def __init__(self, exchange: GitExchange, *, enabled: bool, quiet: bool) -> None:
         self._exchange = exchange
@@ -54,7 +54,7 @@ class SideBand:
             self._timer = asyncio.get_running_loop().call_later(KEEPALIVE_S, self._tick)
 
     async def finish(self, report: bytes, remark: str) -> None:
-        """Sends pending output, then ``remark`` as hook output, which git shows even in quiet mode, and then the report.
+        """Sends pending output, then ``remark``, then the report. git shows ``remark`` even in quiet mode, as hook output.
 
         Raises:
             ClientStalled: the client has stopped reading.
@@ -111,4 +111,4 @@ class SideBand:
                 self._pending.clear()
                 await self._exchange.write(data)
         except ClientStalled:
-            self._stalled = True  # sending the report will fail in the same way, and raise the error then
+            self._stalled = True  # the error is raised later, when sending the report fails in the same way

@@ -4,7 +4,7 @@
     GET  info/refs?service=git-receive-pack    advertise.py      answered in process
     POST git-upload-pack                       upload_pack.py    ls-refs in process, objects from git
     POST git-receive-pack                      receive_pack.py   the quorum decides
-    GET  bundles/…                             bundles.py        files for caches
+    GET  bundles/…                             bundles.py        cacheable bundle files
 
 This module handles paths and headers. It leaves all access to disk and git to the node's services.
 Other paths under ``.git/`` belong to the dumb protocol, which is not served: it would expose the files of a lagging replica.
@@ -161,7 +161,7 @@ class SmartHttp:
             version = _protocol_version(exchange)
 
             async def read() -> Register:
-                """Checks access again: the client chooses when its request ends, and may have lost its permission by then."""
+                """Checks access again, because a client can delay the end of its request until after it has lost access."""
                 await self._service.access.require(await self._credential(scope), GIT[what], name)
                 return await reads.to_fetch(self._service, exchange, name, fresh)
 

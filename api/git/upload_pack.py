@@ -27,7 +27,7 @@ BundleList = Callable[[Register], Awaitable[bytes]]
 """Builds the response to ``bundle-uri``."""
 
 THREAD_ABOVE_BYTES = 256 * 1024
-"""A longer request is parsed in a thread, because 16 MiB of haves take a quarter of a second."""
+"""A request above this size is parsed in a thread, because parsing 16 MiB of haves takes a quarter of a second."""
 
 
 async def upload_pack(
@@ -75,7 +75,7 @@ async def answer_fetch(
 
 
 async def send_pieces(exchange: GitExchange, content_type: bytes, pieces: Iterator[bytes]) -> None:
-    """Sends a response that was built in process: a short one at once, a long one as fast as the client reads."""
+    """Sends a response that was built in process. A short response is sent at once, and a long one at the client's pace."""
     piece = next(pieces)
     following = next(pieces, None)
     if following is None:
@@ -98,8 +98,8 @@ async def parse_request(body: bytes, version: int) -> FetchRequest:
 
 
 async def _stream(exchange: GitExchange, asked: Objects, answer: AsyncIterator[bytes | Stored | Waiting]) -> None:
-    """Streams the response until it ends or the client disconnects, even while the client is still queued. Then closes the
-    source of the response."""
+    """Streams the response until it ends or the client disconnects. A disconnect is noticed even while the client is queued.
+    Finally closes the source of the response."""
     try:
         await exchange.until_gone(_send_all(FetchAnswer(exchange, asked), exchange.log_entry, answer))
     finally:

@@ -1,7 +1,7 @@
 """``POST /repos/{owner}/{repo}/commits``: commits many files in one push.
 
 The idempotency key is stored with the push. Each attempt reads the branch, searches for the key, and then updates the branch by
-compare-and-set. If two attempts share a key, the second finds the first one's push, or loses the race and searches again.
+compare-and-set. If two attempts share a key, the later attempt either finds the earlier push, or loses the race and retries.
 """
 
 from hashlib import sha256
@@ -84,7 +84,7 @@ class _Commit:
 
     def _key(self) -> str | None:
         """Returns the idempotency key, scoped so that other clients and earlier repositories of this name cannot share it.
-        A repository's token is scoped by the repository's id, because the repository may be renamed between two attempts."""
+        For a repository token, the scope is the repository's id, because the repository may be renamed between two attempts."""
         register, holder = self._req.register, self._req.who.holder
         scoped = f"{register.deleted_at_version} {register.repository if '/' in holder else holder} {self._given_key}"
         return self._given_key and f"commit {sha256(scoped.encode()).hexdigest()}"

@@ -24,12 +24,12 @@ HOOK_OUTPUT_MAX = 300
 CHUNK_BYTES = 256 * 1024
 
 UNKNOWN = ProblemType("outcome-unknown", 504, "Outcome unknown", "The write may have happened: see transaction_url.")
-"""Used instead of the native API's 202, which GitHub's clients would treat as success."""
+"""Replaces the native API's 202 for an unknown outcome, because GitHub's clients would treat a 202 as success."""
 
 _STALE = ("fetch first", "reference already exists", "reference does not exist", "it has just become the default branch")
 
 Build = Callable[[RefName, str], Awaitable[CallResult]]
-"""Receives a ref and its current value (empty if the ref does not exist), and returns its next value as ``CallResult.oid``."""
+"""Takes a ref and its current value (empty if the ref does not exist), and returns its new value as ``CallResult.oid``."""
 
 
 def branch_ref(name: str | None) -> RefName | None:

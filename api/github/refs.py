@@ -1,4 +1,4 @@
-"""Branches, tags and refs. Clients match on GitHub's wording of the errors."""
+"""Branches, tags and refs. The errors use GitHub's exact wording, because clients match on it."""
 
 import asyncio
 import re
@@ -131,7 +131,7 @@ def _short(req: ApiRequest, ref: RefName) -> Json:
 
 
 def _protection(req: ApiRequest) -> Callable[[str], bool]:
-    """Returns a test for whether a protection rule covers a branch. The default branch is always covered."""
+    """Returns a predicate: whether a protection rule covers a given branch. The default branch is always covered."""
     patterns = set() if req.service.access.open else {req.register.head, *req.settings(req.register).protect}
     covered = lookup(dict.fromkeys(patterns, "yes"))
     return lambda ref: bool(covered(ref))
@@ -140,7 +140,7 @@ def _protection(req: ApiRequest) -> Callable[[str], bool]:
 async def _page(
     req: ApiRequest, paging: Paging, wanted: Callable[[str], bool], *, newest_first: bool = False, is_slow: bool = False
 ) -> list[RefName]:
-    """``is_slow`` means that ``wanted`` matches patterns, which can take too long for the event loop even with few refs."""
+    """Set ``is_slow`` if ``wanted`` does pattern matching, which can block the event loop too long even with few refs."""
 
     def select() -> list[RefName]:
         return sorted(filter(wanted, visible(req.register.refs)), key=_version if newest_first else None, reverse=newest_first)

@@ -45,7 +45,7 @@ class _NewFork(Struct):
 
 
 async def user(req: ApiRequest) -> Response:
-    """Any valid name can own repositories, so the answer does not reveal which accounts exist."""
+    """Answers for any valid name, because any name can own repositories. So it does not reveal which accounts exist."""
     named = "owner" in req.parts
     login = check_owner(req.parts["owner"].lower()) if named else req.login
     unknown = dict.fromkeys(("company", "blog", "location", "email", "hireable", "bio"))
@@ -116,7 +116,7 @@ async def create(req: ApiRequest) -> Response:
 
 
 async def fork(req: ApiRequest) -> Response:
-    """Forks a repository. It answers 202 although the fork is complete, because clients expect that."""
+    """Forks a repository. The status is 202 even though the fork is complete, because clients expect that status."""
     asked = req.decode_body(_NewFork | None) or _NewFork()  # type: ignore[arg-type]
     owner = asked.organization or req.query("organization") or req.query("org")
     name = RepositoryName.new(f"{owner or _own_name(req)}/{asked.name or req.parts['repo']}")

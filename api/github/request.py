@@ -1,4 +1,4 @@
-"""An authorized request to the GitHub API: reads its body and repository, runs it in a worker, and builds the response."""
+"""An authorized GitHub API request: reads the body and the repository, runs operations in a worker, and builds the response."""
 
 import gzip
 import re
@@ -60,7 +60,7 @@ class Paging(NamedTuple):
 
 
 def rest_workers(environment: Mapping[str, str]) -> Workers:
-    """Creates a pool separate from the web UI's: programs send many requests at once, and commits must not wait for blames."""
+    """Creates a pool apart from the web UI's, as programs send many requests at once, and git blame must not delay commits."""
     limiter = ConcurrencyLimiter("REST requests", at_once=3, at_once_each=2, waiting=512, wait_s=10.0, each="client")
     return Workers(environment, nice=0, limiter=limiter)
 
@@ -76,7 +76,7 @@ class Backend:
 
     @asynccontextmanager
     async def open(self, request: Request, fresh: Freshness = LATEST) -> AsyncIterator["ApiRequest"]:
-        """Reads the body of a request that the authorizer has admitted. For a read, it also looks up the repository."""
+        """Reads the body of a request that the authorizer has admitted. For a read request, looks up the repository instead."""
         if self.workers is None:
             raise problem("no-such-path", "This node does not serve the contents of repositories.")
         req = ApiRequest(request, self.service, self.config, self.workers, request.path_params, by(request), backend=self)
@@ -85,7 +85,7 @@ class Backend:
         size = BODY_BYTES_MAX if "transfer-encoding" in request.headers else int(request.headers.get("content-length", "0"))
         with Share(self._budget, BODY_COPIES * size) as share:
             if not req.reads:
-                await share.charge(size if size <= BODY_BYTES_MAX else 0)  # read_body refuses a larger one unread
+                await share.charge(size if size <= BODY_BYTES_MAX else 0)  # read_body refuses a larger body without reading it
                 req.body = await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self.config.body_timeout_s)
             elif "repo" in req.parts:
                 await req.read_repository(fresh)
@@ -99,7 +99,7 @@ class ApiRequest(PageRequest):
     headers: dict[str, str] = field(default_factory=dict)
     """The response headers."""
     created: RepositoryName | None = None
-    """The repository that this request has created. It replaces the one in the path."""
+    """The repository that this request has created. If set, it is used instead of the repository in the path."""
 
     async def target(self) -> RepositoryName:
         """Returns the resolved name of the repository in the path."""

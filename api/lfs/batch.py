@@ -18,7 +18,7 @@ from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 
 FILES_MAX = 1000
-"""The most files in one batch. git-lfs sends 100 at a time."""
+"""The maximum number of files in one batch. git-lfs sends 100 at a time."""
 
 
 class _Named(msgspec.Struct, frozen=True):

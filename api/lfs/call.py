@@ -51,7 +51,7 @@ class Call:
         return await reads.read(self.service, self.exchange, self.name, reads.freshness(self.exchange))
 
     async def json(self, shape: type[T]) -> T:
-        """Decodes the body. It requires a media type that HTML forms cannot send, so other sites cannot use saved passwords."""
+        """Decodes the body. HTML forms cannot send the required media type, so other sites cannot exploit saved passwords."""
         if self.exchange.headers.get(b"content-type", b"").partition(b";")[0].strip().lower() != MEDIA_TYPE:
             raise problem("unsupported-media-type", f"send {MEDIA_TYPE.decode()}")
         body = b"".join([piece async for piece in self.exchange.body.pieces(JSON_BYTES_MAX, "the request")])
@@ -66,7 +66,7 @@ class Call:
         await self.exchange.answer(status, MEDIA_TYPE, msgspec.json.encode(document))
 
     def committed(self, outcome: Outcome) -> None:
-        """Raises unless the change is committed. git-lfs has no ``unknown`` outcome, so it gets a 503 and retries."""
+        """Raises unless the change is committed. An unknown outcome becomes a 503, because git-lfs can only retry it."""
         self.exchange.log_entry.transaction = outcome.txn
         self.exchange.position = outcome.position or self.exchange.position
         match outcome.kind:

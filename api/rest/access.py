@@ -50,7 +50,7 @@ LISTS_MAX = 4
 PAGE_BYTES_MAX = 1024**2
 
 DAYS = 365
-"""The default lifetime of an account's token. Repository tokens have no default expiry, which would break pipelines."""
+"""The default lifetime of an account's token. Repository tokens do not expire by default, as expiry would break pipelines."""
 
 
 class _TokenBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
@@ -226,7 +226,7 @@ class AccessRoutes:
             changes = [
                 each for each in changes if right_to_record(access.snapshot, request.state.who, each.name) >= Right.ADMIN
             ]
-            changes = [each for each in changes if makers_of(each) <= {request.state.who.holder}]  # names of hooks are reused
+            changes = [each for each in changes if makers_of(each) <= {request.state.who.holder}]  # hook names may be reused
             created = {name: await self._created_ms(name) for name in {each.name for each in changes}}
             changes = [each for each in changes if each.at_ms >= created[each.name]]
         shown = AccessLog(changes=[_change(each, hashes=all_) for each in changes], next=page.next)
@@ -293,7 +293,7 @@ class AccessRoutes:
 
 
 def _editable(access: Snapshot, who: Who, after: str, count: int) -> list[str]:
-    """Returns the next records that the caller may edit. It runs in a thread, because there may be 100,000."""
+    """Returns the next records that the caller may edit. It runs in a thread, because there may be 100,000 records."""
     names = (name for name in sorted(access.records) if name > after)
     return list(islice((name for name in names if right_to_record(access, who, check_name(name)) >= Right.ADMIN), count))
 

@@ -24,7 +24,7 @@ def answer(
 
 
 def read_headers(register: Register | None, consistency: ReadConsistency) -> dict[str, str]:
-    """Returns the headers of a read. ``register`` is ``None`` for a list of repositories, each with its own version."""
+    """Returns the headers of a read. ``register`` is ``None`` for a list of repositories, which has no single version."""
     headers = consistency_headers(consistency)
     if register is not None:
         headers |= position_headers(register.position)

@@ -1,9 +1,9 @@
 """``Idempotency-Key``: a retry with the same content gets the original response. Reusing a key for other content is refused.
 
-The original answer comes from history: a change stores its request's key, so every node recognizes a retry, indefinitely and
-across restarts (``NameService`` looks it up). History is kept per repository, so it cannot show that a key was
-used for *another repository*. To detect that, each node caches its recent keys. The cache is bounded and local: it catches
-client mistakes, but guarantees nothing.
+The original response comes from history: a change stores its request's key, so every node recognizes a retry, indefinitely and
+across restarts (``NameService`` looks up the key). History is kept per repository, so it cannot show that a key was
+used for *another repository*. To detect such reuse, each node caches its recent keys. The cache is bounded and local: it
+catches client mistakes, but guarantees nothing.
 """
 
 from collections import OrderedDict
@@ -19,7 +19,7 @@ KEYS_MAX = 4096
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """The data that makes two requests equal."""
+    """The fields that are compared to decide whether two requests are the same."""
 
     kind: ChangeKind
     repository: RepoId

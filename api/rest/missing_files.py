@@ -1,4 +1,4 @@
-"""The large files that a repository points to, but lacks. ``PATCH /access`` accepts their loss."""
+"""Lists the large files that a repository points to but does not store. An admin accepts their loss with ``PATCH /access``."""
 
 from bisect import bisect_right
 

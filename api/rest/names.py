@@ -38,7 +38,7 @@ class _Settings(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def _body(title: str, required: dict[str, Any], **properties: Any) -> dict[str, Any]:
-    """``required`` has an example for each required field."""
+    """Describes a request body for OpenAPI. ``required`` maps each required field to an example value."""
     shape = {"title": title, "type": "object", "additionalProperties": False}
     return body_of({**shape, "required": list(required), "properties": properties, "example": required})
 

@@ -1,4 +1,4 @@
-"""The OpenAPI document: FastAPI's description of the routes, plus the missing parts and an example for every response.
+"""The OpenAPI document: FastAPI's description of the routes, plus what FastAPI cannot infer and an example of every response.
 
 ``docs/generate_openapi.py`` writes it to ``docs/openapi.json``, and a test compares the two.
 """
@@ -23,7 +23,7 @@ COMMON_PROBLEMS += ("wrong-host", "headers-too-large", "internal-error", "busy")
 COMMON_PROBLEMS += ("bad-header", "unauthenticated", "forbidden", "access-unknown", "too-many-requests")
 READ_PROBLEMS = ("read-unavailable", "no-answer", "storage-failed", *COMMON_PROBLEMS)
 FRESHNESS_PROBLEMS = ("version-not-reached", *READ_PROBLEMS)
-"""The problems of reads that accept the two ``freshness`` headers."""
+"""The problem types that a read can return if it accepts the two ``freshness`` headers."""
 WRITE_PROBLEMS = ("quorum-not-reached", "no-answer", "storage-failed", *COMMON_PROBLEMS)
 BODY_PROBLEMS = ("malformed-json", "body-too-large", "unsupported-media-type", "key-reused")
 
@@ -159,7 +159,7 @@ def document(app: FastAPI) -> dict[str, Any]:
 
 
 def _restore_examples(made: dict[str, Any]) -> None:
-    """Restores the nulls that FastAPI drops from examples, because they are meaningful there."""
+    """Restores the null values that FastAPI drops from examples, because a null is meaningful in an example."""
     models: list[type[BaseModel]] = [ProblemDocument, *BaseModel.__subclasses__(), *CommittedChange.__subclasses__()]
     examples = {
         model.__name__: model.model_config.get("json_schema_extra")

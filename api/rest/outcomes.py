@@ -38,8 +38,8 @@ def committed(name: RepositoryName, outcome: Outcome, me: NodeId) -> dict[str, A
 
 
 def committed_on(outcome: Outcome) -> list[NodeId]:
-    """Returns the nodes that are known to have stored the change durably, which are those that voted yes. If the outcome comes
-    from history, the votes are not known, so the certificate's signers are returned."""
+    """Returns the nodes that voted yes, and so are known to have stored the change durably. If the outcome comes from
+    history, the votes are not known, so the certificate's signers are returned."""
     voted = {report.node for report in outcome.votes if report.vote == "yes"}
     if outcome.certificate is not None:
         voted |= {vote.node for vote in outcome.certificate.votes}
@@ -47,7 +47,7 @@ def committed_on(outcome: Outcome) -> list[NodeId]:
 
 
 def origin(outcome: Outcome, me: NodeId) -> NodeId:
-    """The node that received the request. A repeated request may be answered by another node."""
+    """Returns the node that received the original request. That may not be this node, if the request is a retry."""
     requests = outcome.change.requests if outcome.change is not None else ()
     return next((request.node for request in requests if request.txn == outcome.txn), me)
 

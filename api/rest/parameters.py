@@ -63,8 +63,8 @@ MinVersionHeader = Annotated[
 
 
 async def freshness(request: Request, consistency: ConsistencyHeader = None, min_version: MinVersionHeader = None) -> Freshness:
-    """Parses the headers of a read, and raises ``Problem`` (400) if they are invalid. Both are read from the request itself,
-    where a repeated header is visible. The parameters exist only for the documentation."""
+    """Parses the headers of a read, and raises ``Problem`` (400) if they are invalid. Both headers are taken from the request
+    itself, so that repeated headers can be detected. The function's header parameters exist only for the OpenAPI document."""
     given = request.headers.getlist
     return freshness_of(given(CONSISTENCY_HEADER), given(MIN_VERSION_HEADER), request.app.state.config)
 

@@ -1,7 +1,7 @@
 """``/repos``: create, list, show, sweep, delete; refs, replicas and history of a repository.
 
-A thin layer: it checks the request, calls the ``Service``, and translates the result into HTTP. Reads of one repository begin
-with ``Reads.read``, so all of them have the requested consistency. The list is always ``local``.
+A thin layer: it checks the request, calls the ``Service``, and translates the result into HTTP. Every read of one repository
+begins with ``Reads.read``, which provides the requested consistency. The list of repositories is always a ``local`` read.
 """
 
 import asyncio
@@ -328,8 +328,8 @@ class RepositoryRoutes:
             return await self._readable(who, after, count)
 
     async def _readable(self, who: Who, after: str, count: int) -> list[Register]:
-        """Returns the next repositories that the caller may read. The others are skipped here, because if a page ended at one
-        of them, its cursor would reveal that repository's name."""
+        """Returns the next repositories that the caller may read. They are filtered before paging, because a page that ended at
+        a hidden repository would reveal that repository's name in its cursor."""
 
         def readable(repository: RepoId) -> bool:
             access = self._service.access

@@ -75,8 +75,8 @@ def is_at_outpost(access: Access, record: TransactionRecord) -> bool:
 
 
 async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, *, admin: bool) -> TransactionRecord | None:
-    """Finds a transaction, for REST and the web UI. Returns ``None`` if it does not exist or ``by`` may not see it; both cases
-    follow the same steps. Raises the same errors as ``Outcomes.at``."""
+    """Finds a transaction, for REST and the web UI. Returns ``None`` if it does not exist or ``by`` may not see it. Both cases
+    take the same steps, so a client cannot tell them apart. Raises the same errors as ``Outcomes.at``."""
     judged_by = service.access.snapshot
     record = await service.outcomes.transaction(txn, by=by, earlier=admin)
     if base is not None:
@@ -105,7 +105,7 @@ def base_of(repo: str | None, version: int | None) -> Base | None:
 
 
 def _with_outcome(record: TransactionRecord | None, found: TransactionRecord | None) -> TransactionRecord | None:
-    """Completes the record of an unknown outcome with the outcome that was derived from its base."""
+    """If the record's outcome is unknown, fills in the outcome that was derived from the transaction's base version."""
     if record is None or found is None or found.outcome is OutcomeKind.UNKNOWN:
         return record or found
     return replace(record, outcome=found.outcome, position=found.position, reason=found.reason, settled_by=found.settled_by)

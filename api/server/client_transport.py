@@ -2,11 +2,11 @@
 
 asyncio's transport has three behaviors that a public server cannot afford. If unread input is in the kernel, ``close`` makes
 TCP send a reset, which destroys the response in flight (RFC 9112, 9.6 asks servers to linger). If there is unsent output,
-``close`` waits for the client forever, and so does a paused write. This wrapper keeps a deadline for each. One periodic scan of
-all connections (``connection.Connections``) calls ``overdue``, so that no timer has to be created or cancelled per request.
+``close`` waits for the client forever. A paused write also waits forever. This wrapper keeps a deadline for each case. One
+periodic scan of all connections (``connection.Connections``) calls ``overdue``, so that requests need no timers of their own.
 
-It also corks output. uvicorn writes a response's head and body separately, which costs two system calls, two packets (Nagle's
-algorithm is off), and two wakeups of a waiting client (measured as a quarter of the time of a query between nodes).
+The wrapper also corks output. uvicorn writes a response's head and body separately, which costs two system calls, two packets
+(Nagle's algorithm is off), and two wakeups of a waiting client. That was measured at a quarter of a peer query's latency.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ class ClientTransport(asyncio.Transport):
         """Whether the client may still be sending, in which case ``close`` lingers."""
 
     def cork(self) -> None:
-        """Buffers the next write, a response head, to send it together with the write that follows."""
+        """Buffers the next write (a response's headers), so that it is sent together with the following write."""
         self._corked = b""
 
     def uncork(self) -> None:

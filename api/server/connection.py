@@ -7,9 +7,9 @@ after chunk sizes, all of which llhttp refuses. This module refuses what llhttp 
 
 It also closes gaps in uvicorn, which does not limit header bytes, header count, trailers or chunk extensions, and has no
 timeout for incomplete headers, a stalled body or a client that does not read. uvicorn also queues pipelined requests without
-bound, mixes their responses, and can write a 400 into the middle of a response. Here there is no pipelining: a request that
-arrives before the previous one is answered is dropped, and the connection closes after the response. RFC 9112 (9.3.2) allows
-that, and clients recover from it.
+bound, mixes their responses, and can write a 400 into the middle of a response. This module does not support pipelining: a
+request that arrives before the previous one is answered is dropped, and the connection closes after the response. RFC 9112
+(9.3.2) allows this behavior, and clients recover from it.
 
 Timeouts are enforced by one sweep over all connections (``Connections.sweep``, driven by ``server``), not by request timers.
 """
@@ -36,16 +36,16 @@ from node.common.counts import Load
 from node.common.platform.system import TCP_NOTSENT_LOWAT
 
 PLUG_BYTES = 16 * 1024
-"""How many bytes of a file are sent by an ordinary write between sendfile calls, so that asyncio signals when there is room."""
+"""Between sendfile calls, this many bytes of the file are sent by an ordinary write, so that asyncio's flow control applies."""
 TLS_PLUG_BYTES = 128 * 1024
 """The size of each write over TLS, where the whole file is sent with ordinary writes."""
 
 UNSENT_BYTES = 64 * 1024
-"""How much unsent data the kernel may buffer before the socket stops being writable. By default it accepts up to 4 MB, and
-becomes writable again only after a third is sent, so a legitimate reader at 64 KiB/s would appear stalled for 20 s."""
+"""How much unsent data the kernel may buffer before the socket stops being writable. By default the kernel buffers up to 4 MB,
+and reports the socket writable only after a third is sent, so a legitimate reader at 64 KiB/s would appear stalled for 20 s."""
 
 RELAYED = "relayed"
-"""Set in a request's ``state`` when another node serves it, and this one only passes it on."""
+"""Set in a request's ``state`` when this node only forwards the request to another node."""
 
 _PEERS_PATH = "/replicate/"
 _FOR_CLIENTS = ("/replicate/forward/", "/replicate/delegate")
@@ -77,7 +77,7 @@ class Connections:
         self.draining = False
         """Whether the node is stopping. If so, a client's connection is closed after its next response."""
         self.leaving: set[Connection] = set()
-        """Connections that are still being sent their refusal. They take up no slot."""
+        """Refused connections that stay open until their error response is delivered. They do not count toward the limit."""
         self.served: set[Any] = set()
         """uvicorn's own set of connections, minus those in ``leaving``."""
         self.sending = asyncio.Lock()
@@ -94,7 +94,7 @@ class Connections:
         return Load(len(self.served), 0, self.limits.connections_max, self.refused)
 
     def by_side(self, peers_path: str) -> Counter[str]:
-        """Counts client and peer connections. A connection is a peer's if its last request went to ``peers_path``."""
+        """Counts client and peer connections. A connection belongs to a peer if its last request went to ``peers_path``."""
         paths = ((each.scope or {}).get("path", "") for each in self.served)
         return Counter("peers" if path.startswith(peers_path) else "clients" for path in paths)
 
@@ -109,7 +109,7 @@ class Connections:
             connection.check(now, crowded)
 
     def release(self, connection: "Connection") -> bool:
-        """Frees a refused client's slot at once. Returns False if it may not linger, because too many others already do."""
+        """Frees a refused client's slot at once. Returns False if too many connections are lingering to allow another."""
         self.served.discard(connection)
         if len(self.leaving) >= self.limits.leaving_max:
             return False
@@ -212,7 +212,7 @@ class Connection(HttpToolsProtocol):
     # ------------------------------------------------------------ reading a request
 
     def _feed(self, data: bytes) -> None:
-        """Feeds the parser. While headers are being read, it gets no more bytes than the header limit allows."""
+        """Feeds the parser. While headers are being read, the parser gets no more bytes than the header limit allows."""
         if self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):
             room = self._limits.header_bytes_max - self._head_bytes
             piece, data = data[:room], data[room:]
@@ -276,8 +276,8 @@ class Connection(HttpToolsProtocol):
             self._enter(ConnectionPhase.IDLE)
 
     async def _serve(self, scope: Any, receive: Any, send: Any) -> None:
-        """Wraps the application: measures how long it waits for the client, sends the response headers together with the first
-        part of the body, and closes the connection if the request was not read completely."""
+        """Wraps the application: measures how long the application waits for the client, sends the response headers together
+        with the first part of the body, and closes the connection if the request was not read completely."""
 
         async def watched_receive() -> Any:
             self.transport.uncork()  # the client may wait for the headers before it sends more
@@ -358,7 +358,7 @@ class Connection(HttpToolsProtocol):
         self._refuse(slug, detail)
 
     def _ignore_further_input(self) -> None:
-        """Ignores further input, and closes once the current request, which is complete, has been answered."""
+        """Ignores further input. The current request is complete, and the connection closes once it has been answered."""
         self._phase = ConnectionPhase.DISCARDING
         self.transport.expects_input = True
         if self.cycle is None or self.cycle.response_complete:
@@ -432,7 +432,7 @@ class Connection(HttpToolsProtocol):
 
     @property
     def needs_peers(self) -> bool:
-        """Whether its current request may need peers to connect to this node, to fetch a pack or to vote."""
+        """Whether the current request may need peers to connect to this node, to fetch a pack or to vote."""
         cycle = self.cycle
         if cycle is None or cycle.response_complete:
             return False
@@ -440,7 +440,7 @@ class Connection(HttpToolsProtocol):
 
     @property
     def expects_request(self) -> bool:
-        """Whether a request is on its way. Clients retry a dropped request on a reused connection, but not on a new one."""
+        """Whether a request is about to arrive. Clients do not retry a dropped request unless the connection was reused."""
         waits = self._phase is ConnectionPhase.HEAD or (self._phase is ConnectionPhase.IDLE and self.cycle is None)
         return waits and self.loop.time() - self._since < self._limits.first_request_s
 

@@ -46,8 +46,8 @@ _HEADER = b"x-request-id"
 
 
 class RequestMiddleware:
-    """Wraps one application. ``rest`` is the node's configuration. If it is given, the application serves only JSON, and
-    requests are rejected if they do not accept JSON or have an unknown ``Host``."""
+    """Wraps one application. For a REST application, ``rest`` is the node's configuration. Requests are then rejected if they
+    do not accept JSON, or if their ``Host`` is unknown."""
 
     def __init__(
         self,

@@ -6,7 +6,7 @@ signals instead, and ``serve`` simply returns.
 
 Clients and peers share one port, and a push cannot finish unless peers can connect to fetch its pack. So draining has two
 steps. First the port stays open until no request needs it. A client that connects meanwhile is served, because a load balancer
-retries only connections that were never established. Then the port closes, and the remaining requests finish.
+would not retry a connection that was already established. Then the port closes, and the remaining requests finish.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ from node.crypto.tls import ServerCertificate
 
 BACKLOG = 1024
 TICK_S, CROWDED_TICK_S = 1.0, 0.2
-"""How often connections are checked for timeouts and the ``Date`` header is updated. uvicorn's own rate is 10 Hz."""
+"""How often connections are checked for timeouts and the ``Date`` header is updated. uvicorn itself would tick every 0.1 s."""
 IDLE_POLL_S = 0.02
 
 log = structlog.get_logger(__name__)
@@ -162,7 +162,7 @@ class FrontServer(uvicorn.Server):
         await self._exits.wait()
 
     def _tick(self) -> None:
-        """Updates the date and enforces timeouts. It keeps running during a drain, so that slow clients cannot outlast it."""
+        """Updates the date and enforces timeouts. This continues during a drain, which slow clients must not prolong."""
         loop, connections = asyncio.get_running_loop(), self._connections
         self.server_state.default_headers = [(b"date", format_date_time(time.time()).encode()), *self.config.encoded_headers]
         pause_s = CROWDED_TICK_S if connections.crowded or connections.leaving or self.should_exit else TICK_S

@@ -1,8 +1,8 @@
 """A TLS layer between a client's socket and its ``Connection``. It is the socket's protocol and the connection's transport.
 
-asyncio's own TLS is not used. It reveals a connection only after the handshake, so a client that never finishes one would evade
-the connection limit and all deadlines. It also hides the amount of unsent output, which distinguishes a slow reader from a
-stalled one. Here, as without TLS, the socket's transport does flow control, and the scan of all connections covers handshakes.
+asyncio's own TLS is not used. It reports a connection only after the handshake, so a client that stalls the handshake would
+evade the connection limit and all deadlines. It also hides the amount of unsent output, which is needed to tell a slow reader
+from a stalled one. With this layer, the socket's transport does flow control, and the periodic timeout scan covers handshakes.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ HANDSHAKE_RECORD = 22
 RECORD_BYTES_MAX = 16 * 1024
 """The maximum payload of one TLS record."""
 UNREAD_BYTES_MAX = 1024**2
-"""A client that triggers TLS-level replies (KeyUpdate) while this much output is unread is disconnected."""
+"""If this much output is unread, the server disconnects a client that triggers further TLS-level replies (KeyUpdate)."""
 
 log = structlog.get_logger(__name__)
 
@@ -45,7 +45,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         self._ending = False
         """Whether ``write_eof`` was called."""
         self._open_after_eof: bool | None = None
-        """Whether the connection stays open for the response after the client's input has ended. Until then it is ``None``."""
+        """Whether the connection stays open for the response after the client's EOF. It is ``None`` before the EOF."""
 
     # ------------------------------------------------------------ the socket's events
 
@@ -90,7 +90,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
     # ------------------------------------------------------------ TLS
 
     def _choose_context(self, peers: PeerTls, data: bytes) -> bool:
-        """Requires a node certificate if the first record offers the peer protocol. Returns False while it is incomplete.
+        """Requires a node certificate if the first record offers the peer protocol. Returns whether that record is complete.
 
         ``ssl`` cannot start to require certificates in mid-handshake. A client that is misjudged here gains no advantage.
         """
@@ -124,7 +124,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         except ssl.SSLWantReadError:
             return b"".join(pieces), False
         except ssl.SSLZeroReturnError:
-            pass  # equivalent to an empty read; raised if this side has shut down too
+            pass  # treat this as an empty read; ``ssl`` raises it if this side has also shut down
         return b"".join(pieces), True
 
     def _give_up(self, error: ssl.SSLError) -> None:

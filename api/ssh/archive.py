@@ -25,7 +25,7 @@ _DATA_BYTES_MAX = PACKET_BYTES_MAX - 5
 
 
 class _Conversion(NamedTuple):
-    """A request for an uncompressed tar archive, and the format and compression level that the client asked for."""
+    """The request to send to git, rewritten to ask for a plain tar, with the client's original format and compression level."""
 
     request: bytes
     form: Form
@@ -82,7 +82,7 @@ def _conversion(arguments: Sequence[bytes]) -> _Conversion | None:
 
 
 async def _send_filled(call: Call, exchange: GitExchange, register: Register, answer: Reader, conversion: _Conversion) -> None:
-    """Sends git's answer with large files in place of the pointers. Its acknowledgment, progress and errors are unchanged."""
+    """Sends git's archive with large files in place of the pointers. git's acknowledgment, progress and errors pass through."""
 
     async def tar() -> AsyncGenerator[bytes, None]:
         while packet := await _packet(answer):

@@ -1,4 +1,4 @@
-"""One git command of one client. It is a series of requests; each is validated, counted and logged like one over HTTP."""
+"""One client's git command. It runs as a series of requests, each validated, counted and logged like an HTTP request."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -33,7 +33,7 @@ class Failed(Exception):
 
 @dataclass(slots=True)
 class SshContext:
-    """What all calls of a node share."""
+    """The state that all SSH calls on a node share."""
 
     service: Service
     config: Config
@@ -88,7 +88,7 @@ class Call:
             log_entry.record("left", "the connection was closed")
             raise
         except Elsewhere:
-            log_entry.route = "peer"  # the voter counts it
+            log_entry.route = "peer"  # the request is forwarded, so the voter counts it
             raise
         except Failed:
             raise
@@ -99,7 +99,7 @@ class Call:
             ssh_context.request_log.end(log_entry, scope)
 
     async def read(self, exchange: GitExchange) -> Register:
-        """Rechecks access, then reads. The client decides when its request ends, and may have lost its permission by then."""
+        """Rechecks access, then reads. A client can delay the end of its request until after it has lost access."""
         await self.check()
         return await reads.to_fetch(self.ssh_context.service, exchange, self.name, self.fresh)
 

@@ -111,7 +111,7 @@ class Channel:
         self._unread = data + self._unread
 
     def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes, None]:
-        """Yields the input, with a request body's time limits. The caller must detect its end. Raises ``BodyRefused``."""
+        """Yields the input, with a request body's time limits. The caller must detect where it ends. Raises ``BodyRefused``."""
         return RequestBody(self._receive, _OPEN_ENDED, self._config).pieces(bytes_max + READ_BYTES, what)
 
     async def packets(self, bytes_max: int, what: str, share: Share) -> AsyncGenerator[bytes | Special, None]:
@@ -183,7 +183,7 @@ class Channel:
             await asyncio.sleep(0)
 
     def skip_section(self) -> None:
-        """Drops the next output up to its first flush packet, because the client has already received it."""
+        """Drops the next output up to its first flush packet, because the client has already received that section."""
         self._skipping = PktParser(self._config.fetch_request_bytes_max)
 
     def _without_skipped(self, piece: bytes) -> bytes:
@@ -215,7 +215,7 @@ class Channel:
         return {"method": "POST", "headers": headers, "client": (self.address, 0), "state": state}
 
     def exchange(self, scope: Scope, *, pack: bool = False) -> GitExchange:
-        """Creates an exchange whose request body is the pack that follows if ``pack`` is set, and otherwise empty."""
+        """Creates an exchange. Its request body is the client's pack if ``pack`` is set, and is empty otherwise."""
         if pack:
             scope = {**scope, "headers": [*scope["headers"], *_OPEN_ENDED.items()]}
         return GitExchange(scope, self._pack() if pack else self._gone, partial(self._send, log_entry_of(scope)), self._config)

@@ -18,7 +18,7 @@ from node.ssh.ipc import Broke, Command, Goodbye, Known, Offered, Packet, Proved
 IDLE_S = 60.0
 """How long a connection may stay open without a command."""
 NEXT_COMMAND_S = 1.0
-"""How long a stopping node waits for a connection's first command, or for its client to leave after the last one."""
+"""How long a stopping node waits for a connection's first command, or for the client to disconnect after its last command."""
 TRIES = 3
 """How many times to try to reach a majority before disconnecting. A disconnect makes the user retype the passphrase."""
 
@@ -33,7 +33,7 @@ class _Ended(Exception):
 
 
 class SshConnection:
-    """One client's connection. ``line`` is the socket to the connection's process, which exits when it is closed."""
+    """One client's connection. ``line`` is the socket to the connection's process. Closing the socket ends that process."""
 
     def __init__(self, line: socket.socket, address: str, ssh_context: SshContext) -> None:
         self._line = line
@@ -58,7 +58,7 @@ class SshConnection:
         try:
             await self._serve_client(admit)
             self._line.shutdown(socket.SHUT_RDWR)
-            await self._running.finished()  # a fully received push continues without its client
+            await self._running.finished()  # a fully received push continues even after its client has disconnected
         finally:
             await self._running.end()
 
@@ -95,9 +95,9 @@ class SshConnection:
                     raise _Ended
 
     async def _known(self, fingerprint: str) -> Known:
-        """Looks up an offered key. An expired key may sign in, so that its commands can report the expiry. A node with
-        unconfirmed records never rejects a key, or users would create new ones. Agents offer many keys, so only the first
-        unknown key triggers a query to a majority."""
+        """Looks up an offered key. An expired key may sign in, so that its commands can report the expiry. A node that cannot
+        confirm its records disconnects instead of rejecting a key, because a rejection would make users create new keys. Agents
+        offer many keys, so only the first unknown key triggers a query to a majority."""
         access = self._access
         if not access.known or (fingerprint not in access.snapshot.keys and not self._refreshed):
             self._refreshed = True

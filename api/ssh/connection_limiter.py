@@ -14,7 +14,7 @@ Who = TypeVar("Who", bound=Evictable)
 
 
 class ConnectionLimiter(Generic[Who]):
-    """Evicts a connection if its client has ``lead`` more slots than the newcomer, or if it is older than ``sure_s``."""
+    """Evicts a connection only if its client has at least ``lead`` more slots than the new client, or after ``sure_s``."""
 
     def __init__(self, count: int, *, lead: int, sure_s: float = inf) -> None:
         self._sure_s = sure_s

@@ -1,4 +1,4 @@
-"""Translates an SSH fetch into the equivalent HTTP requests, so that clones over both share responses and one queue.
+"""Translates an SSH fetch into the equivalent HTTP requests, so that SSH and HTTP clones share responses and one queue.
 
 No git process waits for a client, so a client that is idle between two requests costs only its connection.
 """

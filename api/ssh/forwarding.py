@@ -1,7 +1,7 @@
 """Forwards an SSH command to a voter, over one full-duplex HTTP request.
 
-This node has verified the client's key, and signs its fingerprint. The voter checks the key's rights and runs the command as
-if the client had connected to it. Both bodies are pkt-lines whose first byte gives their kind.
+This node has verified the client's key, and signs the key's fingerprint. The voter checks the key's rights and runs the command
+as if the client had connected directly. The request and response bodies are pkt-lines whose first byte gives the packet's kind.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ DATA_BYTES_MAX = 32 * 1024
 PADDING_BYTES, PADDING_S = 1024, 5.0
 """Padding is needed because a client may be silent for hours (S6), but the voter's server drops a request body that stalls."""
 _UNLIMITED = 2**62
-"""The command limits its own input."""
+"""The forwarded stream needs no size limit, because the command limits its own input."""
 
 Execute = Callable[[SshContext, ipc.Command, Credential, Channel], Awaitable[None]]
 
@@ -83,7 +83,7 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
 
 
 async def _input(channel: Channel, padding_s: float) -> AsyncIterator[bytes]:
-    """Yields the client's input and periodic padding. It never ends: the voter detects a disconnect from the connection."""
+    """Yields the client's input and periodic padding, forever. If the client leaves, the connection to the voter is closed."""
     loop = asyncio.get_running_loop()
     padding_at, ended = loop.time() + padding_s, False
     while True:

@@ -27,7 +27,7 @@ from node.ssh.fork_server import ForkServer
 SIGNING_IN_MAX = 100
 """High enough for legitimate bursts, such as ``git submodule update --jobs 32``."""
 SIGN_IN_SURE_S = 10.0
-"""A connection that is older than this may be evicted by a new one from the same address, which a load balancer may share."""
+"""After this time, a new connection may evict one that is signing in, even if both share an address (a load balancer's)."""
 SIGNED_IN_MAX = 128
 
 POLL_S, CLOSED_POLL_S = 1.0, 0.1
@@ -37,7 +37,7 @@ log = structlog.get_logger(__name__)
 
 
 class SshListener:
-    """Runs the SSH port if ``host_keys`` exist. ``serves`` tests whether reads are served; ``report`` receives the state."""
+    """Runs the SSH port if ``host_keys`` exist. ``serves`` tests whether reads are served; ``report`` gets the port's state."""
 
     def __init__(
         self,

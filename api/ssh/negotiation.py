@@ -26,13 +26,13 @@ CHECK_SHARE = 8
 """git is called whenever unchecked haves reach 1/CHECK_SHARE of all haves. Clients send 32 per round, and a process per round
 would cost too much if a client has 100,000 commits that this node lacks. So a have may be acknowledged in a later round."""
 HAVES_MAX = 4096
-"""The limit on unchecked haves, and also on common haves. Further haves are ignored, which only makes the pack larger."""
+"""The maximum number of unchecked haves, and of common haves. Further haves are ignored, which only makes the pack larger."""
 
 _HAVE = re.compile(rb"have [0-9a-f]{40}")
 
 
 async def negotiate(call: Call, exchange: GitExchange, register: Register, share: Share) -> bytes:
-    """Negotiates until the client sends ``done``. Returns the final request, whose response the client then expects."""
+    """Negotiates until the client sends ``done``. Returns the final request to git, whose response goes to the client."""
     negotiation, channel = _Negotiation(call, exchange, register), call.channel
     async with aclosing(
         channel.packets(call.ssh_context.config.fetch_request_bytes_max, "the fetch request", share)

@@ -8,7 +8,7 @@ from api.git.receive_pack import USE_IMPORT, answer_push, read_commands
 from api.ssh.call import Call
 
 SILENT_S = 6 * 3600.0
-"""How long to wait for the commands. Git connects before it runs its hooks, which may test or upload for hours (S6)."""
+"""How long to wait for the commands. Git connects before it runs its hooks, which may run tests or uploads for hours (S6)."""
 PACKING_S = 3600.0
 """How long to wait for the pack. Git sends its commands before it computes deltas."""
 
@@ -32,7 +32,7 @@ async def push(call: Call) -> None:
             return
         if request.sends_pack:
             await channel.more(PACKING_S)
-        channel.when_gone = None  # a truncated pack ends the push; with a complete pack it continues, and its outcome is logged
+        channel.when_gone = None  # don't cancel on disconnect: a truncated pack fails, and a complete push runs and is logged
         async with call.request("push", pack=request.sends_pack) as exchange:
             await reads.find(service, exchange, call.name)
             async with aclosing(exchange.body.pieces(config.pack_bytes_max, "the pack", USE_IMPORT)) as pack:

@@ -60,7 +60,7 @@ async def change(req: PageRequest) -> Page | Response:
 
 
 async def _create(req: PageRequest, fields: Fields) -> Page:
-    """Creates a token. It does not redirect, as that would require storing the secret. Resubmitting creates no second token."""
+    """Creates a token. A redirect would require storing the secret, so there is none. Resubmitting creates no second token."""
     name, days = fields.get("name", "").strip(), fields.get("days", "")
     may = next((each for each in MAY if each == fields.get("may")), None)
     if may is None or days not in DAYS:

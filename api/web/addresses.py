@@ -19,7 +19,7 @@ Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
 FETCH, READ, ADMIN = (Needs(right, On.REPOSITORY) for right in (Right.FETCH, Right.READ, Right.ADMIN))
 WRITE = Needs(Right.WRITE, On.REPOSITORY)
 VISITOR = Needs(Right.NONE, On.SELF)
-"""Needs no sign-in, but the node needs up-to-date access records. An ``EVERYBODY`` page is served even without them."""
+"""Requires no sign-in, but does require up-to-date access records. An ``EVERYBODY`` page is served even without them."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
 """The web UI as an ASGI application: finds the route, authorizes the request, and wraps the result in the page layout.
 
-It handles browsers' requests for HTML outside REST's paths, and requests for downloads and static files.
+It handles browser requests for HTML on all paths that REST does not use, and requests for downloads and static files.
 """
 
 import asyncio
@@ -100,6 +100,6 @@ class Web:
 
 
 def _load() -> None:
-    """Loads the templates and static files. This happens on first use, so a node whose web UI is unused never pays for it."""
+    """Loads the templates and static files on first use, so that a node whose web UI is unused never loads them."""
     templates()
     static.files()

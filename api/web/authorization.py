@@ -27,7 +27,7 @@ from node.service.routing import require_local
 MAJORITY_S = 0.3
 """How long a page waits for a majority. After that it shows this node's local data, with a notice."""
 WATCHING_S = 60.0
-"""The cluster page reloads every 2 s, so an operator's visits to it are logged only once in this interval."""
+"""The cluster page reloads every 2 s, so an operator's visits to that page are logged only once per this interval."""
 
 Watchers = BoundedDict[tuple[str, str], float]
 """When each operator's visit was last logged, by name and address."""
@@ -117,7 +117,7 @@ async def require_visible(req: PageRequest, name: RepositoryName) -> None:
 
 
 def _check_origin(req: PageRequest) -> None:
-    """Rejects cross-origin forms. ``SameSite`` is not enough: it treats other programs' ports on this host as the same site."""
+    """Rejects cross-origin forms. ``SameSite`` is not enough, because it treats all ports of this host as the same site."""
     public, host = urlsplit(req.config.client_url), req.request.headers.get("host", "")
     own = (f"{public.scheme}://{public.netloc}", f"{public.scheme}://{host}", f"https://{host}")
     if req.request.headers.get("origin", "").lower() not in (each.lower() for each in own):

@@ -20,7 +20,7 @@ from node.workers.links import fits
 PAGES_MAX = 100_000
 QUERY_LENGTH_MAX = 200
 MISSING_WAIT_S = 0.25
-"""How long the front page waits for the search for missing large files. A later visit shows a slower search's result."""
+"""How long the front page waits for the search for missing large files. If it takes longer, a later visit shows the result."""
 
 
 async def front(req: PageRequest) -> Page | Response:
@@ -115,7 +115,7 @@ async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, pat
 
 
 async def _unless_gone(req: PageRequest, job: Job[R]) -> R:
-    """Runs the job, or dequeues it if the client disconnects. A running job continues, as replacing its worker costs more."""
+    """Runs the job, or dequeues it if the client disconnects. A running job finishes, as killing its worker would cost more."""
 
     async def watch() -> None:
         while (await req.request.receive())["type"] != "http.disconnect":
@@ -151,9 +151,9 @@ def _page(result: PageResult, tab: str) -> Page:
 async def _with_bar(
     req: PageRequest, kind: str, rev: Rev, path: str, *, front: bool = False, **options: Any
 ) -> Page | Response:
-    """Renders a page with its navigation bar. The bar is built separately, as its branch menu changes when the body does not.
+    """Renders a page with its navigation bar. The bar is built separately, because its branch menu can change independently.
 
-    The bar cannot tell whether the path exists on other branches. So links to them carry ``or=top``, to fall back to the root.
+    The bar does not check whether the path exists on other branches, so its links carry ``or=top`` to fall back to the root.
     """
     result = await run_page(req, kind, rev, path, **options)
     page = _page(result, "log" if kind == "log" else "files")

@@ -1,6 +1,6 @@
 """Streams raw files, patches and archives. Downloads share the concurrency limit of fetches.
 
-A file may be malicious and has the web UI's origin, so it is served as an image, plain text or an attachment, always sandboxed.
+A file may be malicious and shares the web UI's origin, so it is always sandboxed and served as an image, text or attachment.
 """
 
 import asyncio
@@ -75,7 +75,7 @@ async def archive(req: PageRequest) -> Page | ASGIApp:
 
 
 def _attachment(name: str) -> str:
-    """Builds an RFC 6266 header. curl reads only ``filename``. Control and bidi characters could disguise the file's type."""
+    """Builds an RFC 6266 header; curl reads only ``filename``. Replaces control and bidi characters, which can fake a type."""
     name = "".join(each if each.isprintable() else "_" for each in name)
     fallback = re.sub(r"[^A-Za-z0-9.+-]", "_", name)
     return f"attachment; filename=\"{fallback}\"; filename*=UTF-8''{quote(name, safe='')}"
@@ -104,7 +104,7 @@ async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str
         await exchange.until_gone(answer(exchange))
 
     async def answer(exchange: GitExchange) -> None:
-        """Starts the response only with git's first output, so that an earlier failure can still become an error response."""
+        """Delays the response until git's first output, so that an earlier failure can still become an error response."""
         try:
             if exchange.method != "HEAD":
                 await stream_to(exchange)

@@ -36,7 +36,7 @@ class NotDone(Exception):
     message: str
     status: int = 422
     at: str = ""
-    """The field that is wrong."""
+    """The name of the invalid field."""
     push: str = ""
     """The URL at which an unknown outcome can be looked up."""
 
@@ -85,7 +85,7 @@ def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
 
 
 def check_token(req: PageRequest, fields: Fields) -> None:
-    """Requires the session's token again, so a stolen cookie cannot widen access. Other tokens fail, as a thief may own one."""
+    """Requires the session's own token, so a stolen cookie cannot widen access. A thief may own some other valid token."""
     secret = unquote(fields.get("token", "").rpartition("#")[2].strip())  # an operator may paste the whole address
     shown = req.service.access.signing_in(secret)
     if not (shown.operator if req.by.operator else shown == req.by):
@@ -114,7 +114,7 @@ def question(req: PageRequest, fields: Fields, title: str, message: str, *, open
 
 
 def redirect(address: str) -> Response:
-    """Redirects after a change, so that reloading the resulting page does not repeat it."""
+    """Redirects after a change, so that reloading the resulting page does not repeat the change."""
     return RedirectResponse(address, 303)
 
 

@@ -17,7 +17,7 @@ from node.access.rules import Right
 from node.workers.html.formatting import with_times
 
 THREAD_ABOVE_BYTES = 48 * 1024
-"""Hashing and compressing this much takes a millisecond."""
+"""Larger bodies are processed in a thread. Hashing and compressing this many bytes takes a millisecond."""
 
 POLICY = (
     "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; "
@@ -26,7 +26,7 @@ POLICY = (
 
 GUARDS = {
     "x-content-type-options": "nosniff",
-    "referrer-policy": "same-origin",  # with no-referrer browsers send "Origin: null", and every form would fail
+    "referrer-policy": "same-origin",  # with no-referrer, browsers would send "Origin: null", and every form would fail
     "cross-origin-resource-policy": "same-origin",
     "cache-control": REVALIDATE,
 }

@@ -1,4 +1,4 @@
-"""The form that creates a repository. It carries an idempotency key, so submitting it twice creates only one."""
+"""The form that creates a repository. It carries an idempotency key, so submitting it twice creates only one repository."""
 
 import re
 import secrets
@@ -92,7 +92,7 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
 
 
 async def _describe(req: PageRequest, name: RepositoryName, about: str) -> None:
-    """Sets the description only if there is none, so that resubmitting the form much later cannot overwrite a newer one."""
+    """Sets the description only if there is none, so that a late resubmission cannot overwrite a newer description."""
     access = req.service.access
     await req.service.reads.require_exists(name, Consistency.LINEARIZABLE, client=req.client)
     if about and not access.open and not access.snapshot.named(name.key).about:

@@ -69,7 +69,7 @@ class PageRequest:
     by: Credential = field(default_factory=Credential)
     who: Who = ANONYMOUS
     stale_cookie: bool = False
-    """Whether the cookie's token is no longer valid. The cookie is then deleted, as each rejection costs a majority read."""
+    """Whether the cookie's token is invalid. If so, the cookie is deleted, because each rejection costs a majority read."""
     client: str = ""
     """Identifies the client for fair queuing."""
     found: Register | None = None
@@ -98,7 +98,7 @@ class PageRequest:
 
     @property
     def from_browser(self) -> bool:
-        """Whether the client is a browser. Java's HTTP client also accepts HTML, so it is excluded by its user agent."""
+        """Whether the client is a browser. Java's HTTP client also accepts HTML, so it is recognized by its user agent."""
         accept, agent = (self.request.headers.get(name, "") for name in ("accept", "user-agent"))
         return ("text/html" in accept or accept.startswith("image/")) and not agent.startswith("Java")
 

@@ -24,7 +24,7 @@ from node.workers.links import Links
 
 CHANGES_SHOWN = 30
 ROWS_MAX = 136
-"""A list ends with the change that brings it to this many rows. One change may carry 64 pushes."""
+"""A list is cut off after the change that brings it to this many rows. That change may contain up to 64 pushes."""
 REFS_SHOWN = 100
 
 
@@ -66,7 +66,7 @@ def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
 
 
 async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
-    """Returns the latest entries up to ``until``. Large changes are read in smaller batches, so the page then shows fewer."""
+    """Returns the latest entries up to ``until``. If the changes are large, only the last, smaller batch is returned."""
     since = max(0, until - CHANGES_SHOWN)
     entries: Sequence[HistoryEntry] = ()
     while since < until and (found := await req.service.inspector.history(req.name, since, until - since, earlier=admin)):
@@ -75,7 +75,7 @@ async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[Histor
 
 
 async def one(req: PageRequest) -> Page:
-    """Shows one push. With ``repo`` and ``base`` from an unknown outcome's URL, it finds the outcome even without a record."""
+    """Shows one push. If the URL has ``repo`` and ``base``, the outcome is found even if no record of the push is left."""
     try:
         txn = check_txn_id(req.parts["txn"])
     except BadIdentifier:

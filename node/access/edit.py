@@ -6,7 +6,7 @@ not overwrite each other's work:
     {"acme/web": {"public": true, "grants": {"dave": null}}, "bob": null}
 
 The caller first checks ``right_for`` on each name with ``rules.decide``, because errors from this module reveal record
-contents. It stores the result only if these records are unchanged since the snapshot; otherwise it retries with a newer one.
+contents. The caller stores the result only if the records still match the snapshot; otherwise it retries with a newer snapshot.
 """
 
 from collections import Counter
@@ -127,8 +127,8 @@ def new_hook(
 
 
 def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool = False) -> Changed:
-    """Records the account that admitted each new or changed CI job and SSH key. Only a cluster admin may name another
-    account, as an import does."""
+    """Records which account added or changed each CI job and SSH key. Only a cluster admin may attribute one to another
+    account, which an import needs to do."""
 
     def stamp(before: Mapping[str, Given], after: Mapping[str, Given]) -> dict[str, Given]:
         return {
@@ -163,7 +163,7 @@ def check_issuers(access: Snapshot, changed: Changed, known: Sequence[str]) -> N
 
 
 def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> Right:
-    """Returns the right that a patch needs on each name. An account's token may always revoke itself and its predecessor."""
+    """Returns the right that a patch needs on each name. An account's token may revoke itself and the token it replaced."""
     held = access.tokens.get(by.sha256)
     if held and access.user(held.holder):
         for names in ([held.name], [held.name, f"{held.name}~"]):

@@ -1,7 +1,7 @@
 """A webhook's record: its URL, the repositories that it covers, and the account whose rights it uses.
 
-A URL must match one strict pattern, so that no library can parse a different host from it than this module does. Its path may
-be a secret, so no error message includes it.
+A URL must match one strict pattern, so that every library finds the same host in it as this module does. The URL's path may
+be a secret, so error messages never include the path.
 """
 
 import re
@@ -12,7 +12,7 @@ import msgspec
 from node.protocol.model.names import NameRefused, check_owner, check_repo_id
 
 HookName = NewType("HookName", str)
-"""The name of a hook's record: ``hook:ci``. No account and no repository has a colon."""
+"""The name of a hook's record, such as ``hook:ci``. The names of accounts and repositories never contain a colon."""
 
 Format = Literal["github", "slack"]
 
@@ -36,9 +36,9 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
 
     url: str
     repos: tuple[str, ...]
-    """``acme/web``, ``acme/*`` or ``*``."""
+    """The repositories that the hook covers, each written like ``acme/web``, ``acme/*`` or ``*``."""
     by: str
-    """The account that created the hook, or ``OPERATOR``. It gets events only from repositories that its creator may read."""
+    """The account that created the hook, or ``OPERATOR``. The hook covers only repositories that its creator may read."""
     since: Annotated[int, msgspec.Meta(ge=0, lt=10**14)]
     """The creation time, in milliseconds since 1970. It distinguishes this hook from an earlier one with the same name."""
     format: Format | None = None
@@ -78,7 +78,7 @@ def split_url(url: str) -> tuple[str, str]:
 
 
 def check_pattern(pattern: str) -> str:
-    """Returns the repository, owner or cluster (``*``) on which the pattern requires ``admin``. Raises ``NameRefused``."""
+    """Returns the repository, owner or cluster (``*``) that a user of the pattern must administer. Raises ``NameRefused``."""
     try:
         if pattern == ALL:
             return pattern

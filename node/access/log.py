@@ -1,6 +1,6 @@
 """Describes a change of ``gitquorum/access`` as the state of each record before and after.
 
-The changes are the register's history, and old records stay in its packs. The caller reads them from there.
+The changes come from that repository's history, and old records stay in its packs. The caller reads both from the repository.
 """
 
 from collections.abc import Iterator, Mapping
@@ -46,7 +46,7 @@ def changes_of(change: Change, blobs: Mapping[Oid, bytes]) -> Iterator[RecordCha
             try:
                 name = name_of(update.ref)
             except NameRefused:
-                continue  # not a record, but the tag of all SSH keys or a tag of the lists
+                continue  # this tag is not a record: it is ``KEYS_TAG``, or belongs to the catalog (``Lists``)
             (before, one), (after, other) = (_read(name, oid, blobs) for oid in (update.old, update.new))
             yield RecordChange(
                 change.position.version, request.at_ms, request.actor, request.node, name, before, after, one or other
@@ -59,7 +59,7 @@ def holder_of(actor: str) -> str:
 
 
 def concerns(change: RecordChange, account: str) -> bool:
-    """Whether the account made this change or is affected by it, through its own record or a grant in another record."""
+    """Whether the account made this change, or the change affects the account's own record or a grant to the account."""
     if change.name == account or holder_of(change.actor) == account:
         return True
     return _given(change.before, account) != _given(change.after, account)

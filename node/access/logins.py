@@ -15,8 +15,8 @@ from node.access.rules import Credential, Login
 ALGORITHMS = frozenset(["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"])
 """Only asymmetric algorithms are allowed, so the keys that an issuer publishes cannot be used to sign."""
 LIFETIME_S_MAX = 24 * 3600 + 600
-"""A JWT cannot be revoked, so a user who leaves the company stays signed in for up to this long. The ten extra minutes
-are needed because Entra backdates the 24-hour tokens of managed identities by five minutes."""
+"""The maximum lifetime of a JWT. JWTs cannot be revoked, so a user who leaves the company stays signed in for up to this long.
+The ten extra minutes are needed because Entra backdates the 24-hour tokens of managed identities by five minutes."""
 CLOCKS_S = 60
 """The tolerated clock skew."""
 
@@ -70,7 +70,7 @@ def credential(secret: str, name: str, url: str, audience: str, key: jwt.PyJWK, 
             options={
                 "require": ["iss", "aud", "sub", "iat", "exp"],
                 "enforce_minimum_key_length": True,
-                "verify_iat": False,  # the library would use the system clock; checked below
+                "verify_iat": False,  # the library would use the system clock, so the times are checked below instead
                 "verify_nbf": False,
                 "verify_exp": False,
             },
@@ -81,7 +81,7 @@ def credential(secret: str, name: str, url: str, audience: str, key: jwt.PyJWK, 
         return Credential(flaw=f"this login of {name} has a subject that cannot be printed")
     if problem := _out_of_time(claims, now_s):
         return Credential(flaw=f"this login of {name} {problem}")
-    # Rules are text, so numbers and booleans are compared as JSON writes them: 42, true.
+    # Rules contain only strings, so numbers and booleans are compared in their JSON spelling: 42, true.
     words = frozenset(
         (claim, value if isinstance(value, str) else json.dumps(value))
         for claim, value in claims.items()

@@ -1,9 +1,9 @@
 """An operator is any user who can read a node's private key. Operators need no record, quorum or broker, so they have access
 before the first account exists and after the last token is lost.
 
-The key signs a secret that is valid for some minutes, on one node or on all. Commands send each node its own secret, so a
-process that listens on the port of a stopped node cannot capture a secret that works elsewhere. The secret grants nothing new:
-the key's holder can already vote.
+The key signs a secret that is valid for a few minutes, on one node or on all nodes. Commands send each node its own secret, so
+a process that listens on the port of a stopped node cannot capture a secret that works elsewhere. The secret grants no new
+power, because whoever holds the key can already vote.
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -31,7 +31,7 @@ def secret(cluster: str, node: NodeId, now_s: int, sign: Callable[[bytes], bytes
 
 
 def credential(text: str, cluster: str, me: NodeId, now_s: int, verify: Callable[[NodeId, bytes, bytes], bool]) -> Credential:
-    """Returns the credential of a secret that begins with ``PREFIX``, as seen by ``me``. ``verify`` checks a signature."""
+    """Returns the credential of a secret that begins with ``PREFIX``. ``me`` is this node; ``verify`` checks a signature."""
     try:
         if len(text) > LENGTH_MAX:
             raise ValueError("too long")

@@ -41,7 +41,7 @@ def refused(
     rules, has = {**ALWAYS, **access.repository(repository).protect}, right_of(access, who, repository)
 
     def barred(how: str, allowed: Mapping[str, Sequence[str]]) -> Callable[[RefName], str]:
-        """Returns a function that explains why a rule bars this client from a ref. It returns an empty string if none does."""
+        """Returns a function that maps a ref to the reason why a rule bars this client, or to an empty string if allowed."""
         reasons = {
             head if pattern == "HEAD" else pattern: _needs(how, names, who)
             for pattern, names in allowed.items()
@@ -63,7 +63,7 @@ def refused(
     def hides(update: RefUpdate) -> str:
         """Shadowing the short name of a protected ref counts as moving it. Admins are exempt, so that restore and import work.
 
-        Anyone may tag the tip of a branch with the branch's name, as release scripts do, because the name keeps its content.
+        Anyone may tag a branch's tip with the branch's name, as release scripts do: the name still resolves to the same commit.
         """
         for hidden in () if update.deletes or has >= Right.ADMIN else _hidden_by(update.ref):
             if hidden not in refs or refs[hidden].oid == (update.peeled or update.new):
@@ -88,13 +88,13 @@ def full_pattern(pattern: str) -> str:
 
 
 def _shadow_of(pattern: str) -> str:
-    """Git resolves ``release/1`` to ``refs/release/1`` before it tries tags or branches, so their rules cover that ref too."""
+    """Returns the pattern of the shadowing refs: git tries ``refs/release/1`` before a tag or branch ``release/1``."""
     namespace, _, short = pattern.removeprefix("refs/").partition("/")
     return f"refs/{short}" if namespace in ("heads", "tags") and "/" in short else ""
 
 
 def _hidden_by(ref: str) -> tuple[RefName, ...]:
-    """The refs that have the same short name and lower precedence."""
+    """Returns the refs that ``ref`` would shadow: those with the same short name and lower precedence."""
     if ref.startswith("refs/tags/"):
         return (RefName(ref.replace("refs/tags/", "refs/heads/", 1)),)
     kinds = () if ref.startswith(STANDARD_NAMESPACES) else ("tags", "heads")

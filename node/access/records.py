@@ -1,7 +1,7 @@
 """The records of ``gitquorum/access``: accounts, groups, webhooks, and repository settings.
 
 A record is a tag that points to a JSON blob. It is named after what it describes: ``ada``, ``acme``, ``acme/web`` or
-``hook:ci``. A node rejects a record with unknown fields, because an ignored field could be one that forbids something.
+``hook:ci``. A node rejects a record with unknown fields, because ignoring a field could mean ignoring a restriction.
 """
 
 from collections import Counter
@@ -33,28 +33,28 @@ Quota = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 """The maximum number of bytes that a repository, or all repositories of an owner, may store (``service/write/quotas.py``)."""
 
 SYSTEM = "gitquorum"
-"""Repositories below this name belong to the program: only operators write them."""
+"""The owner name of gitquorum's internal repositories. Only operators may write to them."""
 
 REGISTER = RepositoryName(SYSTEM, "access")
-"""The repository with the records. It is written only through ``edit.py``."""
+"""The repository that stores the records. It is written only through ``edit.py``."""
 
 RESERVED = frozenset(
     f"""{SYSTEM} operator anonymous everybody all read write admin
     access drill health hooks livez openapi.json problems readyz rejoin repair replicate repos scrub snapshots tokens
     transactions whoami robots.txt favicon.ico""".split()
 )
-"""No account or group has these names: they mean something else in records, in history or in addresses."""
+"""Names that no account or group may use, because they have a special meaning in records, history or URLs."""
 
 KEYS_TAG = RefName("refs/tags/keys")
-"""A tag that is not a record. Every change that adds an SSH key moves this tag, so that no key gets two holders (S3)."""
+"""Not a record. Every change that adds an SSH key moves this tag, so racing changes cannot give a key two holders (S3)."""
 
 
 RULES_MAX = 100
-"""The maximum number of protected patterns per repository. Every node reads them with the record."""
+"""The maximum number of protected patterns per repository. Every node loads all of them when it reads the record."""
 
 LOST_FILES_MAX = 500
 LFS_SETTINGS_LEVEL = 3
-"""From this cluster level, a repository's record may have ``archive_lfs`` and ``lost_files``."""
+"""The lowest cluster level at which a repository's record may contain ``archive_lfs`` and ``lost_files``."""
 
 SUBJECT_MAX = 1024
 """The maximum length of a subject, in characters. GitHub's subjects contain the repository, branch and environment names."""
@@ -86,11 +86,11 @@ class Job(_Strict, frozen=True):
 
 
 class Protection(_Strict, frozen=True):
-    """Who may change the refs of one pattern: roles, accounts and groups."""
+    """Lists the roles, accounts and groups that may change the refs that match one pattern."""
 
     push: tuple[str, ...] = ("write",)
     force: tuple[str, ...] = ("admin",)
-    """Who may rewind or delete the refs, or move a tag. This also requires ``push``."""
+    """Who may rewind or delete the refs, or move a tag. They must also be allowed by ``push``."""
 
     def __post_init__(self) -> None:
         _check_owners(name for name in (*self.push, *self.force) if name not in ROLES)
@@ -105,7 +105,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     tokens: Mapping[str, Token] = {}
     keys: Mapping[str, Key] = {}
     links: Mapping[str, str] = {}
-    """Company logins: maps each issuer to a subject (``sub``). A name or e-mail address could be reassigned to someone else."""
+    """Company logins: maps each issuer to a subject (``sub``). Names and e-mail addresses are avoided: they get reassigned."""
     quota_bytes: Quota | None = None
 
     def __post_init__(self) -> None:

@@ -3,9 +3,9 @@
     refs/heads/main          this ref
     refs/heads/release/*     a final ``*`` or ``**`` matches the rest of the name, including slashes
     refs/heads/env/*/live    any other ``*`` matches text without a slash
-    refs/heads/**/live       ``**/`` matches any number of whole parts, including none
+    refs/heads/**/live       ``**/`` matches zero or more whole path components
 
-Nodes below level 3 know only *plain* patterns: a ref, or a prefix followed by one ``*``.
+Nodes below cluster level 3 support only *plain* patterns: a ref, or a prefix followed by one ``*``.
 """
 
 import re
@@ -19,15 +19,15 @@ LIMIT_PATTERNS_MAX = 20
 WILDCARDS_LEVEL = 3
 """The cluster level that a pattern needs unless it is plain."""
 WILDCARDS_LENGTH_MAX = 200
-"""The maximum length of a pattern that is not plain. It bounds the work for each character of a ref."""
+"""The maximum length of a pattern that is not plain. It bounds the matching work per character of a ref name."""
 
 _ANY_PARTS = re.compile(r"(?<=/)\*\*/")
 
 
 def lookup(values: Mapping[str, str]) -> Callable[[str], str]:
-    """Returns a function that finds the value of a pattern that matches a ref, or else an empty string.
+    """Returns a function that maps a ref to the value of a matching pattern, or to an empty string if no pattern matches.
 
-    The function tries each length of a plain prefix only once, because a push may have 25,000 refs.
+    The function does one lookup per prefix length instead of one per plain pattern, because a push may have 25,000 refs.
     """
     lengths = {len(pattern) - 1 for pattern in values if pattern.endswith("*") and is_plain(pattern)}
     others = [(_compiled(pattern).match, value) for pattern, value in values.items() if not is_plain(pattern)]
@@ -86,7 +86,7 @@ def overlap(one: str, other: str) -> bool:
 
 
 def _steps(pattern: str) -> list[str]:
-    """Splits a pattern into characters, ``*``, ``**`` for any text, and ``**/``, which makes the next two steps optional."""
+    """Splits a pattern into steps: a character, ``*``, ``**`` (any text), or ``**/`` (the next two steps are optional)."""
     steps = []
     for step in re.findall(r"\*\*/|.", pattern.rstrip("*")):
         steps += [step, "**", "/"] if step == "**/" else [step]
@@ -94,12 +94,12 @@ def _steps(pattern: str) -> list[str]:
 
 
 def _skips(steps: list[str], at: int) -> list[int]:
-    """The positions that follow ``at`` without reading a character."""
+    """Returns the positions that can be reached from ``at`` without consuming a character."""
     return {"*": [at + 1], "**": [at + 1], "**/": [at + 1, at + 3]}.get(steps[at], []) if at < len(steps) else []
 
 
 def _reads(steps: list[str], at: int, character: str) -> Iterator[int]:
-    """Yields the position that follows ``at`` after reading the character, if the pattern allows the character there."""
+    """Yields the position that is reached from ``at`` by consuming the character, if the pattern allows the character there."""
     step = steps[at] if at < len(steps) else ""
     if step == character:
         yield at + 1
@@ -109,10 +109,10 @@ def _reads(steps: list[str], at: int, character: str) -> Iterator[int]:
 
 @lru_cache(maxsize=4096)
 def _compiled(pattern: str) -> re.Pattern[str]:
-    """Translates a pattern into an expression whose time is linear in the length of the ref.
+    """Translates a pattern into a regular expression that matches in time linear in the length of the ref.
 
-    Each wildcard takes the shortest text after which the following piece matches. A longer text could never help the pieces
-    after that one, so an atomic group forbids the engine to try it.
+    Each wildcard consumes the shortest text that lets the next piece of the pattern match. Consuming more could never help the
+    later pieces to match, so an atomic group prevents backtracking.
     """
     sections = [[re.escape(piece) for piece in section.split("*")] for section in _ANY_PARTS.split(pattern.rstrip("*"))]
     if not pattern.endswith("*"):

@@ -22,16 +22,16 @@ from node.protocol.model.ids import NodeId, OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 
 CLUSTER = OwnerId("*")
-"""Stands for the cluster where a repository, an account or a group is expected."""
+"""A placeholder for the whole cluster, used where a repository, an account or a group is expected."""
 
 SELF = OwnerId("-")
-"""Stands for the caller. Every valid credential has all rights on it."""
+"""A placeholder for the caller itself. Every valid credential has all rights on this target."""
 
 Target = Name | RepositoryName
 """The object on which a right is required. A repository is given by its id, or as a name returned by ``Access.resolve``."""
 
 WARNING_DAYS = 14
-"""During a token's last days, each push warns that it will expire."""
+"""Each push warns about a token's expiry during this many final days of its lifetime."""
 
 
 class Right(IntEnum):
@@ -42,12 +42,12 @@ class Right(IntEnum):
     FETCH = 1
     """Clone, fetch and list refs. A public repository grants this right to anonymous clients."""
     READ = 2
-    """Also read the history, which names people and machines."""
+    """Fetch, and also read the history of pushes, which identifies people and machines."""
     WRITE = 3
     """Push."""
     ADMIN = 4
-    """Manage settings, grants and tokens, and delete. An owner's admin may also create repositories, and a cluster admin may do
-    everything."""
+    """Manage settings, grants and tokens, and delete the repository. An admin of an account or group may also create
+    repositories under it, and a cluster admin may do everything."""
     OPERATOR = 5
     """Operations that require a node's private key."""
 
@@ -60,8 +60,8 @@ RIGHTS = {"read": Right.READ, "write": Right.WRITE, "admin": Right.ADMIN, "all":
 
 
 def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
-    """Yields each right of an account on a repository, an account, a group, a hook or the cluster, with its reason. ``holder``
-    can also be a repository (for its tokens) or the cluster (for operators)."""
+    """Yields each right of ``holder`` on a target, with its reason. ``holder`` is an account, a repository (for its tokens)
+    or the cluster (for operators). The target is a repository, an account, a group, a hook or the cluster."""
     owner, user, settings = on.partition("/")[0], access.user(holder), access.named(on)
     if on == SELF:
         yield (Right.ADMIN if holder else Right.NONE), "yourself"
@@ -124,9 +124,9 @@ class Credential:
     actor: str = ""
     """The ``Who.name`` that an outpost has recorded for a push (H6). A client cannot set this."""
     expired: Token | Key | None = None
-    """The token or key of ``actor``'s push, if it has expired and was removed or replaced afterwards."""
+    """The token or key that ``actor`` pushed with, if it has since expired and then been removed or replaced."""
     key: str = ""
-    """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP, only a ticket can set it."""
+    """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP, this field is set only from a ticket."""
     only: tuple[RepoId, Right] | None = None
     """The repository and the highest right to which a ticket is limited (``tickets.py``)."""
 
@@ -151,13 +151,13 @@ class Who:
     noun: str = "token"
     """The word that messages use for the credential."""
     refs: tuple[str, ...] = ()
-    """The only refs that the credential may write (``protect.py``). If empty, it may write any."""
+    """The only refs that the credential may write (``protect.py``). If empty, the credential may write any ref."""
     expires_at: datetime | None = None
 
 
 def client_of(name: str) -> str:
-    """Returns the key for fair scheduling, given a ``Who.name``. All tokens of an account count as one client, and each token
-    of a repository as a separate client. The key is empty for an anonymous caller."""
+    """Returns the key for fair scheduling, given a ``Who.name``. All tokens of an account count as one client, but each token
+    of a repository counts as a separate client. The key is empty for an anonymous caller."""
     holder = name.rpartition("/")[0]
     return name if "/" in holder or holder == "operator" else holder
 
@@ -213,11 +213,11 @@ def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
 
 
 def _actor(access: Snapshot, actor: str, expired: Token | Key | None) -> Who:
-    """Identifies the author of an outpost's push. The credential must exist, or have expired after the outpost checked it."""
+    """Identifies the author of an outpost's push. The credential must still exist, unless it expired after being checked."""
     holder, _, name = actor.rpartition("/")
     if holder == "operator":
         return Who(actor, Right.OPERATOR, CLUSTER)
-    if "/" in holder:  # a repository, which may have been renamed
+    if "/" in holder:  # the holder is a repository, which may have been renamed
         holder = access.lists.subject(access.lists.id_of(holder))
     record, user = access.records.get(holder), access.user(holder)
     if problem := _disabled(access, holder):
@@ -246,7 +246,7 @@ def _hook_of(access: Snapshot, maker: str) -> Who:
 
 
 def _signed_in(access: Snapshot, login: Login, on: Name, shown: str) -> Who:
-    """Identifies a login as the account linked to it. If there is none, it looks for a CI job that a repository admits."""
+    """Identifies a login as its linked account. If no account is linked, looks for a CI job that a repository admits."""
     issuer, subject = login.issuer, login.subject
     records = sorted(access.subjects.get((issuer, subject), ()))
     for name in records:
@@ -291,7 +291,7 @@ class Decision(NamedTuple):
 def decide(access: Snapshot, credential: Credential, now: datetime, right: Right, on: Target = CLUSTER) -> Decision:
     """Whether a client has ``right`` on a repository, an account, a group or the cluster.
 
-    Creating a repository requires ``ADMIN`` on its owner, not on its name, which may still have grants from an earlier one.
+    Creating a repository requires ``ADMIN`` on the owner, because the name may still carry a deleted repository's grants.
     """
     key, shown = (on, on) if isinstance(on, str) else (on.key, requested_name(on).key)
     on = access.lists.subject(key) if access.lists.enabled else key
@@ -349,7 +349,7 @@ def _highest(access: Snapshot, holder: str, on: Name) -> Right:
 
 
 def roles_of(access: Snapshot, repository: RepoId, now: datetime) -> Iterator[tuple[str, Right, str]]:
-    """Yields (name, right, reason) for accounts by name, then the repository's tokens, keys and jobs, then the public."""
+    """Yields (name, right, reason) for the accounts (sorted), then the repository's tokens, keys and jobs, then the public."""
     repository = access.lists.subject(repository)
     settings, owner = access.named(repository), repository.partition("/")[0]
     groups = (owner, *settings.grants)

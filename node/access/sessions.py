@@ -1,7 +1,7 @@
 """A browser session: a reference to a credential and an expiry time, signed by the node where the user signed in.
 
-Every node can check it, and none stores it. It names a token by its SHA-256, because browsers send a cookie to all ports of a
-host. The token is looked up at each request like any other, so revoking it ends the session everywhere.
+Every node can verify a session, and no node stores it. The cookie contains only the token's SHA-256, because browsers send
+cookies to all ports of a host. The token is looked up on every request, so revoking it ends the session on all nodes.
 """
 
 from node.access.rules import Credential

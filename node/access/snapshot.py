@@ -1,6 +1,6 @@
 """An in-memory copy of all access records, on which a node bases every access decision.
 
-A snapshot never changes. A reader can keep using one while the node replaces it with the next.
+A snapshot never changes, so a reader can keep using an old snapshot while the node switches to a new one.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -31,7 +31,7 @@ Entry = TypeVar("Entry")
 
 _NOTHING_SET = RepositoryRecord()
 _UNREADABLE = RepositoryRecord(archived=True)
-"""The settings used for an unreadable record: private and closed to pushes, because the record may have held protections."""
+"""The fallback for an unreadable record. It is private and refuses pushes, because the record may contain protection rules."""
 
 
 class HeldToken(NamedTuple):
@@ -56,13 +56,13 @@ class Snapshot:
     groups: Mapping[str, Sequence[str]] = field(default_factory=dict, repr=False)
     """The groups that each account is a member of."""
     unreadable: Mapping[RefName, str] = field(default_factory=dict)
-    """Maps the tags of records that are damaged or come from a newer version to the reason. These records grant no rights."""
+    """Maps the tag of each unreadable record (damaged, or from a newer version) to the reason. Such records grant no rights."""
     hooks: Mapping[str, Hook] = field(default_factory=dict, repr=False)
     """The subset of ``records`` that are webhooks."""
     keys: Mapping[str, frozenset[str]] = field(default_factory=dict, repr=False)
-    """The records that contain each SSH key, by fingerprint. A valid key is in exactly one (S3)."""
+    """The records that contain each SSH key, by fingerprint. A valid key is in exactly one record (S3)."""
     lists: Lists = field(default_factory=Lists, repr=False)
-    """The lists at the same version, so that names and rights are consistent (N4)."""
+    """The catalog at the same version as the records, so that names and rights are consistent (N4)."""
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Snapshot":
         """Returns a copy with the changed tags applied. ``None`` deletes a tag. Startup applies all tags to an empty snapshot.
@@ -112,7 +112,7 @@ class Snapshot:
         return (name for name, record in self.records.items() if isinstance(record, User) and record.admin)
 
     def members(self, name: str) -> Mapping[str, str]:
-        """Returns a group's members with their roles. Any other name has no members."""
+        """Returns a group's members with their roles. The result is empty if ``name`` is not a group."""
         record = self.records.get(name)
         return record.members if isinstance(record, Group) else {}
 

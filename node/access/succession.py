@@ -1,4 +1,4 @@
-"""H6: follows one credential through the changes of its holder's record, to tell an expiry from a revocation.
+"""Tracks one credential through the changes of its holder's record, to distinguish expiry from revocation (H6).
 
 History identifies a credential only by its label. A label can be reused for another credential, and rotation relabels a token.
 """
@@ -33,7 +33,7 @@ class Held(NamedTuple):
                 return "login", self.label, subject
 
     def within(self, record: Record | None) -> "Held | None":
-        """Finds this credential in another version of the record. Jobs may share an identity, so their labels must match."""
+        """Finds this credential in another version of the record. Jobs may share an identity, so their labels are compared."""
         if isinstance(self.value, Job):
             found = held(record, self.label)
             return found if found and found.identity == self.identity else None
@@ -60,7 +60,7 @@ def expired(credential: Held, before: Record | None, after: Record | None, at: d
 def successor(credential: Held, before: Record | None, after: Record | None) -> Held | None:
     """Returns the credential as it is after a change, or ``None`` if the change revoked it.
 
-    A second rotation replaces ``laptop~``. That is not a revocation, so the token that now has this label is returned."""
+    A second rotation replaces ``laptop~``. That does not count as a revocation, so the new ``laptop~`` token is returned."""
     if found := credential.within(after):
         return found
     rotated = held(before, credential.label.removesuffix("~")) if credential.label.endswith("~") else None

@@ -1,6 +1,6 @@
 """A ticket gives git-lfs read or read-write access to one repository for an hour. It refers to a credential, which is checked
-on every request as usual. Only the Git LFS endpoints accept tickets. A ticket cannot be used at another repository's address.
-But at its own repository's address, it also finds the large files of the relatives that its credential may read (L3)."""
+on every request as usual. Only that repository's Git LFS endpoints accept the ticket. Through those endpoints, the ticket can
+also download large files from related repositories (forks and parents), if its credential may read them (L3)."""
 
 from node.access.rules import Credential, Right
 from node.access.signed import Form, Sign, Verify
@@ -13,8 +13,8 @@ _FORM = Form("ticket", 5)
 
 
 def issue(by: Credential, repository: RepoId, right: Right, cluster: str, node: NodeId, now_s: int, sign: Sign) -> str:
-    """Returns a ticket for a token, SSH key or operator. Returns an empty string for a login or another ticket, because a
-    new ticket could outlast them."""
+    """Returns a ticket for a token, SSH key or operator. Returns an empty string for a login or another ticket, because the
+    new ticket could outlive that credential."""
     if by.only or not (by.sha256 or by.key or by.operator):
         return ""
     words = by.sha256, by.key, by.operator or "", repository, right.name

@@ -21,7 +21,6 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
     """A token as stored in a record."""
 
     sha256: str
-    """The SHA-256 of the secret."""
     may: Literal["read", "write", "all"] = "write"
     """The token's scope, which never exceeds its holder's rights. ``all`` also covers settings and other tokens."""
     ends: date | None = None
@@ -53,7 +52,7 @@ def sha256_of(secret: str) -> str:
 
 
 def added(name: str, token: Token, old: Token | None, now: datetime) -> dict[str, object]:
-    """Returns the merge patch that adds a token. A replaced token is renamed, as in ``laptop~``, and works through tomorrow."""
+    """Returns the merge patch that adds a token. The replaced token is renamed (``laptop~``), and is valid through tomorrow."""
     tokens = {name: token}
     if old is not None:
         tomorrow = now.date() + timedelta(days=1)

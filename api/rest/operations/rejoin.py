@@ -1,4 +1,4 @@
-"""``/rejoin``, used by ``gitquorum rejoin``: lets an operator decide for a node that cannot rejoin by itself.
+"""``/rejoin``, used by ``gitquorum rejoin``: lets an operator start the rejoin of a node that cannot rejoin by itself.
 
 In an open cluster, the path exists only for requests from the node's own machine. It is not public, so the OpenAPI document
 omits it.

@@ -1,7 +1,7 @@
 """``/scrub`` and ``/repair``: check and repair this node's data; for ``gitquorum verify`` and ``gitquorum repair``.
 
 These routes are not part of the public API or its OpenAPI document. Only a cluster admin may use them. The path is interpreted
-as a repository's current name if that name exists, and otherwise as an ID. With ``?id`` it is always an ID.
+as a repository's current name if that name exists, and otherwise as an ID. With ``?id``, the path is always an ID.
 """
 
 import json

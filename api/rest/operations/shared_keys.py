@@ -1,4 +1,4 @@
-"""``/-/keys``: how ``gitquorum ca | hook | ssh rotate`` reaches the nodes on other machines.
+"""``/-/keys``: the endpoint through which ``gitquorum ca | hook | ssh rotate`` reaches the nodes on other machines.
 
 The request's signature takes the place of a token. The path is not part of the public API, so the OpenAPI document omits it.
 """

@@ -55,7 +55,7 @@ class SnapshotRoutes:
             self.router.add_api_route(path, endpoint, methods=["GET"], dependencies=[Depends(only(*parameters))])
 
     async def signers(self) -> Response:
-        """The members with their public keys, and the highest cluster level of the data that this node may serve."""
+        """Returns the members with their public keys, and the highest cluster level that this node's data may require."""
         return _json(
             {**msgspec.to_builtins(self._service.snapshots.signers), "level": self._service.status.state().levels.sending}
         )
@@ -72,7 +72,7 @@ class SnapshotRoutes:
         return await asyncio.to_thread(lambda: _json({ref: value.oid for ref, value in refs.items()}))
 
     async def known(self, member: str, since: Since = 0) -> Response:
-        """Returns a page of all repository ids. In a cluster without a repository list, they come from ``member``'s journal."""
+        """Returns a page of all repository ids. Without a repository list, the ids come from ``member``'s journal."""
         if member not in self._service.snapshots.signers.keys:
             raise problem("no-such-path")
         return _json(await self._service.snapshots.known(NodeId(member), since))
@@ -98,7 +98,7 @@ class SnapshotRoutes:
         return _stream(chunks, "application/octet-stream")
 
     async def file(self, name: Name, local: Local, sha256: str) -> Response:
-        """Streams a large file. On failure the body is truncated, which the client detects by its size."""
+        """Streams a large file. On failure the body is truncated, and the client notices that the size is wrong."""
         listed = (await self._service.snapshots.present(name.key, local=local)).files.get(Digest(sha256))
         if listed is None:
             raise problem("no-such-path", "The repository has no such file any more: take a newer snapshot.")

@@ -216,7 +216,7 @@ def test_the_amount_of_data_that_one_request_changes_is_limited() -> None:
         edited(world, {"eve/new": {"protect": {f"refs/heads/{number}": {} for number in range(101)}}})
 
 
-def test_a_new_job_records_who_added_it_and_old_jobs_keep_their_author() -> None:
+def test_a_new_job_records_who_added_it_and_existing_jobs_are_unchanged() -> None:
     job = {"issuer": "github", "sub": "repo:octo/web"}
     first = stamped(WORLD, edited(WORLD, {"acme/web": {"jobs": {"ci": job}}}), "bob/laptop")["acme/web"]
     assert isinstance(first, RepositoryRecord)

@@ -90,7 +90,7 @@ def test_only_plain_patterns_are_stored_below_level_3(pattern, tmp_path) -> None
             check_level(record, 2)
 
 
-def test_a_rule_covers_the_refs_that_shadow_its_branches_but_no_tag_or_other_branch() -> None:
+def test_a_branch_rule_covers_shadowing_refs_but_not_tags_or_other_branches() -> None:
     rules = {"refs/heads/*/live": {"push": ["admin"]}}
     refs = ("heads/eu/live", "eu/live", "heads/live", "tags/live", "notes/live")
     assert [ref for ref in refs if told(rules, "bob-all", f"create {ref}")] == ["heads/eu/live", "eu/live"]

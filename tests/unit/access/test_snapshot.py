@@ -31,7 +31,7 @@ def test_an_updated_snapshot_equals_one_built_from_scratch(before: World, after:
     assert access(before).updated(blobs(after) | gone) == access(after)
 
 
-def test_a_secret_may_move_to_another_record() -> None:
+def test_a_token_secret_can_be_moved_to_another_record() -> None:
     first, second = access({"bob": user("ada"), "ada": user("bob")}), access({"ada": user("ada"), "bob": user("bob")})
     assert first.updated(blobs({"ada": user("ada"), "bob": user("bob")})) == second
 
@@ -42,12 +42,12 @@ def test_a_snapshot_never_changes() -> None:
     assert before == access(WORLD)
 
 
-def test_the_tag_that_stores_the_keys_is_not_a_record() -> None:
+def test_the_keys_tag_is_not_treated_as_a_record() -> None:
     assert Snapshot().updated({KEYS_TAG: b"any"}) == Snapshot()
 
 
 @pytest.mark.parametrize("tag", ["refs/tags/owner/eve", "refs/tags/repo/acme/api", "refs/tags/hook/ci"])
-def test_a_node_with_an_unreadable_record_answers_unknown_instead_of_refusing(tag: str) -> None:
+def test_a_refusal_becomes_unknown_if_the_node_has_an_unreadable_record(tag: str) -> None:
     world = access(WORLD).updated({RefName(tag): b'{"kind":"user","from":"a newer version"}'})
     assert list(world.unreadable) == [tag]
     for secret in ("wrong", "bob-read"):

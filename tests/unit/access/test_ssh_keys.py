@@ -80,7 +80,7 @@ def test_a_key_has_one_holder_but_can_be_moved_to_another() -> None:
 
 
 def test_a_key_that_is_in_two_records_authenticates_nobody() -> None:
-    """Its holder would be ambiguous (S3)."""
+    """The key's holder would be ambiguous (S3)."""
     world, by = access({"ada": user("ada", **DESK), "bob": user("bob", **DESK)}), Credential(key=fingerprint_of_line(KEY))
     for name in ("ada/web", "bob/web"):
         assert decide(world, by, NOW, Right.FETCH, RepoId(name)).answer is Ruling.UNIDENTIFIED

@@ -34,6 +34,6 @@ def test_replacing_a_token_never_extends_its_lifetime() -> None:
     assert patch["laptop~"] == {"sha256": OLD, "may": "write", "ends": NOW.date(), "by": "", "expires_at": None, "refs": ()}
 
 
-def test_a_new_token_inherits_nothing_from_an_old_one_with_its_name() -> None:
+def test_a_new_token_inherits_nothing_from_an_old_token_of_the_same_name() -> None:
     kept = {"ci": {"sha256": OLD, "may": "all", "ends": "2020-01-01", "by": "eve"}}
     assert merged(kept, added("ci", Token(NEW), None, NOW)) == {"ci": {"sha256": NEW, "may": "write", "by": "", "refs": ()}}

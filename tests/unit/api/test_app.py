@@ -237,7 +237,7 @@ async def test_a_failure_in_smart_http_is_a_500_without_a_traceback() -> None:
     assert b"secret" not in answer.body
 
 
-async def test_a_failure_after_the_response_began_is_raised_to_the_server() -> None:
+async def test_a_failure_after_the_response_has_started_propagates_to_the_server() -> None:
     async def smart_http(scope: Any, receive: Any, send: Any) -> None:
         await send({"type": "http.response.start", "status": 200, "headers": []})
         raise ValueError("half way")

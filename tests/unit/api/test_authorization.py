@@ -48,14 +48,14 @@ COLUMNS = {
     "reader": "acme/web-read",
     "writer": "bob-write",
     "admin": "ada-all",
-    "weak": "ada-read",  # an admin's token that only reads
+    "weak": "ada-read",  # an admin's read-only token
     "rival": "eve-all",
     "disabled": "gone-all",
     "expired": "late-all",
     "revoked": "what",
     "root": "root-all",
     "operator": "gqo_",
-    "limited": "job-write",  # a cluster admin's token for some refs
+    "limited": "job-write",  # a cluster admin's token that is limited to some refs
 }
 """Each kind of caller, and the secret that it presents."""
 
@@ -252,7 +252,7 @@ async def test_git_paths_admit_exactly_the_expected_callers(
 
 
 @pytest.mark.parametrize(("secret", "repository"), [("bob-write", "acme/web"), ("", "acme/open")], ids=["token", "public"])
-async def test_a_fetch_that_is_held_open_fails_once_its_right_is_revoked(
+async def test_a_fetch_fails_if_access_is_revoked_before_its_request_ends(
     service: FakeService, tmp_path: Path, secret: str, repository: str
 ) -> None:
     """Access is rechecked at the end of the body. Otherwise a body that arrives hours late would still get the current refs."""
@@ -279,7 +279,7 @@ async def test_a_fetch_that_is_held_open_fails_once_its_right_is_revoked(
 
 
 async def test_private_and_absent_repositories_are_indistinguishable(service: FakeService, tmp_path: Path) -> None:
-    """Timing must not differ either, so the API may ask the node only for the access decision."""
+    """The timing must not differ either, so the API may ask the node for nothing but the access decision."""
     watched = Mock(wraps=service, access=service.access)
     app = app_of(watched, tmp_path)
     for secret in ("", "bob-all"):
@@ -470,7 +470,7 @@ async def test_a_transaction_lookup_is_503_if_access_cannot_be_decided(
     assert answer.status == 503
 
 
-async def test_a_node_that_does_not_know_the_rights_is_not_ready(service: FakeService, tmp_path: Path) -> None:
+async def test_a_node_is_not_ready_while_its_access_records_are_unconfirmed(service: FakeService, tmp_path: Path) -> None:
     service.access = outdated = FakeAccess(WORLD)
     outdated.known = False
     for path in ("/readyz", "/readyz?role=write"):

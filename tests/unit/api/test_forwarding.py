@@ -198,11 +198,11 @@ async def requests_of_every_kind(site, branch):
     return {answer.status for answer in answers}, meaning((await push(site, push_body(branch))).body)[0]
 
 
-async def test_a_voter_that_is_cut_off_leaves_forwarded_requests_to_the_others(site, monkeypatch):
+async def test_requests_fail_over_to_another_voter_if_the_first_is_cut_off(site, monkeypatch):
     first, second, _ = site.voters
     cut_off(site, first)
     with monkeypatch.context() as patch:
-        patch.setattr(routing, "FRESH_BEATS", 0)  # as in an idle cluster, whose heartbeats have not noticed the cut
+        patch.setattr(routing, "FRESH_BEATS", 0)  # simulates an idle cluster, where heartbeats have not yet revealed the cut
         assert (await call(site, "GET", f"/repos/{WEB}/refs")).status == 200
     await until(lambda: second in site.cluster[first].runtime.cluster.peers.silent, every_s=0.02)
     site.forwarded.clear()
@@ -224,7 +224,7 @@ async def test_the_last_voter_still_serves_local_reads_and_explains_a_failed_pus
     assert all(f"{node} unreachable".encode() in said for node in others)
 
 
-async def test_a_stopping_voter_finishes_its_push_and_passes_on_new_requests(site):
+async def test_a_stopping_voter_finishes_a_running_push_and_forwards_new_requests(site):
     first, second, _ = site.voters
     body = push_body("slow")
     reader, writer = await asyncio.open_connection("127.0.0.1", URL(site.url(first)).port)
@@ -250,7 +250,7 @@ async def test_a_stopping_voter_finishes_its_push_and_passes_on_new_requests(sit
     await site.servers[first]
 
 
-async def test_a_voter_that_is_catching_up_offers_a_push_the_newest_refs(site):
+async def test_a_lagging_voter_catches_up_before_it_advertises_refs_for_a_push(site):
     first, _, behind = site.voters
     network = site.cluster.network
     network.down.add(behind)

@@ -71,7 +71,7 @@ async def test_access_rules_also_apply_to_a_former_name_and_in_the_trash(tmp_pat
         assert purged == [404, 403, 200, 403, 401, 401]
 
 
-async def test_the_command_renames_deletes_and_undeletes(tmp_path, capsys):
+async def test_the_cli_can_rename_delete_and_undelete_a_repository(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         tip = await here.create("root/web", {"README": "hello"}, protect={"refs/heads/stable": {}})
         assert "deletion is permanent" in (await shell.run("repo trash")).out
@@ -98,7 +98,7 @@ async def test_the_command_renames_deletes_and_undeletes(tmp_path, capsys):
         assert "trash" not in (await shell.run("repo delete root/shop --yes --permanent")).out
 
 
-async def test_the_page_renames_deletes_and_undeletes_after_asking_for_the_token(tmp_path):
+async def test_the_web_ui_asks_for_the_token_to_rename_delete_or_undelete(tmp_path):
     async with site(tmp_path, trash_days=7) as here:
         ada, eve = await here.account("ada"), await here.account("eve")
         await here.create("ada/web")

@@ -56,7 +56,7 @@ async def switch_off(site, nodes):
     await until(lambda: all(box.runtime.cluster.peers.silent >= set(nodes) for box in alive), 30, 0.05)
 
 
-async def test_reads_stay_in_the_region_and_writes_go_home(tmp_path):
+async def test_reads_are_served_in_the_region_and_writes_go_to_the_home_region(tmp_path):
     async with two_regions(tmp_path, access_max_age_s=86_400) as site:
         site.auth = {"Authorization": f"Bearer {(await site.account('ada', admin=True)).token}"}
         await site.create(WEB, {"README.md": "hello\n"})

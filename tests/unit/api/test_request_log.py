@@ -114,14 +114,14 @@ async def test_a_write_is_counted_by_its_outcome_and_logged_with_its_id(front: F
 @pytest.mark.parametrize(
     ("error", "told"), [(Busy("full"), "failed"), (DiskRefused("disk full"), "failed"), (PackRefused("bad"), "refused")]
 )
-async def test_a_push_that_was_never_submitted_counts_according_to_its_cause(front: Front, error: Exception, told: str) -> None:
+async def test_a_push_that_fails_before_submission_is_counted_by_its_error(front: Front, error: Exception, told: str) -> None:
     front.node.fails["push"] = error
     assert (await front.push()).status == 200
     assert front.told == [("push", told)]
 
 
 async def test_a_push_counts_as_failed_if_the_pre_receive_hook_cannot_run(tmp_path: Path) -> None:
-    """Otherwise every push would be refused without raising an alert."""
+    """Otherwise a broken hook would refuse every push, and no alert would fire."""
     async with git_node(tmp_path, pre_receive=tmp_path / "removed") as node:
         await node.make("alice/project")
         front, things = in_front_of(node), history(1)
@@ -130,7 +130,7 @@ async def test_a_push_counts_as_failed_if_the_pre_receive_hook_cannot_run(tmp_pa
         assert front.told == [("push", "failed")]
 
 
-async def test_a_disconnect_during_a_push_is_counted_as_a_client_that_left(front: Front) -> None:
+async def test_a_push_whose_client_disconnects_is_counted_as_abandoned(front: Front) -> None:
     await front.push(PUSH[:-5], then="hang up")
     assert front.told == [("push", "left")]
 
@@ -144,7 +144,7 @@ async def test_an_error_packet_in_a_200_does_not_count_as_success(front: Front, 
     assert (answer.status, answer.body[4:8], front.told) == (200, b"ERR ", [("clone", told)])
 
 
-async def test_a_fetch_of_an_object_that_is_not_there_is_refused(front: Front) -> None:
+async def test_a_fetch_of_a_missing_object_counts_as_refused(front: Front) -> None:
     assert b"not our ref" in (await front.fetch()).body
     assert front.told == [("clone", "refused")]
 
@@ -236,7 +236,7 @@ async def test_a_slow_response_is_logged_as_a_warning(front: Front, monkeypatch:
     assert [(line["log_level"], line["told"]) for line in lines] == [("warning", "ok")]
 
 
-async def test_a_flood_of_refusals_is_rate_limited_in_the_log_and_hides_no_failure(front: Front) -> None:
+async def test_refusals_are_rate_limited_in_the_log_without_hiding_failures(front: Front) -> None:
     """A client that retries in a loop must not fill the disk (W4)."""
     front.ends("push", outcome(OutcomeKind.ABORTED))
     with capture_logs() as lines:

@@ -119,13 +119,13 @@ async def test_a_client_that_hangs_up_is_noticed() -> None:
 
 
 @simulated
-async def test_a_client_that_trickles_is_cut_off_though_it_is_never_silent() -> None:
+async def test_a_client_that_sends_steadily_but_too_slowly_is_disconnected() -> None:
     with pytest.raises(BodyTimeout, match="less than"):
         await read(body_of([b"x"] * 50, pause_s=10))
 
 
 @simulated
-async def test_time_that_the_server_takes_does_not_count_against_the_client() -> None:
+async def test_server_side_delays_do_not_count_toward_the_clients_timeout() -> None:
     body = body_of([b"x"] * 4)
     async for _ in body.pieces(100, "it"):
         await asyncio.sleep(40)

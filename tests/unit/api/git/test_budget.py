@@ -12,7 +12,7 @@ LARGE, MOST = 2 * SMALL_BYTES, BYTES_MAX // 4
 
 
 @simulated
-async def test_a_full_budget_refuses_a_large_request_after_a_wait_but_never_a_small_one() -> None:
+async def test_a_full_budget_times_out_large_requests_but_still_admits_small_ones() -> None:
     budget = Budget(MOST, 1)
     with Share(budget, BYTES_MAX) as first, Share(budget, MOST) as second:
         await first.charge(LARGE)
@@ -59,7 +59,7 @@ async def test_identical_requests_share_one_buffer_until_the_last_of_them_ends()
 
 @simulated
 async def test_the_number_of_waiting_requests_is_limited() -> None:
-    """Otherwise a client could repeatedly disconnect and leave a 300 KB request waiting each time."""
+    """Otherwise a client could connect and disconnect repeatedly, and leave a 300 KB request in the queue each time."""
     budget = Budget(MOST, 3)
     await budget.reserve(BYTES_MAX)
     waiting = [asyncio.create_task(budget.reserve(1)) for _ in range(5)]

@@ -96,7 +96,7 @@ def test_cloning_an_empty_repository_sets_its_default_branch(server: Server, pro
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_fetch_brings_only_what_is_new(filled: Server, protocol: str) -> None:
+def test_a_fetch_transfers_only_new_objects(filled: Server, protocol: str) -> None:
     filled.git("clone", "--quiet", filled.url(), "copy")
     oid = filled.commit(filled.folder / "work", "later")
     filled.git("push", "--quiet", "origin", "main", cwd=filled.folder / "work")
@@ -295,7 +295,7 @@ def test_git_shows_the_name_of_a_missing_repository(server: Server) -> None:
     assert "not found" in ran.err
 
 
-def test_a_push_may_use_the_name_in_a_different_case(server: Server) -> None:
+def test_the_repository_name_in_a_push_is_case_insensitive(server: Server) -> None:
     work = server.work()
     server.git("push", server.url("Alice/Project"), "main", cwd=work)
     assert "refs/heads/main" in server.refs()
@@ -336,7 +336,7 @@ def test_git_shows_why_a_read_cannot_be_served(filled: Server, protocol: str) ->
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_git_shows_that_a_node_is_busy_even_at_the_last_request(filled: Server, protocol: str) -> None:
+def test_git_shows_a_busy_error_even_for_its_last_request(filled: Server, protocol: str) -> None:
     filled.service.fails["upload_pack"] = Busy("16 fetches run on this node already")
     ran = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "copy", ok=False)
     assert ran.code == 128
@@ -370,7 +370,7 @@ def test_a_queued_client_is_told_its_position(filled: Server, protocol: str, env
 
 
 @pytest.mark.parametrize(("protocol", "environment"), [("0", {}), ("2", {}), ("2", OLDER)])
-def test_a_queued_client_is_told_why_it_failed(filled: Server, protocol: str, environment: dict[str, str]) -> None:
+def test_a_failed_queued_fetch_shows_the_reason(filled: Server, protocol: str, environment: dict[str, str]) -> None:
     filled.service.queue = (1,)
     filled.service.fails["upload_pack"] = Busy("the fetch did not start within 60 minutes; try again later")
     ran = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "copy", ok=False, **environment)

@@ -1,4 +1,4 @@
-"""A push or a fetch through a former name tells git's user where the repository is now."""
+"""When git pushes or fetches with a repository's former name, the user is told where the repository is now."""
 
 import pytest
 
@@ -24,7 +24,7 @@ PACK = pkt(b"\x01PACK and objects") + FLUSH_PKT
         (pkt(b"NAK\n") + b"PACK without side-bands", b""),
     ],
 )
-def test_the_notice_precedes_a_pack_in_side_bands_however_the_answer_is_split(before: bytes, after: bytes) -> None:
+def test_the_notice_precedes_the_pack_however_the_response_is_split(before: bytes, after: bytes) -> None:
     answer = before + after
     for size in range(1, len(answer) + 1):
         inserter = NoticeInserter("moved")

@@ -212,11 +212,11 @@ def test_every_outcome_has_its_report_line(outcome: Outcome, reason: str | None)
         (Busy("16 packs wait"), "too busy, nothing was written: 16 packs wait", "too busy, nothing was written"),
     ],
 )
-def test_a_push_that_never_began_is_refused_for_every_ref(error: NodeError, unpack: str, reason: str) -> None:
+def test_an_error_before_the_transaction_is_reported_for_every_ref(error: NodeError, unpack: str, reason: str) -> None:
     assert lines_of(error, REF, OTHER) == [f"unpack {unpack}\n", f"ng {REF} {reason}\n", f"ng {OTHER} {reason}\n"]
 
 
-def test_a_committed_push_may_leave_refs_out() -> None:
+def test_a_committed_push_can_report_some_refs_as_refused() -> None:
     outcome = committed(TxnId("t1"), 42, ((OTHER, "fetch first"),))
     assert lines_of(outcome, REF, OTHER) == ["unpack ok\n", f"ok {REF}\n", f"ng {OTHER} fetch first\n"]
 
@@ -311,7 +311,7 @@ def test_a_request_for_fewer_objects_cannot_share_another_requests_key() -> None
         (clone("side-band-64k"), None),
     ],
 )
-def test_each_fetch_knows_which_bytes_must_precede_progress_messages(asked: Objects, opening: bytes | None) -> None:
+def test_the_parser_determines_which_bytes_must_precede_progress(asked: Objects, opening: bytes | None) -> None:
     assert asked.opening == opening
 
 

@@ -47,7 +47,7 @@ def test_garbage_raises_nothing_but_bad_pkt_line(garbage: bytes) -> None:
 
 
 @given(st.binary(max_size=2000))
-def test_both_readers_agree(data: bytes) -> None:
+def test_the_incremental_parser_agrees_with_the_whole_body_parser(data: bytes) -> None:
     try:
         found, rest = parsed([data])
     except BadPktLine:

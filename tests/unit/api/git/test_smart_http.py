@@ -115,7 +115,7 @@ async def test_the_fetch_advertisement_matches_stock_git(
     path = str(service.bare(f"alice/{repository}"))
     # The node uses this setting for its own git processes.
     real = git("-c", "uploadpack.allowSidebandAll=true", "upload-pack", "--http-backend-info-refs", path, env=env)
-    if b" capabilities^{}" in real:  # newer git lists capabilities even without refs, to name the hash; clients accept both
+    if b" capabilities^{}" in real:  # newer git lists capabilities even without refs (for the hash); clients accept both forms
         real = b"0000"
     assert answer.body.startswith(b"001e# service=git-upload-pack\n0000")
     assert agentless(answer.body.removeprefix(b"001e# service=git-upload-pack\n0000")) == agentless(real)
@@ -248,7 +248,7 @@ async def test_an_invalid_request_is_refused_with_a_problem_document(
 async def test_a_push_gets_no_404_before_the_peers_have_answered(
     app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch, lonely: bool
 ) -> None:
-    """The repository was just created on another node. Even if the peers answer later than a push normally waits for them, this
+    """The repository was just created on another node. Even if the peers take longer to answer than a push normally waits, this
     node must not fall back on its local state and report the repository as missing."""
 
     async def read(name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
@@ -380,10 +380,10 @@ async def test_buffered_requests_share_one_memory_limit(service: GitNode, monkey
     assert app.budget.held == 0
 
 
-async def test_many_equal_large_fetches_are_served_although_no_client_reads(
+async def test_many_identical_large_fetches_are_admitted_while_their_clients_stall(
     service: GitNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Equal requests must share memory during their downloads. Otherwise some of 70 clones with 20,000 tags get 503."""
+    """Identical requests must share memory while they download. Otherwise, with 20,000 tags, some of 70 clones get a 503."""
     monkeypatch.setattr(budget, "SMALL_BYTES", 1000)
     monkeypatch.setattr(budget, "BYTES_MAX", 0)
     app = SmartHttp(service, service.config.model_copy(update={"push_commands_bytes_max": 8192}))
@@ -418,7 +418,7 @@ async def test_a_client_without_side_bands_gets_the_plain_report(app: SmartHttp,
     assert answer.body == pkt(b"unpack ok\n") + pkt(b"ok refs/heads/x\n") + b"0000"
 
 
-async def test_a_client_that_wants_no_report_gets_none(app: SmartHttp, service: GitNode) -> None:
+async def test_no_report_is_sent_unless_the_client_requests_it(app: SmartHttp, service: GitNode) -> None:
     answer = await push(app, push_of(service, "refs/heads/x", capabilities="ofs-delta"))
     assert (answer.status, answer.body) == (200, b"")
     assert (await service.position("alice/project")).version == 3

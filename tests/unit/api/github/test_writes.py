@@ -83,7 +83,7 @@ async def test_bad_input_is_explained_and_changes_nothing(tmp_path):
         assert await version(here) == before
 
 
-async def test_a_merge_touches_no_stored_pack(tmp_path):
+async def test_a_merge_leaves_the_stored_packs_untouched(tmp_path):
     async with site(tmp_path, access="open") as here:
         api, first = Api(here), await here.create(WEB, {"a": "1\n2\n3\n"})
         await here.commit(WEB, {"a": "x\n2\n3\n"}, branch="topic", onto=first)
@@ -182,7 +182,7 @@ async def test_an_idempotency_key_used_with_a_repository_token_survives_a_rename
             assert (await api("POST", path, body, idempotency_key="k")).json["commit"] == first
 
 
-async def test_objects_without_a_ref_outlast_a_sweep_until_they_expire(tmp_path, monkeypatch):
+async def test_unreferenced_objects_survive_sweeps_until_they_expire(tmp_path, monkeypatch):
     for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"), (obsolete_packs, "SYNC_POLL_S"):
         monkeypatch.setattr(module, name, 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)

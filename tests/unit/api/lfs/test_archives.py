@@ -44,7 +44,7 @@ def contents(archive: bytes) -> dict[str, bytes]:
     return {path: content for name, content in found.items() if (path := name.partition("/")[2]) in FILES}
 
 
-async def test_archives_have_large_files_only_while_the_setting_is_on(tmp_path: Path) -> None:
+async def test_archives_include_large_files_only_while_the_setting_is_on(tmp_path: Path) -> None:
     async with site(tmp_path) as web:
         ada = await web.account("ada")
         await web.create(WEB)
@@ -80,7 +80,7 @@ async def test_archives_have_large_files_only_while_the_setting_is_on(tmp_path: 
 
 
 @pytest.mark.slow
-async def test_archives_over_ssh_have_large_files_and_keep_the_errors_of_git(tmp_path: Path) -> None:
+async def test_archives_over_ssh_include_large_files_and_pass_on_gits_errors(tmp_path: Path) -> None:
     need("ssh")
     async with ssh_site(tmp_path) as here:
         await fill(here.site)

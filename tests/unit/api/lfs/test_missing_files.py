@@ -34,11 +34,11 @@ async def upload(web, content: bytes) -> None:
     await web.service.files.upload(register, file_of(content), stream(content), by=OPERATOR)
 
 
-async def test_every_node_derives_the_same_missing_files_until_an_upload_or_a_sweep(tmp_path: Path) -> None:
+async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_its_pointer_is_swept(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, "node-3"), access="open") as web:
 
         async def reported() -> list[set[str]]:
-            """Asks two nodes, and a service that has no earlier results, as after a restart."""
+            """Returns the missing files according to two nodes, and to a new service instance that simulates a restart."""
             restarted = MissingFiles(web.cluster[A].runtime.storage, web.service.contents, web.service.access)
             found = []
             for node, service in ((A, web.service.missing_files), (B, web.cluster[B].service.missing_files), (A, restarted)):
@@ -62,7 +62,7 @@ async def test_every_node_derives_the_same_missing_files_until_an_upload_or_a_sw
 
 
 @pytest.mark.slow
-async def test_a_mirror_push_warns_and_is_reported_until_an_admin_accepts_the_loss(tmp_path: Path, capsys) -> None:
+async def test_files_missing_after_a_mirror_push_are_reported_until_the_loss_is_accepted(tmp_path: Path, capsys) -> None:
     async with site(tmp_path) as web, terminal(web, capsys) as shell:
         ada, bob = await web.account("ada"), await web.account("bob")
         await web.create("ada/old", {"a": pointer(b"a"), "b": pointer(b"b")})
@@ -96,7 +96,7 @@ async def test_a_mirror_push_warns_and_is_reported_until_an_admin_accepts_the_lo
 
 
 @pytest.mark.slow
-async def test_a_push_over_ssh_warns_too(tmp_path: Path) -> None:
+async def test_a_push_over_ssh_warns_about_missing_files(tmp_path: Path) -> None:
     need("ssh")
     async with ssh_site(tmp_path) as here:
         await here.site.create("ada/old", {"a": pointer(b"a")})
@@ -128,7 +128,7 @@ async def test_the_documented_recipe_moves_the_files_despite_a_committed_lfsconf
         assert len((await web.service.reads.read(NAME, Consistency.LINEARIZABLE)).files) == 1
 
 
-def test_a_loss_too_large_to_list_is_accepted_as_one_set() -> None:
+def test_lost_files_too_numerous_to_list_are_accepted_with_a_single_entry() -> None:
     register = Register(NAME.key, None)
     names = [file_of(b"%d" % number).sha256 for number in range(LOST_FILES_MAX + 2)]
     acceptance = _missing(register, names[1:], (), True).acceptance

@@ -1,4 +1,4 @@
-"""A fork and its parent use each other's large files, as far as the caller may read them (L3)."""
+"""A fork and its parent serve each other's large files, provided that the caller may read the other repository (L3)."""
 
 import json
 import tarfile
@@ -75,14 +75,14 @@ async def test_a_download_falls_back_to_readable_relatives_in_both_directions(fa
     assert (await family.download("ada", PARENT, UNRELATED)).status == 404
 
 
-async def test_a_new_repository_under_the_name_of_a_deleted_fork_is_no_relative(family: Family) -> None:
+async def test_a_repository_that_reuses_a_deleted_forks_name_is_not_a_relative(family: Family) -> None:
     assert (await family.download("ada", FORK, PARENT)).status == 200
     await family.web.service.names.delete(RepositoryName.parse(FORK), by=OPERATOR, key=None, permanent=True)
     await family.web.create(FORK, public=True)
     assert (await family.download("ada", FORK, PARENT)).status == 404
 
 
-async def test_the_file_of_a_private_relative_is_treated_like_a_file_that_no_repository_has(family: Family) -> None:
+async def test_a_file_of_an_unreadable_relative_is_treated_as_nonexistent(family: Family) -> None:
     hidden, absent = [await family.batch("bob", "download", FORK, content) for content in (PARENT, "nowhere")]
     assert hidden["error"] == absent["error"]
     assert (await family.download("bob", FORK, PARENT)).status == 404
@@ -91,7 +91,7 @@ async def test_the_file_of_a_private_relative_is_treated_like_a_file_that_no_rep
     assert len((await family.register(FORK)).files) == 1
 
 
-async def test_a_push_or_an_upload_request_adds_the_file_so_that_it_outlives_the_relative(family: Family) -> None:
+async def test_a_file_added_by_a_push_or_upload_request_survives_its_sources_deletion(family: Family) -> None:
     assert "actions" not in await family.batch("ada", "upload", PARENT, FORK)
     assert file_of(FORK.encode()).sha256 in (await family.register(PARENT)).files
     assert (await family.push("ada", FORK, PARENT)).kind is OutcomeKind.COMMITTED
@@ -107,7 +107,7 @@ async def test_a_file_beyond_the_quota_is_not_added_and_its_pointer_is_reported(
     assert missing.files == (file_of(PARENT.encode()).sha256,)
 
 
-async def test_a_token_of_the_fork_and_its_ticket_do_not_reach_the_private_parent(family: Family) -> None:
+async def test_a_forks_token_or_ticket_cannot_download_the_private_parents_files(family: Family) -> None:
     family.tokens["ci"] = secret = new_secret(bytes(RANDOM_BYTES))
     await family.web.edit({FORK: {"tokens": {"ci": {"sha256": sha256_of(secret), "may": "write"}}}})
     header = (await family.batch("ci", "upload", FORK, PARENT))["actions"]["upload"]["header"]
@@ -115,7 +115,7 @@ async def test_a_token_of_the_fork_and_its_ticket_do_not_reach_the_private_paren
         assert [(await family.download(who, FORK, holder)).status for holder in (FORK, PARENT)] == [200, 404]
 
 
-async def test_a_pointer_that_another_client_pushed_does_not_add_a_private_file(family: Family) -> None:
+async def test_a_push_does_not_add_a_private_file_for_another_clients_pointer(family: Family) -> None:
     assert (await family.push("bob", FORK, PARENT, b"missing-files")).kind is OutcomeKind.COMMITTED
     assert (await family.push("ada", FORK, PARENT, ref="refs/heads/other")).kind is OutcomeKind.COMMITTED
     assert (await family.download("bob", FORK, PARENT)).status == 404

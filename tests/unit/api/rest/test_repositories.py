@@ -40,7 +40,7 @@ async def create(app: Any, name: str = "alice/project", **headers: str) -> Any:
     return await ask(app, "POST", "/repos", json_body={"repo_id": name}, headers=headers)
 
 
-async def test_a_creation_is_answered_with_201_and_the_nodes_that_committed(app: Any) -> None:
+async def test_a_creation_returns_201_and_lists_the_nodes_that_committed_it(app: Any) -> None:
     answer = await create(app)
     assert answer.status == 201
     assert answer.json == {
@@ -57,7 +57,7 @@ async def test_a_creation_is_answered_with_201_and_the_nodes_that_committed(app:
 
 
 @pytest.mark.parametrize("again", ["alice/project", "Alice/Project"])
-async def test_a_second_creation_is_409_even_in_a_different_case(app: Any, again: str) -> None:
+async def test_a_duplicate_name_is_409_regardless_of_letter_case(app: Any, again: str) -> None:
     await create(app)
     answer = await create(app, again)
     assert answer.status == 409
@@ -87,7 +87,7 @@ async def test_an_unknown_outcome_is_202_and_points_to_its_transaction(app: Any,
     assert record.json["phases_ms"] == {"prepare": 3.25}
 
 
-async def test_a_repeated_request_with_its_key_gets_the_original_answer(app: Any, service: FakeService) -> None:
+async def test_a_retry_with_the_same_key_gets_the_original_response(app: Any, service: FakeService) -> None:
     first = await create(app, **{"Idempotency-Key": "k1"})
     again = await create(app, **{"Idempotency-Key": "k1"})
     assert (again.status, again.json) == (201, first.json)
@@ -170,7 +170,7 @@ async def test_a_repository_is_shown_with_version_digest_and_size(service: FakeS
 
 
 @pytest.mark.parametrize("path", ["", "/refs", "/replicas", "/history", "/sweep"])
-async def test_an_absent_repository_is_404_everywhere(app: Any, path: str) -> None:
+async def test_an_absent_repository_is_404_on_every_route(app: Any, path: str) -> None:
     answer = await ask(app, "GET", f"/repos/alice/none{path}")
     assert (answer.status, answer.json["type"]) == (404, "/problems/repository-absent")
 
@@ -262,7 +262,7 @@ async def test_a_deleted_repository_is_gone_and_deleting_it_again_is_404(app: An
     assert (await ask(app, "DELETE", "/repos/alice/project")).status == 404
 
 
-async def test_a_repeated_deletion_with_its_key_gets_the_original_answer(app: Any) -> None:
+async def test_a_deletion_retried_with_the_same_key_gets_the_original_response(app: Any) -> None:
     await create(app)
     first = await ask(app, "DELETE", "/repos/alice/project", headers={"Idempotency-Key": "d1"})
     again = await ask(app, "DELETE", "/repos/alice/project", headers={"Idempotency-Key": "d1"})

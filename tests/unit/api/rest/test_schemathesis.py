@@ -1,6 +1,6 @@
 """Uses schemathesis to check that the API conforms to its OpenAPI document, for valid and invalid requests.
 
-Runs in process against a fake node with one repository. The examples are seeded, so failures repeat, and limited in number.
+Runs in process against a fake node with one repository. Examples are limited in number, and seeded to reproduce failures.
 """
 
 import asyncio
@@ -59,7 +59,7 @@ SCHEMA.config.checks.negative_data_rejection.expected_statuses.append("413")  # 
 
 @pytest.fixture(autouse=True)
 def one_repository():
-    """Resets the service, so that no operation depends on those tested before it."""
+    """Resets the service, so that the result for one operation does not depend on the operations tested earlier."""
     vars(SERVICE).update(vars(FakeService()))
     asyncio.run(SERVICE.create(RepositoryName("alice", "project"), by=Credential(), head=None, key=None))
 

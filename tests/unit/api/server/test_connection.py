@@ -175,7 +175,7 @@ async def test_closing_after_a_reset_is_not_an_error() -> None:
     await asyncio.sleep(0)
 
 
-async def test_headers_without_a_body_are_not_delayed(server: Server) -> None:
+async def test_the_headers_of_a_response_without_a_body_are_not_delayed(server: Server) -> None:
     client = await server.connect()
     for _ in range(2):
         await client.send(b"HEAD /livez HTTP/1.1\r\nHost: a\r\n\r\n")
@@ -305,7 +305,7 @@ async def test_a_browser_that_half_closes_counts_as_disconnected(tmp_path: Path)
     ids=["headers", "long header", "endless header", "endless name", "target", "endless target", "body", "absurd body",
          "chunked body", "endless chunk extension", "endless trailer", "endless trailers", "extension after chunks"],
 )  # fmt: skip
-async def test_absurd_sizes_are_refused_and_the_answer_arrives(server: Server, data: bytes, status: int) -> None:
+async def test_oversized_requests_are_refused_with_a_readable_error(server: Server, data: bytes, status: int) -> None:
     answered, received = await server.say(data)
     assert answered == status, received[:400]
     assert server.service.calls == []
@@ -393,11 +393,11 @@ async def test_a_body_without_progress_is_408(server: Server, every_s: float) ->
     assert server.service.calls == []
 
 
-async def test_time_before_the_application_reads_does_not_count_against_the_client(tmp_path: Path) -> None:
+async def test_the_body_timeout_starts_only_when_the_application_reads(tmp_path: Path) -> None:
     async def late(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
-        await asyncio.sleep(1.5)  # waits for its turn, more than twice body_stall_s
+        await asyncio.sleep(1.5)  # simulates queuing for more than twice body_stall_s
         size, more = 0, True
         while more:
             message = await receive()
@@ -628,7 +628,7 @@ async def test_an_address_in_use_raises_an_os_error(tmp_path: Path) -> None:
 
 
 async def test_setting_the_cut_event_stops_the_server_without_waiting_for_requests(tmp_path: Path) -> None:
-    """``serve`` also returns whether a signal arrived. If one did, the caller must not restart the server."""
+    """``serve`` also returns whether a signal arrived. After a signal, the caller must not restart the server."""
 
     async def never(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":

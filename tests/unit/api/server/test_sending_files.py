@@ -86,7 +86,7 @@ async def test_fast_and_slow_clients_get_the_whole_body_and_can_reuse_the_connec
 
 
 @pytest.mark.parametrize("tls", [False, True])
-async def test_a_client_that_stops_reading_is_cut_off_and_the_others_do_not_notice(
+async def test_a_client_that_stops_reading_is_cut_off_without_affecting_others(
     tmp_path: Path, file: IO[bytes], tls: bool
 ) -> None:
     sender, answers_ended = Sender(file), asyncio.Semaphore(0)

@@ -33,7 +33,7 @@ async def test_new_connections_use_a_new_certificate_and_old_connections_stay_op
             client.writer.close()
 
 
-async def test_plain_http_is_told_to_use_https(tmp_path: Path) -> None:
+async def test_a_plain_http_client_is_told_to_use_https(tmp_path: Path) -> None:
     async with serving(tmp_path, tls=True) as server:
         server.tls = None
         status, received = await server.say(ASK)

@@ -25,7 +25,7 @@ def command(new: str, ref: str) -> bytes:
     return pkt(f"{ZERO_OID} {new} refs/heads/{ref}\0report-status".encode()) + FLUSH_PKT
 
 
-async def test_a_push_ends_with_its_pack_though_the_client_keeps_its_side_open(here: SshSite) -> None:
+async def test_a_push_completes_after_its_pack_even_if_the_client_sends_no_eof(here: SshSite) -> None:
     """The node detects the end of the pack itself, even if the checksum arrives byte by byte (S5)."""
     things = history(3, b"new\n")
     async with here.connect("ada") as connection:
@@ -41,7 +41,7 @@ async def test_a_push_ends_with_its_pack_though_the_client_keeps_its_side_open(h
             )
 
 
-async def test_a_push_may_pause_before_its_commands_or_pack_but_not_inside_them(tmp_path: Path) -> None:
+async def test_a_push_may_pause_before_but_not_during_its_commands_or_pack(tmp_path: Path) -> None:
     """A client may run its hooks or build its pack for a long time, but must not stall within the pack (S6)."""
     async with ssh_site(tmp_path, body_timeout_s=1) as here, here.connect("ada") as connection:
         hook, packing, cut = [await started(connection, "receive-pack") for _ in range(3)]
@@ -111,7 +111,7 @@ async def test_an_archive_prefers_a_tag_to_a_branch_of_the_same_name(here: SshSi
             assert ("later" in archive.getnames()) == (name == "refs/heads/main")
 
 
-async def test_a_key_has_its_holders_rights_within_its_own_restrictions(here: SshSite) -> None:
+async def test_a_key_has_its_holders_rights_limited_by_the_keys_restrictions(here: SshSite) -> None:
     client = here.site.client(WEB)
     await here.add_key(WEB, "ci", may="read")
     await here.add_key("ada", "old", ends="2020-01-01")
@@ -135,7 +135,7 @@ async def test_a_key_has_its_holders_rights_within_its_own_restrictions(here: Ss
 
 
 @pytest.mark.parametrize("sent", [0, 15], ids=["while git packs", "within the pack"])
-async def test_a_node_that_stops_finishes_the_push_that_is_under_way(tmp_path: Path, sent: int) -> None:
+async def test_a_stopping_node_finishes_a_push_in_progress(tmp_path: Path, sent: int) -> None:
     async def finish() -> bytes:
         await wait_for(lambda: not here.listener._listener)
         await asyncio.sleep(0.2)

@@ -41,7 +41,7 @@ async def closed(reader: asyncio.StreamReader) -> None:
         await asyncio.wait_for(reader.read(), 60)
 
 
-async def test_the_node_acts_only_for_the_key_that_has_signed(here: SshSite) -> None:
+async def test_only_the_key_that_signed_determines_the_clients_identity(here: SshSite) -> None:
     """A key that was only offered must not determine the identity, as it did in CVE-2024-45337 (S1)."""
     ada, bob, forged = (asyncssh.load_keypairs(str(here.folder / name))[0] for name in ("ada", "bob", "bob"))
     forged.public_data = ada.public_data
@@ -79,7 +79,7 @@ async def test_a_removed_key_stops_working_on_an_open_connection(here: SshSite) 
             assert b"is unknown or was removed" in ran.stderr
 
 
-async def test_only_gits_commands_run_and_no_environment_reaches_them(here: SshSite) -> None:
+async def test_only_git_commands_run_and_the_clients_environment_is_ignored(here: SshSite) -> None:
     """A command must match a fixed pattern, and never reaches a shell (S4)."""
     mark = here.folder / "mark"
     async with here.connect("ada") as connection:
@@ -240,7 +240,7 @@ async def test_a_crashed_process_ends_only_its_own_connection(here: SshSite) -> 
     assert here.tip in (await here.git("ls-remote", here.url)).out
 
 
-async def test_the_port_is_open_only_while_the_node_serves_and_a_peer_knows_its_keys(here: SshSite) -> None:
+async def test_the_port_is_open_only_if_the_node_is_ready_and_a_peer_knows_its_host_keys(here: SshSite) -> None:
     """Clients must not be shown host keys that no peer knows (S8), and must not reach a node that cannot serve them (S9)."""
 
     async def expect(word: str, problem: str = "") -> None:
@@ -262,7 +262,7 @@ async def test_the_port_is_open_only_while_the_node_serves_and_a_peer_knows_its_
     assert here.tip in (await here.git("ls-remote", here.url)).out, "with the keys from before"
 
 
-async def test_closing_a_channel_ends_its_command_even_if_it_is_waiting(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_closing_a_channel_cancels_even_a_waiting_command(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a client could open and close channels, and leave any number of commands running in the node (S10)."""
     waits = asyncio.Event()
 
