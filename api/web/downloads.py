@@ -116,7 +116,7 @@ async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str
         except NodeError as error:
             beyond = isinstance(error, FetchFailed) and BEYOND_GIT.search(str(error))
             if beyond and not exchange.started:
-                raise problem("invalid-request", "Git cannot make this download. Clone the repository.") from error
+                raise problem("invalid-request", "Git cannot generate this download. Clone the repository.") from error
             if not exchange.started:
                 raise
             exchange.log_entry.record("refused" if beyond else "failed", f"the answer was cut short: {error}")
