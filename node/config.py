@@ -525,7 +525,7 @@ class Config(BaseSettings):
     def _origins(cls, value: tuple[str, ...]) -> tuple[str, ...]:
         parts = [split_url(url) for url in value]
         if any(path != "/" for _, path in parts):
-            raise ValueError("a target has no path: write https://host or https://host:port")
+            raise ValueError("a target must not have a path: write https://host or https://host:port")
         return tuple(sorted({target for target, _ in parts}))
 
     @field_validator("quorum", mode="before")

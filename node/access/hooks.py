@@ -78,7 +78,7 @@ def split_url(url: str) -> tuple[str, str]:
 
 
 def check_pattern(pattern: str) -> str:
-    """Returns the repository, owner or cluster (``*``) that a user of the pattern must administer. Raises ``NameRefused``."""
+    """Returns where the pattern needs admin rights: a repository, an owner, or ``*``. Raises ``NameRefused``."""
     try:
         if pattern == ALL:
             return pattern

@@ -65,7 +65,7 @@ class Values(NamedTuple):
 
 def compare(values: Values, contains: Contains) -> Verdict:
     _, home, outpost, common = values
-    if outpost in (common, home):  # an end that has not moved adopts the other end's value (H4)
+    if outpost in (common, home):  # the outpost has no change of its own, so it takes home's value (H4)
         return Verdict.FOLLOW
     if home == common:  # only the outpost has moved (H4)
         return Verdict.SEND
@@ -94,7 +94,7 @@ class Receipt:
     """Increases with every receipt, so a compare-and-set never mistakes a later receipt for an earlier one (H7)."""
     job: str = ""
     files_version: int = 0
-    """Home has every large file that clients uploaded to the outpost up to this version (H9)."""
+    """All large files up to this version of the outpost have been copied to its home (H9)."""
     processed: tuple[Processed, ...] = ()
 
     @property

@@ -62,7 +62,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Returns the sorted repositories after ``after`` whose uncompressed history, of any age, would fill a block (K7)."""
+        """Lists the repositories with a block's worth of uncompressed history, of any age (K7). It starts after ``after``."""
         ...
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:

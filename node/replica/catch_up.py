@@ -144,7 +144,7 @@ class CatchingUp:
         return self._replica.register.position.version
 
     async def _run(self) -> None:
-        """Fetches objects, then commits history, from any peer that has them, until the target is reached (R2)."""
+        """Downloads changes and their objects from any peer, and commits them until the target is reached (R2)."""
         try:
             await asyncio.sleep(COMMIT_GRACE_S if self._target == self._here + 1 else 0)
             failures = 0

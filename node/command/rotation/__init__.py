@@ -1,1 +1,1 @@
-"""``gitquorum ca | hook | ssh rotate``: replaces a key that all nodes share, while the cluster runs."""
+"""``gitquorum ca rotate``, ``hook rotate`` and ``ssh rotate``: replace a shared key, while the cluster runs."""

@@ -122,7 +122,7 @@ class Handovers:
         )
         lacks = [each for each in await asyncio.gather(*(self._lack(node, question, voters) for node in voters.nodes)) if each]
         if len(voters.nodes) - len(lacks) < (voters.majority if kept else len(voters.nodes)):
-            raise NotMoved(f"the replaced copy stays: {'; '.join(lacks)}")
+            raise NotMoved(f"the old copy cannot be deleted yet: {'; '.join(lacks)}")
         if kept:
             return True
         if self.in_use(repository) or replica.readers or replica.has_clients:

@@ -332,7 +332,7 @@ class NodeService:
         if (active := self._storage.journal.levels.current.active) < LEVEL:
             raise NodeChangeRefused(too_low("changing nodes", LEVEL, active))
         if self._config.quorum.isdecimal():
-            raise NodeChangeRefused('a numeric quorum fits only one number of voters: set quorum = "majority" or "all" first')
+            raise NodeChangeRefused('with a numeric quorum, the number of voters cannot change: set it to "majority" or "all"')
         await self._keeper.refresh()
 
     async def _change(self, actor: str, edit: Edit) -> None:

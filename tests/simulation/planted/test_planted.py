@@ -9,13 +9,8 @@ from tests.simulation.planted.directed import SCENARIOS, play
 from tests.simulation.planted.planting import Mutation
 from tests.simulation.planted.search import BOUND, SEEDS, run_schedule, search
 
-LONG = (pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(3600))
-"""The pytest marks for a bug that has neither a scenario nor a recorded seed."""
 
-
-@pytest.mark.parametrize(
-    "mutation", [pytest.param(m, id=m.name, marks=() if m.scenario or m.name in SEEDS else LONG) for m in CATALOGUE]
-)
+@pytest.mark.parametrize("mutation", CATALOGUE, ids=lambda mutation: mutation.name)
 def test_a_planted_bug_is_found(mutation: Mutation) -> None:
     """If the recorded seed no longer finds the bug, the search continues with the following seeds."""
     result = search(mutation, 0 if mutation.scenario else BOUND, first=SEEDS.get(mutation.name, 0))

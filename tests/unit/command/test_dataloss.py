@@ -41,7 +41,7 @@ def test_refs_that_exist_only_on_the_disk_of_a_silent_node_are_listed() -> None:
     ]
 
 
-def test_a_disk_that_is_behind_has_nothing_to_lose() -> None:
+def test_no_loss_is_reported_for_a_disk_that_is_behind() -> None:
     assert lost(source("node-1", "answers", NEW), source("node-2", "disk", OLD), source("node-3", "disk", None)) == []
 
 

@@ -135,7 +135,7 @@ def test_r4_rejoining_adopts_higher_values_and_never_lowers_a_field(
     assert (said, record.promised, record.accepted) == (verdict, promised, accepted)
 
 
-def test_a_change_is_in_doubt_if_it_is_accepted_on_the_committed_version() -> None:
+def test_a_change_is_in_doubt_if_it_is_accepted_and_based_on_the_committed_version() -> None:
     assert RECORD.in_doubt is None
     assert run(accept(1))[0].in_doubt == ONE
     assert run(accept(1), CommitOp(REPOSITORY, ONE))[0].in_doubt is None

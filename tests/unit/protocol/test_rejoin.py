@@ -346,7 +346,7 @@ def test_a_failure_to_store_the_incarnation_interrupts_the_attempt() -> None:
     assert machine.step is RejoinStep.WAITING
 
 
-def test_a_waiting_rejoin_schedules_wake_ups_and_never_in_the_past() -> None:
+def test_a_waiting_rejoin_schedules_only_future_wake_ups() -> None:
     harness = Harness()
     (wish,) = only(Wake, harness.feed(Begin()))
     assert 0 < wish.at <= ANSWER_S

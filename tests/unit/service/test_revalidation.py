@@ -98,7 +98,7 @@ async def test_a_new_branch_at_a_commit_that_this_node_lacks_is_accepted(node: B
 
 
 @pytest.mark.parametrize("content", [b"line\n" * 200 + b"one more\n", b"something else\n"], ids=["delta", "links"])
-async def test_a_small_thin_pack_on_a_commit_that_this_node_lacks_is_checked_twice(node: Behind, content: bytes) -> None:
+async def test_a_small_thin_pack_is_checked_twice_if_this_node_lacks_its_base(node: Behind, content: bytes) -> None:
     new, pack = node.thin_pack(content)
     assert TAKEN in (await node.push(new, pack)).body
     assert node.questions == 1
