@@ -25,10 +25,10 @@ class MissingFilePage(BaseModel):
         {
             "repo_id": "alice/project",
             "complete": True,
-            "count": 1,
+            "count": 2,
             "accepted": 0,
             "files": [DIGEST],
-            "next": None,
+            "next": write_cursor(DIGEST),
             "lost_files": [DIGEST[:16]],
             "obstacle": "",
         }
@@ -49,7 +49,7 @@ class MissingFileRoutes:
         self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
         self.router.add_api_route(
             "/repos/{owner}/{repo}/missing-files",
-            self.index,
+            self.list_missing_files,
             methods=["GET"],
             operation_id="listMissingFiles",
             dependencies=[Depends(only("cursor", "limit"))],
@@ -58,7 +58,9 @@ class MissingFileRoutes:
             ),
         )
 
-    async def index(self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100) -> Response:
+    async def list_missing_files(
+        self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100
+    ) -> Response:
         """The Git LFS files that the repository's commits point to, and that were never uploaded."""
         service, after = self._service, read_cursor(cursor)
         client = client_of(service.access, request.state.who, request.scope)

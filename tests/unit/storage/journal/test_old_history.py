@@ -205,7 +205,7 @@ async def test_new_rows_reuse_the_pages_of_old_rows(journal: SqliteJournal, monk
 
 DIES = """
 import asyncio, os, pathlib, sys
-from node.storage.journal import blocks, compaction
+from node.storage.journal.tables import blocks, compaction
 from node.storage.journal.journal import SqliteJournal
 
 def dying(db, piece, store=compaction.store):
