@@ -35,6 +35,8 @@ def main(config: Path) -> None:
                 self.answer(200, {"repositories": [{"repo_id": "alice/project", "version": 4, "head": "refs/heads/main"}]})
             elif self.path.startswith("/-/outposts"):
                 self.answer(200, {"outposts": [], "next": None})
+            elif "/missing-files" in self.path:
+                self.answer(200, {"complete": True, "count": 0, "accepted": 0})
             elif self.path.endswith("/replicas"):
                 replicas = [{"node_id": "node-1", "version": 4, "state": "current", "digest": "9c", "applied": 4}]
                 self.answer(200, {"replicas": replicas})

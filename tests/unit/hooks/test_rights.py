@@ -72,7 +72,7 @@ async def test_only_a_cluster_admin_may_write_a_hook_record_directly() -> None:
         await world.make("bob/web")
         await world.move("bob/web")
         await world.settle()
-        assert "not in hook_targets" in (await world.service.hooks.test(ADA, "evil")).said
+        assert "not in hook_targets" in (await world.service.hooks.test(ADA, "evil")).summary
         assert [posted.url for posted in world.receiver.tried] == [URL, URL]
 
 

@@ -35,6 +35,7 @@ def test_every_kind_of_command_output_is_escaped(capsys):
 
 def test_a_description_cannot_control_the_terminal_or_forge_a_row(capsys):
     with answering(Server(otherwise=lambda _: (200, {"about": f"{RAW}\npublic"}, {}))) as node:
+        node.answer("GET /repos/ada/web/missing-files?limit=1", 404, {})
         assert main(["repo", "show", "ada/web", "--node", node.url]) == 0
         assert f"{SHOWN}\\npublic" in capsys.readouterr().out
         node.answer("GET /repos/ada/web", 403, {"detail": RAW})

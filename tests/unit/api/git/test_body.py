@@ -109,7 +109,7 @@ async def test_a_damaged_or_unknown_encoding_is_refused(data: bytes, encoding: b
 
 @simulated
 async def test_a_silent_client_is_cut_off() -> None:
-    with pytest.raises(BodyTimeout, match="nothing"):
+    with pytest.raises(BodyTimeout, match="no data"):
         await read(body_of([b"x"], cut="stall"))
 
 
