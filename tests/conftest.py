@@ -75,6 +75,13 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
         return (yield)
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Marks the tests with real git, servers or clusters as slow, except the smoke tests of one cluster over RabbitMQ."""
+    real = folder_of(item.nodeid)[0].startswith(("tests/integration", "tests/cluster")) or item.get_closest_marker("cluster")
+    if real and not item.get_closest_marker("smoke"):
+        item.add_marker(pytest.mark.slow)
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Starts slow tests early, so that no worker is left running one at the end. The other tests stay in random order."""
@@ -164,6 +171,6 @@ def kind(nodeid: str) -> str:
 
 
 def folder_of(nodeid: str) -> tuple[str, str]:
-    """Returns a test's folder and file. All subfolders of ``tests/unit`` count as one."""
+    """Returns a test's folder directly below ``tests``, and its file."""
     folder, _, file = nodeid.partition("::")[0].rpartition("/")
-    return "tests/unit" if folder.startswith("tests/unit/") else folder, file
+    return "/".join(folder.split("/")[:2]), file

@@ -129,6 +129,7 @@ def test_every_page_route_is_covered_by_a_visit() -> None:
     assert {each.answer for each in showing - visited} == {contents.of_other_servers}  # it only redirects
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", VISITS)
 def test_page_is_accessible(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
     """Hostile pages skip the color-only views, because their content adds no colors."""

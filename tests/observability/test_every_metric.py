@@ -81,6 +81,7 @@ def damage(cluster: Cluster, node: int, name: str) -> None:
     assert cluster.post(node, f"/repair/{name}", {}).ok
 
 
+@pytest.mark.long
 def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_path: Path) -> None:
     with watched(cluster, tmp_path, 15) as watch:
         names = [cluster.create() for _ in range(CLIENTS)]

@@ -12,6 +12,7 @@ from tests.support.fakes.command_cluster import base_port
 from tests.support.waiting import wait
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(240)
 def test_a_laptop_signs_in_uses_the_cluster_and_finds_a_moved_node(tmp_path, monkeypatch, request):

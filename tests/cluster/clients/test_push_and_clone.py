@@ -40,6 +40,7 @@ def test_a_second_mirror_push_changes_nothing_and_says_so(cluster: Cluster, work
 
 
 @over("rabbitmq")
+@pytest.mark.smoke
 def test_every_push_is_immediately_readable_from_another_node(cluster: Cluster, work: Work) -> None:
     """The read barrier guarantees read-your-writes on every node."""
     name = cluster.create()

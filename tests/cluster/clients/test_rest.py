@@ -50,6 +50,7 @@ def problem(reply: Reply, status: int, slug: str) -> dict[str, Any]:
 # ---------------------------------------------------------------- create, delete
 
 
+@pytest.mark.smoke
 def test_a_repository_can_be_created_only_once_across_all_nodes(rabbitmq: Cluster) -> None:
     name = fresh()
     created = create(rabbitmq, 2, name)
@@ -77,6 +78,7 @@ def test_a_repository_can_be_created_only_once_across_all_nodes(rabbitmq: Cluste
     assert rabbitmq.agree(name) == 1
 
 
+@pytest.mark.smoke
 def test_deletion_adds_a_version_and_recreation_continues_the_history(rabbitmq: Cluster, work: Work) -> None:
     name = fresh()
     create(rabbitmq, 1, name)
@@ -100,6 +102,7 @@ def test_deletion_adds_a_version_and_recreation_continues_the_history(rabbitmq: 
     assert rabbitmq.agree(name) == 6
 
 
+@pytest.mark.smoke
 def test_a_repeated_idempotency_key_gets_the_same_answer_from_every_node(rabbitmq: Cluster) -> None:
     name, key = fresh(), secrets.token_hex(16)
     first = create(rabbitmq, 1, name, Idempotency_Key=key)
@@ -217,6 +220,7 @@ def certificate_of(shown: dict[str, Any]) -> Certificate:
     )
 
 
+@pytest.mark.smoke
 def test_every_change_has_a_certificate_that_can_be_verified_offline(rabbitmq: Cluster, work: Work) -> None:
     name = fresh()
     create(rabbitmq, 3, name)
@@ -263,6 +267,7 @@ def test_history_is_paged_and_says_who_did_what(rabbitmq: Cluster, work: Work) -
 # ---------------------------------------------------------------- transactions
 
 
+@pytest.mark.smoke
 def test_every_node_can_report_a_transaction(rabbitmq: Cluster, work: Work) -> None:
     name = fresh()
     made = create(rabbitmq, 1, name).json["transaction_id"]
@@ -329,6 +334,7 @@ def test_without_a_majority_only_local_reads_are_served_and_are_marked_as_local(
     assert cluster.refs(1, name) == {"refs/heads/main": oid}
 
 
+@pytest.mark.smoke
 def test_health_reports_lost_peers_and_their_return(rabbitmq: Cluster) -> None:
     def health(node: int) -> dict[str, Any]:
         body: dict[str, Any] = get(rabbitmq, node, "/health").json

@@ -33,6 +33,7 @@ def staging(started: Cluster) -> Cluster:
     return started
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.xdist_group("drill")
 def test_drill_verifies_acknowledged_pushes_and_leaves_the_cluster_unchanged(staging: Cluster, work: Work) -> None:

@@ -43,6 +43,7 @@ def served(cluster: Cluster, node: int, name: str, timeout_s: float = PATIENCE_S
     return wait(lambda: main(cluster, node, name), timeout_s, f"node-{node} serves a strong read")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("cluster", "fault"),

@@ -154,6 +154,7 @@ def while_clients_push(site: ClosedCluster, tmp_path: Path, path: Path) -> dict[
     return {name: state_at(site, name, version) for name, version in zip(BUSY, at, strict=True)}
 
 
+@pytest.mark.long
 def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
     site: ClosedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

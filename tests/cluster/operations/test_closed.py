@@ -96,6 +96,7 @@ def test_git_forgets_a_wrong_password_but_keeps_one_that_the_node_cannot_verify(
     wait(lambda: work.git(*helper, "push", url, "HEAD:other", ok=False).code == 0, 60, "it is accepted again", 0.5)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster) -> None:
     """Works even after the node's cached permissions expire. Plain git fails then, as it sends a password only after a 401."""

@@ -43,6 +43,7 @@ def header_options(headers):
     return [word for name, value in headers.items() for word in ("-c", f"http.extraHeader={name}: {value}")]
 
 
+@pytest.mark.long
 def test_a_read_replica_serves_git_large_files_and_pages_while_it_is_cut_off(regions, tmp_path):
     need("git-lfs")
     name, work, logo = regions.repository("web"), Work.init(tmp_path / "work"), os.urandom(300_000)

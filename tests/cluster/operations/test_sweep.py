@@ -34,6 +34,7 @@ def page_of(cluster: Cluster, name: str, commit: str) -> int:
     return call(cluster.url(3), "GET", f"/{name}/commit/{commit}", b"", {"Accept": "text/html"}).status
 
 
+@pytest.mark.long
 def test_a_pushed_password_is_in_no_file_after_a_sweep(tmp_path: Path, work: Work) -> None:
     with closing(Cluster(tmp_path / "cluster", "direct", settings={"GITQUORUM_REPLACED_PACKS_KEEP_S": "1"})) as cluster:
         cluster.up()

@@ -29,6 +29,7 @@ def steps(*arguments: str) -> tuple[int, list[dict[str, Any]]]:
     return done.returncode, [json.loads(line) for line in done.stdout.splitlines()]
 
 
+@pytest.mark.slow
 @needs_seccomp
 @pytest.mark.parametrize(
     "script",

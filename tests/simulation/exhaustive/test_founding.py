@@ -27,6 +27,7 @@ def test_two_clusters_harm_each_other_if_founders_are_not_compared(monkeypatch):
         Explorer(Bound("", writable=False, emptied=3, returned=1, pushes=0)).run()
 
 
+@pytest.mark.slow
 def test_stale_answers_let_a_replaced_journal_in_if_there_is_no_second_round():
     with pytest.raises(Broken, match="intact directory is fenced"):
         Explorer(BOUNDS["first-start"]._replace(pushes=0), confirms=False).run()

@@ -89,6 +89,7 @@ async def test_a_client_that_accepts_json_is_served(app: Any, accept: str) -> No
     assert (await ask(app, "GET", "/livez", headers={"Accept": accept})).status == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slug", sorted(ALL_KINDS))
 async def test_every_problem_type_can_be_looked_up(app: Any, slug: str) -> None:
     kind = ALL_KINDS[slug]
@@ -136,6 +137,7 @@ BAD_JSON: list[tuple[bytes, int]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("body", "status"), BAD_JSON, ids=range(len(BAD_JSON)))
 async def test_json_of_any_wrong_shape_or_depth_is_4xx_and_touches_nothing(
     app: Any, service: FakeService, body: bytes, status: int
@@ -146,6 +148,7 @@ async def test_json_of_any_wrong_shape_or_depth_is_4xx_and_touches_nothing(
     assert service.calls == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "headers",
     [
@@ -199,6 +202,7 @@ def test_the_number_of_remembered_idempotency_keys_is_bounded() -> None:
 # ---------------------------------------------------------------- smart HTTP and the direct endpoint
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("target", "smart"),
     [

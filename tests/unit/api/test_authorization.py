@@ -208,6 +208,7 @@ def test_no_route_is_missing(service: FakeService, tmp_path: Path) -> None:
     assert set(routes(app_of(service, tmp_path))) == ROUTES.keys() == TABLE.keys()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("method", "path"), TABLE)
 async def test_every_route_checks_its_callers(service: FakeService, tmp_path: Path, method: str, path: str) -> None:
     app, asked = app_of(service, tmp_path), path
@@ -378,6 +379,7 @@ async def logged(
     return [(line["account"], line["what"], line["repository"]) for line in logs if line["event"] == "access"]
 
 
+@pytest.mark.slow
 async def test_reads_of_private_repositories_are_logged(service: FakeService, tmp_path: Path) -> None:
     refs = "GET /repos/{owner}/{repo}/refs"
     asked = [("GET", f"/repos/{name}/refs") for name in ("acme/web", "acme/open", "eve/secret")]

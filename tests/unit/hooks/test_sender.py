@@ -68,6 +68,7 @@ async def test_a_partitioned_sender_sends_nothing_and_another_node_takes_over() 
         assert [posted.node != first for posted in world.receiver.taken] == [True]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("lost", "repeated"), [(0, False), (1, False), (3, True)])
 @simulated
 async def test_events_are_repeated_only_if_several_nodes_lose_their_marks(
@@ -91,6 +92,7 @@ async def test_events_are_repeated_only_if_several_nodes_lose_their_marks(
         assert set(world.spans()) == {(name, 0, 2) for name in MANY}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("away_s", "tries_max", "back_s"), [(60, 170, 5), (300, 340, 13)])
 @simulated
 async def test_an_unavailable_receiver_is_retried_rarely_and_catches_up_quickly(
@@ -117,6 +119,7 @@ async def test_an_unavailable_receiver_is_retried_rarely_and_catches_up_quickly(
         assert [box.runtime.hooks.oldest_s() for box in world.boxes.values()] == [0, 0, 0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bad", [1, 2])
 @simulated
 async def test_failing_events_of_some_repositories_do_not_delay_other_repositories(bad: int) -> None:

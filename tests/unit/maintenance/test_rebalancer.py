@@ -131,6 +131,7 @@ async def test_a_drain_also_moves_a_listed_repository_whose_creation_failed():
         assert (await cluster.create(A, name)).kind is OutcomeKind.COMMITTED
 
 
+@pytest.mark.slow
 @simulated
 async def test_rebalancing_yields_to_clients_but_a_drain_does_not_wait(monkeypatch):
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
@@ -155,6 +156,7 @@ async def test_rebalancing_yields_to_clients_but_a_drain_does_not_wait(monkeypat
         assert on(new) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("down", [False, True])
 @simulated
 async def test_moves_pause_for_clients_only_for_a_bounded_time_and_never_if_a_copy_is_missing(monkeypatch, down):

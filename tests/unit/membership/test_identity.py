@@ -205,6 +205,7 @@ async def test_a_founder_whose_whole_machine_is_restored_is_fenced_by_a_voucher_
         assert await cluster.main(A) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("missed", [0, 300])
 @simulated
 async def test_a_founder_that_served_alone_rejoins_and_sets_its_own_changes_aside(missed):

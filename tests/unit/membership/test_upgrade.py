@@ -56,6 +56,7 @@ async def test_a_refused_finalize_reports_every_obstacle_and_changes_nothing():
         assert levels(cluster) == {INITIAL, UNAWARE}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("victim", "stage", "stored", "everyone"),
     list(product((A, B), ("prepared", "sending", "active"), (False, True), (False, True))),

@@ -157,6 +157,7 @@ async def test_a_client_can_start_and_end_a_partition(tmp_path: Path) -> None:
     assert gate.left_s == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", [{"seconds": 0}, {"seconds": 61}, {"seconds": "5"}, {}, {"seconds": 5, "more": 1}])
 async def test_a_partition_without_a_valid_duration_is_refused(tmp_path: Path, body: dict[str, object]) -> None:
     served, gate = app(tmp_path)

@@ -52,6 +52,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after_s", [0, LATENCY_S / 2, 1.5 * LATENCY_S, 3 * LATENCY_S, 6 * LATENCY_S])
 @pytest.mark.parametrize("fault", FAULTS)
 @simulated

@@ -206,6 +206,7 @@ async def test_a_node_without_its_broker_refuses_writes_at_once_and_delays_no_ot
         assert await cluster.main(C) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 @simulated
 async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> None:
@@ -503,6 +504,7 @@ async def test_an_existence_check_queries_peers_only_for_a_locally_unknown_repos
         await cluster[C].service.reads.require_exists(NAME, Consistency.LOCAL)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 @simulated
 async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitions(seed: int) -> None:

@@ -204,6 +204,7 @@ async def test_many_concurrent_lookups_cause_few_proposals() -> None:
         assert cluster.network.sent[B, "Abort"] / 2 <= 1 + (cluster[B].clock.now() - began_at) / SETTLE_EVERY_S
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.slow)])
 @simulated
 async def test_under_random_faults_no_answer_is_ever_contradicted(nodes: int) -> None:

@@ -260,6 +260,7 @@ async def test_only_admins_learn_who_has_a_login() -> None:
             await edit(cluster, taken, by=Credential.of("ada-all"))
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_flood_of_edits_cannot_delay_disabling_a_user() -> None:
     """Neither edits of the user's own record nor refused edits may delay disabling the user."""
@@ -291,6 +292,7 @@ async def test_a_flood_of_edits_cannot_delay_disabling_a_user() -> None:
         assert answers.keys() >= {"Busy", "AccessRefused"}
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_repository_created_during_a_deletion_inherits_no_grants() -> None:
     """A concurrent creation must not take over the grants of the repository that was just deleted."""

@@ -45,6 +45,7 @@ async def latency(cluster: InProcessCluster, first: int) -> float:
     return statistics.median(took)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("repositories", [1, 50])
 @pytest.mark.parametrize("votes_s", [0.001, 0.7], ids=["quick votes", "slow votes"])
 @simulated

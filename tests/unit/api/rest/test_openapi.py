@@ -82,6 +82,7 @@ def test_the_document_lists_all_public_paths_and_no_internal_path() -> None:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_every_answer_has_a_description_a_request_id_and_a_valid_example(operation: dict[str, Any]) -> None:
     for status, response in operation["responses"].items():

@@ -125,6 +125,7 @@ async def test_a_damaged_record_found_while_serving_a_rejoin_is_queued_for_the_s
         await journal.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "column", "part", "ask"), ALTERATIONS, ids=[f"{t}.{c}-{a.__name__}" for t, c, _, a in ALTERATIONS]
 )
