@@ -25,18 +25,18 @@ COMMITTED, TIMED = 'writes_total{outcome="committed"}', "write_seconds_count"
 JUDGED, DECIDED = 'phase_seconds_count{phase="judge"}', 'phase_seconds_count{phase="decide"}'
 
 ELSEWHERE = {
-    "tests/unit/telemetry/test_readings.py": """access_age_seconds alarms behind_seconds certificate_end_timestamp_seconds
-        disk_failed doubt_seconds gate_refused_total gate_waiting repository_bytes""",
+    "tests/integration/telemetry/test_readings.py": """access_age_seconds alarms behind_seconds
+        certificate_end_timestamp_seconds disk_failed doubt_seconds gate_refused_total gate_waiting repository_bytes""",
     "tests/cluster/operations/test_metrics.py": "dropped_total",
     "tests/unit/membership/test_upgrade.py": "level",
     "tests/cluster/clients/test_lfs.py": "lfs_missing",
     "tests/unit/replica/test_snapshots.py": "history_whole",
     "tests/unit/maintenance/test_rebalancer.py": "under_replicated moves_pending handovers_total moved_bytes_total",
     "tests/unit/maintenance/test_read_replicas.py": "read_replicas",
-    "tests/unit/outposts/test_clients.py": "outpost_unsent_seconds outpost_unsent_refs outpost_conflicts",
-    "tests/unit/peers/test_clocks.py": "clock_skew_seconds",
+    "tests/integration/outposts/test_clients.py": "outpost_unsent_seconds outpost_unsent_refs outpost_conflicts",
+    "tests/integration/peers/test_clocks.py": "clock_skew_seconds",
     "tests/unit/node/test_logs.py": "fault_timestamp_seconds",
-    "tests/unit/maintenance/test_pack_scheduler.py": "packs_total packs_saved_bytes_total",
+    "tests/integration/maintenance/test_pack_scheduler.py": "packs_total packs_saved_bytes_total",
     "tests/cluster/clients/test_hooks.py": "hook_events_total hook_oldest_seconds",
     "tests/unit/maintenance/test_history_compaction.py": "history_saved_bytes_total",
 }

@@ -1,5 +1,5 @@
-"""Checks the invariants of ``model.py``, and that each rule in the decision code is needed. ``tests/unit/outposts`` tests H6
-and H9 to H11."""
+"""Checks the invariants of ``model.py``, and that each rule in the decision code is needed. ``tests/integration/outposts``
+tests H6 and H9 to H11."""
 
 import pytest
 

@@ -8,17 +8,9 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.service.write.undo import NotRestored, restore_ref
+from tests.integration.maintenance.test_garbage_collection import SOON, TOPIC, held_up, mark, names, swept, with_garbage
 from tests.support.in_process.runtime import A, InProcessCluster
 from tests.support.values.git import NAME
-from tests.unit.maintenance.test_garbage_collection import (
-    SOON,
-    TOPIC,
-    held_up,
-    mark,
-    names,
-    swept,
-    with_garbage,
-)
 
 
 async def test_a_branch_that_is_restored_during_a_sweep_keeps_its_objects(tmp_path, monkeypatch):

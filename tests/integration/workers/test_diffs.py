@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from node.workers.html import diffs
+from tests.integration.workers.pairs import compare
 from tests.support.in_process.git_node import git
-from tests.unit.workers.pairs import compare
 
 NAMES = [b"a", b"b c", b'"\\303\\244"', b'"t\\tab\\n"', b"d/e", b"d/f", b'"\\377"', b"diff --git a"]
 LINES = [

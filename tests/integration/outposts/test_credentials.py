@@ -17,9 +17,9 @@ from node.service.admin import access_edits
 from node.service.admin.access_edits import TokenRequest
 from node.service.write import push
 from node.service.write.command import Command
+from tests.integration.outposts.test_reconciler import resolved
 from tests.support.in_process.outposts import WEB, world
 from tests.support.in_process.runtime import OPERATOR, A, stream
-from tests.unit.outposts.test_reconciler import resolved
 
 
 async def token(w, name, holder=WEB, *, may="write", days=None, rotate=False, **limits):

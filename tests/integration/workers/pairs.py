@@ -1,6 +1,6 @@
 """Compares the web UI's diffs with ``git diff``, on random pairs of commits.
 
-    python -m tests.unit.workers.pairs FOLDER.git [--count 1000] [--seed 1]
+    python -m tests.integration.workers.pairs FOLDER.git [--count 1000] [--seed 1]
 
 Parses the rendered HTML: each line, its sign and its line numbers must match git's, in the same order.
 """

@@ -12,11 +12,11 @@ from node.outposts.carrier import Carrier
 from node.ports.errors import PackRefused
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.service.cluster.nodes import PlacementUpdate
+from tests.integration.api.test_regions import switch_off
 from tests.support.in_process.insides import registry
 from tests.support.in_process.operator_terminal import OperatorTerminal
 from tests.support.in_process.outposts import MAIN, WEB, world
 from tests.support.in_process.runtime import A
-from tests.unit.api.test_regions import switch_off
 
 pytestmark = pytest.mark.slow
 

@@ -6,6 +6,7 @@ import shlex
 
 import pytest
 
+from tests.integration.api.test_forwarding import ssh_port
 from tests.support.cluster.harness import free_port_range
 from tests.support.in_process.insides import registry
 from tests.support.in_process.outposts import MAIN, WEB, world
@@ -13,7 +14,6 @@ from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import Terminal, terminal
 from tests.support.values.ssh import need, ssh_command
-from tests.unit.api.test_forwarding import ssh_port
 
 TAKEN = "taken by the outpost eu, not home yet: version"
 

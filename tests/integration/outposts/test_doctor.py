@@ -14,10 +14,10 @@ from node.command.doctor import outposts
 from node.command.local.home import ClusterNode
 from node.protocol.outpost_reports import VOTERS_UNREACHABLE
 from node.service.cluster.nodes import NodeUpdate
+from tests.integration.outposts.test_reconciler import resolved
 from tests.support.in_process.outposts import MAIN, WEB, world
 from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.terminal import Terminal
-from tests.unit.outposts.test_reconciler import resolved
 
 
 async def findings(w, nodes=None, who="ada"):
