@@ -566,7 +566,7 @@ class Config(BaseSettings):
         elsewhere = list(self._reached_from_elsewhere())
         if self.access == "open" and elsewhere and not self.open_to_network:
             raise ValueError(
-                f'access = "open" lets everybody do everything, so it is for one machine only, unlike {elsewhere[0][0]}: '
+                f'access = "open" lets everybody do everything, so it must be local, and {elsewhere[0][0]} is not: '
                 'set access = "tokens", or accept the risk with open_to_network = true'
             )
         unprotected = [what for what, tls in (*elsewhere, *self._brokers_elsewhere(), *self._receiver_elsewhere()) if not tls]

@@ -554,7 +554,7 @@ async def test_two_concurrent_operator_overrides_start_one_attempt() -> None:
             await cluster[node].start()
         await cluster.settle(3)
         assert standing(cluster, B) == "rejoining"
-        take = cluster[B].runtime.membership.take
+        take = cluster[B].runtime.membership.rejoin_from
         await asyncio.gather(take(frozenset({A})), take(frozenset({A})))
         ours = [task for task in asyncio.all_tasks() if "Membership._run" in repr(task.get_coro())]
         assert len(ours) == 2, "one each of B and C"

@@ -80,7 +80,7 @@ async def test_uploads_are_read_back_from_a_bucket_that_ignores_checksums(server
         for content in (LOGO, b""):
             assert (await upload(cluster, A, content)).kind is OutcomeKind.COMMITTED
         server.fault = "damages"
-        with pytest.raises(BucketFailed, match="other bytes"):
+        with pytest.raises(BucketFailed, match="differs from the upload"):
             await upload(cluster, A, b"icon")
         assert len((await cluster.read(A)).files) == 2
 
