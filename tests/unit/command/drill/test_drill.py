@@ -266,7 +266,7 @@ class Ledger:
             return True
 
         monkeypatch.setattr(drill_doubts.NodeHistory, "read", read)
-        monkeypatch.setattr(Doubts, "_said", lambda doubts, txn: self.outcomes.get(txn, ""))
+        monkeypatch.setattr(Doubts, "_reported_outcome", lambda doubts, txn: self.outcomes.get(txn, ""))
 
 
 def test_a_push_is_settled_by_history_or_by_its_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
