@@ -68,7 +68,7 @@ class Front:
             await asyncio.sleep(after_s)
             return outcome
 
-        setattr(self.node, method, write)
+        setattr(self.node.pushes if method == "push" else self.node.names, method, write)
 
 
 def in_front_of(node: GitNode) -> Front:
@@ -190,7 +190,7 @@ async def test_an_interrupted_clone_does_not_count_as_success(front: Front, erro
         yield b"0008NAK\n"
         raise error
 
-    front.node.upload_pack = upload_pack  # type: ignore[method-assign]
+    front.node.fetches.upload_pack = upload_pack
     answer = await front.fetch()
     assert (answer.status, answer.complete, front.told) == (200, False, [("clone", told)])
 
@@ -223,7 +223,7 @@ async def test_push_latency_is_measured_from_the_end_of_the_pack(front: Front, m
         now[0] += 0.25
         return outcome(OutcomeKind.COMMITTED)
 
-    front.node.push = push  # type: ignore[method-assign]
+    front.node.pushes.push = push
     await front.push()
     assert front.request_log.seconds["push"].sum_s == 0.25
 

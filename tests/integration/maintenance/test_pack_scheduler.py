@@ -260,7 +260,7 @@ def test_a_repack_produces_one_audit_row_but_no_event_or_data_loss() -> None:
     first, second, joined = (pack_of(bytes([number]))[0] for number in range(3))
     change = replacing(nothing(), joined, first, second)
     span = events.Movement(0, 1)
-    span.take(change)
+    span.apply(change)
     assert (span.is_event, span.exists, span.pushes, span.by) == (False, True, 0, set())
     assert dataloss._moved(change) == ()
     assert [(row["what"], row["change"]) for row in audit._of_request(change, change.requests[0])] == [("packs", "2 joined")]
