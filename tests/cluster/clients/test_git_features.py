@@ -405,13 +405,13 @@ def test_pushing_and_cloning_100_mib_keeps_node_memory_bounded(
     work.git(*plain, "add", "noise")
     work.git("commit", "--quiet", "-m", "noise")
     with watched(cluster) as memory:
-        pushed = work.git(*plain, "push", "--progress", cluster.url(1, pushed), "main")
+        push = work.git(*plain, "push", "--progress", cluster.url(1, pushed), "main")
         began = time.monotonic()
         git("clone", "--quiet", "--bare", cluster.url(2, pushed), "copy", cwd=tmp_path)
         cloned_s = time.monotonic() - began
         assert cluster.agree(pushed, timeout_s=60) == 3, "every node has taken the pack while it was watched"
     own, with_git = memory.growth(memory.peak), memory.growth(memory.peak_with_git)
-    print(f"100 MiB: push {pushed.seconds:.1f} s, clone {cloned_s:.1f} s, MiB grown {own}, with git {with_git}")  # noqa: T201
+    print(f"100 MiB: push {push.seconds:.1f} s, clone {cloned_s:.1f} s, MiB grown {own}, with git {with_git}")  # noqa: T201
     assert max(own.values()) < 80, own
     assert max(with_git.values()) < 160, with_git
     assert Work(tmp_path / "copy").tip("main") == work.tip()

@@ -183,6 +183,7 @@ def test_objects_created_on_different_nodes_survive_a_crash_of_the_first_node(di
     assert (clone.path / "b").read_bytes() == content
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.alone
 def test_no_counter_increment_is_lost_or_repeated_when_a_node_is_killed(direct, tmp_path):

@@ -19,6 +19,7 @@ TRIES = 8
 """The test retries, because on a busy machine another node may really be the slowest, and ``tx show`` then names that node."""
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.alone
 def test_tx_show_names_a_slow_disk_a_slow_link_and_a_full_disk(work: Work) -> None:
