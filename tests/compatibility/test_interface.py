@@ -31,6 +31,7 @@ def declared_by(release, kind):
     return found
 
 
+@pytest.mark.slow
 def test_commands_flags_settings_metrics_chart_values_and_functions_remain():
     present = interface.declared(sys.executable, ROOT)
     for release in RELEASES:
@@ -51,6 +52,7 @@ def test_a_configuration_that_spells_out_every_old_default_is_accepted(release, 
         assert loaded[name] in (json.loads(value), str(path.parent / value.strip('"'))), name
 
 
+@pytest.mark.slow
 def test_the_name_of_every_log_event_is_still_in_the_source():
     """Most events need a rare fault, so this test searches the source instead of triggering them."""
     strings = {

@@ -81,6 +81,11 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
     def time(self) -> float:
         return 1000.0 + self._jumping.jumped_s
 
+    async def shutdown_default_executor(self, timeout: float | None = None) -> None:
+        """Blocks until the threads have ended. Awaiting them would look like a deadlock, because no timer is pending."""
+        if self._default_executor is not None:
+            self._default_executor.shutdown()
+
     def jump(self, seconds: float) -> None:
         """Advances the time without running anything, as if the process had been stopped."""
         self._jumping.jumped_s += seconds

@@ -336,6 +336,7 @@ async def test_health_shows_an_anonymous_client_only_readiness(service: FakeServ
     assert root["node_id"] == "node-1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("given", [["Bearer x", "Bearer y"], ["Basic !"], ["Bearer"], ["Digest x"], [""]])
 async def test_rest_refuses_malformed_and_conflicting_credentials(
     service: FakeService, tmp_path: Path, given: list[str]
@@ -351,6 +352,7 @@ async def log_of(service: FakeService, folder: Path, secret: str, query: str = "
     return answer["changes"]
 
 
+@pytest.mark.slow
 async def test_the_access_log_shows_only_records_that_its_reader_may_edit(service: FakeService, tmp_path: Path) -> None:
     def changed(version: int, name: str, at_ms: int = NOW_MS + 1) -> RecordChange:
         record = WORLD.records[check_name(name)]
@@ -388,6 +390,7 @@ async def test_reads_of_private_repositories_are_logged(service: FakeService, tm
     assert await logged(service, tmp_path, "bob-write", *asked) == [], "everybody may do everything"
 
 
+@pytest.mark.slow
 async def test_operator_requests_are_logged_except_for_probes(service: FakeService, tmp_path: Path) -> None:
     asked = [("GET", "/health"), ("GET", "/whoami"), ("GET", "/repos"), ("GET", "/repos/acme/open"), ("POST", "/scrub")]
     assert await logged(service, tmp_path, "gqo_1", *asked) == [
@@ -407,6 +410,7 @@ async def test_the_log_has_one_line_when_git_lists_refs(service: FakeService, tm
     assert await logged(service, tmp_path, "bob-read", public) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("secret", "client"),
     [

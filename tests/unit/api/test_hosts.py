@@ -12,6 +12,7 @@ from tests.support.fakes.service import FakeService, make_config
 PATHS = ("/livez", "/alice/project.git/info/refs?service=git-upload-pack", "/nowhere", "/repos/%2f/x")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", PATHS)
 @pytest.mark.parametrize(
     ("host", "known"),

@@ -106,6 +106,7 @@ async def test_a_change_that_moves_no_ref_produces_no_event_and_leaves_no_gap() 
         assert [event["created"] for event in world.receiver.events] == [True, False]
 
 
+@pytest.mark.slow
 @simulated
 async def test_frequent_pushes_produce_at_most_one_event_a_second() -> None:
     async with HookCluster() as world:

@@ -139,6 +139,7 @@ async def test_failing_events_of_some_repositories_do_not_delay_other_repositori
         assert len(world.receiver.tried) <= tried + 5 + bad, "they go on pausing"
 
 
+@pytest.mark.slow
 @simulated
 async def test_receivers_that_hang_delay_no_push_and_no_other_hook() -> None:
     async with HookCluster() as world:

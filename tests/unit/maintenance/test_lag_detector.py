@@ -96,6 +96,7 @@ async def test_summaries_in_a_heartbeat_apply_only_to_the_journal_they_were_requ
         assert (peer.asked, lag_detector.since(A)) == (asked, peer.sequence)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read_s", [0, 4])
 @simulated
 async def test_a_missed_push_is_detected_by_heartbeats_and_a_slow_disk_does_not_delay_them(read_s: float) -> None:

@@ -238,6 +238,7 @@ async def test_a_client_that_retries_after_a_corrupt_response_gets_correct_data(
         assert found == [False, True]
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_read_waits_for_a_replica_that_is_set_aside_while_it_is_repaired() -> None:
     async with InProcessCluster(**FAST) as cluster:

@@ -21,6 +21,7 @@ HOME = {"node-1", "node-2", "node-3"}
 OTHER = RepositoryName("alice", "other")
 
 
+@pytest.mark.slow
 @simulated
 async def test_one_node_of_the_other_region_follows_each_repository_and_never_votes():
     async with Regions() as cluster:
@@ -38,6 +39,7 @@ async def test_one_node_of_the_other_region_follows_each_repository_and_never_vo
         assert {sender for sender, kind in cluster.network.sent if kind in ("Promise", "Vote")} <= HOME
 
 
+@pytest.mark.slow
 @simulated
 async def test_heartbeats_announce_a_change_whose_commit_message_was_lost():
     async with Regions() as cluster:
@@ -166,6 +168,7 @@ async def test_a_dead_read_replica_is_replaced_but_the_nodes_of_a_partitioned_re
         await cluster.wait_for(lambda: cluster.neighbor in cluster.holders())
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_repository_can_have_another_home_region_and_the_cluster_home_can_move():
     async with Regions(far=3) as cluster:
@@ -201,6 +204,7 @@ async def test_a_wrong_region_is_refused_and_changes_nothing():
         assert cluster[A].runtime.cluster.catalog.version == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("down_s", "ahead_ms", "serves"), [(10, 0, True), (130, 0, False), (10, -1_000_000, False), (130, -80_000, False)]
 )

@@ -52,6 +52,7 @@ def total(cluster, metric):
     return sum(Figures.of(box.runtime)(metric) for box in cluster.boxes.values() if box.up)
 
 
+@pytest.mark.slow
 @simulated
 async def test_the_copies_of_a_dead_node_are_recreated_automatically():
     async with Placed(6, replace_after_s=8) as cluster:

@@ -31,6 +31,7 @@ async def fill(cluster):
         assert (await cluster.push(A, 1, name=name)).position
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_single_node_grows_into_a_cluster_and_then_leaves_it():
     async with InProcessCluster((A,), **QUIET) as cluster:

@@ -25,6 +25,7 @@ TOPIC = RefName("refs/heads/topic")
 WRONG = Request(TxnId("wrong"), "nobody", B, 1)
 
 
+@pytest.mark.slow
 @simulated
 async def test_an_abandoned_attempt_stops_restoring_before_the_next_one_begins() -> None:
     """Otherwise a slow rescue from the first attempt would drop rows that the second attempt has restored and counted."""

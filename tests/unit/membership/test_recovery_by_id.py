@@ -95,6 +95,7 @@ async def test_a_trashed_repository_whose_name_is_reused_stays_in_the_trash_and_
         assert (await client.main("alice/back"), await client.main(key)) == (1, 7)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["erased", "erasing", "half-created"])
 @simulated
 async def test_a_repository_without_content_is_abandoned_and_its_name_is_freed(state):
@@ -122,6 +123,7 @@ async def test_a_repository_without_content_is_abandoned_and_its_name_is_freed(s
         assert await client.main(key) == 0
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_repository_is_not_abandoned_while_its_last_voter_is_only_restarting():
     nodes = node_ids(7)
@@ -223,6 +225,7 @@ async def test_a_copy_that_is_set_aside_is_reported_and_does_not_block_the_recov
         assert (report.new_id, report.unusable_copies) == (None, (C,))
 
 
+@pytest.mark.slow
 @simulated
 async def test_an_interrupted_recovery_finishes_from_the_new_copy_if_the_source_node_is_lost_too():
     async with stored_on_abc(node_ids(7)) as (cluster, client, key):

@@ -131,6 +131,7 @@ async def _outlasts(what: str) -> None:
         assert {peer.state for peer in box.service.status.state().peers} == {"alive"}
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_rejoin_interrupted_by_a_bug_begins_again(monkeypatch: pytest.MonkeyPatch) -> None:
     async with InProcessCluster() as cluster:

@@ -1,5 +1,6 @@
 """The hash tree: updating it matches rebuilding it. Equal trees need no queries, and a difference needs only a few."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -71,6 +72,7 @@ def test_equal_trees_need_no_query_whatever_their_size() -> None:
         assert differences(tree(count), tree(count)) == (0, [])
 
 
+@pytest.mark.slow
 def test_one_difference_needs_as_many_queries_as_the_tree_is_deep() -> None:
     costs = {}
     for count in (1, 10, 100, 1_000, 20_000):

@@ -20,6 +20,7 @@ def name(number: int) -> RefName:
     return RefName(f"refs/heads/{number % 7}/{number % 1009}/{number}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", [50, 3 * SMALL_MAX // 2, 6 * SMALL_MAX])
 def test_a_table_equals_a_dictionary_after_random_updates(names: int) -> None:
     chance, table, plain = random.Random(names), RefTable(), dict[RefName, Ref]()

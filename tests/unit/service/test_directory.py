@@ -43,6 +43,7 @@ async def test_every_node_lists_every_repository_even_when_its_voters_are_down(m
             await service.directory.where(names[0])
 
 
+@pytest.mark.slow
 @simulated
 async def test_followers_read_and_write_access_records_and_write_readiness_needs_an_access_quorum():
     async with InProcessCluster(SEVEN, replicas=3, access="tokens") as cluster:
@@ -67,6 +68,7 @@ async def test_followers_read_and_write_access_records_and_write_readiness_needs
         assert not cluster[voters[3]].service.status.state().write_ready
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_push_survives_the_replacement_of_all_its_voters():
     async with InProcessCluster(SEVEN[:6], replicas=3) as cluster:

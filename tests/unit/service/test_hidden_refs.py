@@ -9,6 +9,7 @@ from tests.support.in_process.runtime import MAIN, NAME, OPERATOR, A, InProcessC
 from tests.support.values.access import user
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("existing", "new", "refused"),
     [

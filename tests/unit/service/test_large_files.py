@@ -94,6 +94,7 @@ async def test_a_file_counts_as_missing_while_it_is_being_fetched() -> None:
         assert (holders(cluster), cluster[C].service.status.state().lfs_missing) == ({A, B, C}, 0)
 
 
+@pytest.mark.slow
 @simulated
 async def test_an_upload_never_runs_far_ahead_of_its_replication_to_a_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the final sync could exceed git-lfs's timeout (L2)."""
@@ -226,6 +227,7 @@ async def test_a_file_that_all_nodes_have_lost_can_be_sent_again() -> None:
         assert [box.service.status.state().lfs_missing for box in cluster.boxes.values()] == [0, 0, 0]
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_snapshot_includes_files_and_locks() -> None:
     async with InProcessCluster() as cluster:

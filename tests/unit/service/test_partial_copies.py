@@ -124,6 +124,7 @@ async def test_a_hook_follows_names_through_renames_and_the_trash():
         assert await cluster.told(*fields) == []
 
 
+@pytest.mark.slow
 @simulated
 async def test_an_owners_quota_covers_remote_repositories_transfers_and_the_trash():
     async with Placed() as cluster:

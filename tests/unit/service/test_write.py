@@ -170,6 +170,7 @@ async def test_without_a_majority_a_push_ends_in_time_and_names_the_unreachable_
 FAILING = ("PromiseOp", "AcceptOp", "CommitOp")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("op", FAILING)
 @pytest.mark.parametrize("error", [StorageError("fsync failed"), DiskRefused("disk full"), RuntimeError("a bug")])
 @simulated
@@ -390,6 +391,7 @@ async def test_racing_pushes_to_one_ref_have_one_winner_each_round() -> None:
         assert len(await cluster.positions()) == 1
 
 
+@pytest.mark.slow
 @simulated
 async def test_the_cost_of_a_push_is_linear_in_the_number_of_its_refs() -> None:
     """Searching all refs for each new ref would block every node's event loop for over a second at 5,000 refs."""

@@ -36,6 +36,7 @@ def stable_headers(answer: Answer) -> dict[str, str]:
     return {name: value for name, value in answer.headers.items() if not name.startswith(("content-", "x-request-id"))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("template", sorted(READS.keys() - NOT_KEPT - NEEDS_A_DISK))
 async def test_a_cached_read_gets_304_with_the_same_headers(app: Any, template: str) -> None:
     first = await ask(app, "GET", template.format_map(PARTS))

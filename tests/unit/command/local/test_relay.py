@@ -105,6 +105,7 @@ async def test_a_cut_of_one_direction_leaves_the_other_open(line):
     await stays_silent(reader.read(1))
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="some kernels let only root attach the filter that drops packets")
 async def test_an_attempt_to_connect_gets_no_answer_during_a_cut(line):
     line.back.set_cut(True)
     await stays_silent(line.connect())

@@ -404,6 +404,7 @@ async def test_a_damaged_acceptor_record_forces_a_rejoin_at_startup(tmp_path: Pa
         await journal.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset", [*range(24), 44, 56, 57, 58, 59])
 async def test_a_node_starts_whichever_byte_of_the_header_is_corrupt(tmp_path: Path, offset: int) -> None:
     journal = open_(tmp_path)

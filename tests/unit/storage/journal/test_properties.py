@@ -90,6 +90,7 @@ def histories(draw: st.DrawFn) -> list[Change]:
     return changes
 
 
+@pytest.mark.slow
 @SLOW_DISK
 @given(history=histories())
 def test_the_loaded_value_equals_the_result_of_applying_all_committed_changes(history: list[Change]) -> None:
