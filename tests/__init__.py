@@ -3,4 +3,4 @@
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
-"""The repository's root, so that tests that read its files can be moved freely."""
+"""The repository's root. Tests locate files through this path, so moving a test does not break it."""

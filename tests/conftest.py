@@ -16,7 +16,7 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
-# Hypothesis fails an example that takes over 0.2 s. On a busy machine that says nothing about the code.
+# Hypothesis fails an example that takes over 0.2 s, but on a busy machine even correct code can be that slow.
 settings.register_profile("any speed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("any speed")
 
@@ -47,7 +47,7 @@ def pytest_configure() -> None:
 
 @pytest.fixture
 def monkeypatch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> pytest.MonkeyPatch:
-    """Undoes the patches before the test's folder is removed, because some tests patch the calls that remove it."""
+    """Undoes the patches before the test's folder is removed, because some tests patch the functions that remove folders."""
     return monkeypatch
 
 
@@ -67,7 +67,7 @@ def pytest_collection() -> Iterator[None]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
-    """Lets one process at a time import a test module, so that the others find it compiled."""
+    """Lets only one process at a time import a test module, so that the other processes reuse the compiled bytecode."""
     if not isinstance(collector, pytest.Module):
         return (yield)
     with collector.path.open() as file:
@@ -84,7 +84,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Starts slow tests early, so that no worker is left running one at the end. The other tests stay in random order."""
+    """Starts slow tests early, so that the run does not end by waiting for a slow test. Other tests stay in random order."""
     items.sort(key=_turn)
     if twins := [nodeid for nodeid, count in Counter(item.nodeid for item in items).items() if count > 1]:
         raise pytest.UsageError(f"several tests have the id {twins[0]}, and xdist would run only one of them")
@@ -100,7 +100,7 @@ def _turn(item: pytest.Item) -> int:
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
-    """Locks this file during each test, exclusively for a test marked ``alone``. The wait does not count toward the timeout."""
+    """Runs each test under a file lock, which is exclusive for tests marked ``alone``. The timeout excludes the lock wait."""
     with open(__file__) as file:
         fcntl.flock(file, fcntl.LOCK_EX if item.get_closest_marker("alone") else fcntl.LOCK_SH)
         return (yield)
@@ -149,7 +149,7 @@ def skips_fail() -> bool:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Prints one line for each kind of test, which shows that no kind was left out."""
+    """Prints one line for each kind of test, so that a missing kind is easy to notice."""
     for report in terminalreporter.getreports("skipped") if skips_fail() else ():
         reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longrepr
         terminalreporter.write_line(f"skipped, which is a failure here: {report.nodeid}: {reason}", red=True)

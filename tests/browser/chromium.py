@@ -8,14 +8,14 @@ from typing import Any
 from playwright.sync_api import Browser, ConsoleMessage, Dialog, Page, Request, sync_playwright
 
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium-headless-shell", "chromium", "chromium-browser"))), None)
-"""The headless shell is preferred: it is the same browser without windows, and uses less CPU."""
+"""Prefers the headless shell, which is Chromium without windows and uses less CPU."""
 MISSING = "Chromium is not installed; run: tools/browser"
 WAIT_MS = 60_000
 
 
 @contextmanager
 def chromium(environment: Mapping[str, str] | None = None) -> Iterator[Browser]:
-    """Launches the browser. While it is open, this thread cannot run its own event loop."""
+    """Launches the browser. While the browser is open, this thread cannot run another event loop."""
     assert CHROMIUM, MISSING
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--disable-gpu"], env=environment)

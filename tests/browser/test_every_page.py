@@ -92,7 +92,7 @@ CONTROLS = """() => {
 
 @pytest.fixture(scope="module")
 def tabs(browser: Browser, scene: Scene) -> Iterator[tuple[Page, Page]]:
-    """Two tabs, with and without JavaScript. Closing them checks for errors on every page that they have shown."""
+    """Two tabs, with and without JavaScript. Teardown fails if any page shown in either tab had an error."""
     with tab(browser, scene.url, reduced_motion="reduce") as one, tab(browser, scene.url, java_script_enabled=False) as other:
         yield one, other
 
@@ -132,12 +132,12 @@ def test_every_page_route_is_covered_by_a_visit() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("name", VISITS)
 def test_page_is_accessible(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
-    """Hostile pages skip the color-only views, because their content adds no colors."""
+    """Pages with malicious content skip the color-only checks, because that content adds no colors."""
     visit(tabs[0], scene, VISITS[name])
     examine(tabs[0], VIEWS[::2] if "hostile" in name else VIEWS)
 
 
-def test_webhook_or_outpost_state_column_is_wide_enough(tabs: tuple[Page, Page], scene: Scene) -> None:
+def test_state_column_of_the_settings_page_is_wide_enough(tabs: tuple[Page, Page], scene: Scene) -> None:
     """The test data has no webhook or outpost, so the test inserts such a row into the page."""
     row = '<td class="file">ci</td><td class="wide">ada/*</td><td class="reason"><span>no pending events</span></td>'
     visit(tabs[0], scene, VISITS["settings"])
@@ -146,7 +146,7 @@ def test_webhook_or_outpost_state_column_is_wide_enough(tabs: tuple[Page, Page],
 
 
 def test_form_responses_are_accessible(tabs: tuple[Page, Page], scene: Scene) -> None:
-    """Covers an error, a new token and a confirmation."""
+    """Checks the pages that show an error, a new token and a confirmation."""
     page = tabs[0]
     visit(page, scene, VISITS["account"])
     for token, says in (("wrong", "✗"), (scene.ada.token, "never shown again")):

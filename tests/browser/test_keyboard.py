@@ -44,20 +44,20 @@ def test_slash_key_searches_for_a_repository(page: Page) -> None:
     expect(page.locator("main td a")).to_have_text(["ada/empty"])
 
 
-def test_t_key_filters_file_names_while_typing_and_arrow_keys_select_a_file(page: Page) -> None:
+def test_t_key_opens_a_file_finder_that_works_by_keyboard(page: Page) -> None:
     page.goto("/ada/web/files/topic:")
     with page.expect_navigation():
         page.keyboard.press("t")
     expect(page.locator("main input")).to_be_focused()
     page.keyboard.type(".")
-    page.keyboard.insert_text("py")  # type both at once: ".p" has the same results, and a later refresh would steal the focus
+    page.keyboard.insert_text("py")  # one input event; with two, the second refresh of the results would steal the focus
     expect(page.locator("#found a")).to_have_text(["src/new.py", "src/pkt.py"])
     for key in ("ArrowDown", "ArrowUp", "ArrowDown", "ArrowDown", "Enter"):
         page.keyboard.press(key)
     expect(page).to_have_url("/ada/web/files/topic:src/pkt.py")
 
 
-def test_l_key_highlights_lines_and_y_key_makes_a_permalink_to_them(page: Page) -> None:
+def test_keyboard_shortcuts_highlight_lines_and_create_a_permalink(page: Page) -> None:
     page.goto(FILE)
     page.keyboard.type("l5-3\n")
     expect(page).to_have_url(f"{FILE}#L3-L5")
@@ -113,7 +113,7 @@ def test_copy_button_copies_the_clone_command(page: Page, scene: Scene) -> None:
     assert page.evaluate("navigator.clipboard.readText()") == f"git clone {scene.url}/ada/web.git"
 
 
-def test_gitquorum_open_signs_in_without_leaving_its_secret_in_the_browser_history(browser: Browser, scene: Scene) -> None:
+def test_gitquorum_open_keeps_the_sign_in_secret_out_of_the_browser_history(browser: Browser, scene: Scene) -> None:
     home = scene.cluster.home.folder
     command = [sys.executable, "-m", "node", "-C", str(home), "open", "ada/empty", "--node", "1", "--json"]
     address = json.loads(run(command, git_environment(), home).out)["url"]
@@ -135,7 +135,7 @@ def test_signing_in_without_javascript_returns_to_the_requested_page(browser: Br
         expect(page.locator("main")).to_contain_text("git push -u origin")
 
 
-def test_cluster_page_refreshes_itself_except_while_it_has_the_focus(page: Page, scene: Scene) -> None:
+def test_cluster_page_refreshes_itself_unless_an_element_is_focused(page: Page, scene: Scene) -> None:
     page.goto("/-/cluster")
     tab_to(page, link := page.locator("#now a").first)
     scene.cluster.create("ada/later")

@@ -4,5 +4,5 @@ import pytest
 
 
 def over(*clusters: str) -> pytest.MarkDecorator:
-    """Runs a test once per named shared cluster (``direct``, ``rabbitmq`` or ``ssh``), passed as the ``cluster`` fixture."""
+    """Runs a test on each named shared cluster (``direct``, ``rabbitmq`` or ``ssh``), through the ``cluster`` fixture."""
     return pytest.mark.parametrize("cluster", clusters, indirect=True)

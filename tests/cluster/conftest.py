@@ -41,8 +41,8 @@ _GROUPS = {"rabbitmq": "rabbitmq", "own_rabbitmq": "rabbitmq", "direct": "direct
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Groups the tests that share a cluster, so that each group runs sequentially in one worker process. Tests
-    marked ``alone`` form their own group. At the end of another group, they would keep that group's worker waiting."""
+    """Groups the tests that share a cluster, so that each group runs sequentially in one worker process. Tests marked
+    ``alone`` form a separate group, because they wait for all other tests and would block the worker of a shared group."""
     for item in items:
         fixtures = set(getattr(item, "fixturenames", ()))
         if {"cluster", "clusters"} <= fixtures:  # some modules define a ``cluster`` of their own
@@ -52,7 +52,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 class _AfterGroups:
-    """Closes a shared resource after the grouped tests, which run first, so that it does not slow down the remaining tests."""
+    """Closes a shared resource once the grouped tests (which run first) end, so that it does not slow down later tests."""
 
     def __init__(self, close: Callable[[], None]) -> None:
         self._close = close
@@ -85,7 +85,7 @@ def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         source = {"rabbitmq": found.first, "own": found.own}.get(name)
         if name not in ("direct", "ssh") and source is None:
             pytest.skip(found.missing())
-        if name in started and started[name].broken:  # without this, every later test would wait a minute and fail
+        if name in started and started[name].broken:  # otherwise every later test would wait a minute and fail
             started.pop(name).close()
         if name not in started:
             kind = SshCluster if name == "ssh" else Cluster
@@ -124,7 +124,7 @@ def brokers(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 @pytest.fixture
 def broker(brokers: Brokers) -> Broker:
-    """The shared broker. A test must leave it as it found it."""
+    """The shared broker. A test must undo any changes that it makes to the broker."""
     return brokers()
 
 

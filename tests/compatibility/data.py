@@ -1,4 +1,4 @@
-"""Runs a release to write the data fixtures. It uses each feature for which the release has a command."""
+"""Runs a release to write the data fixtures, using every feature that the release's commands support."""
 
 import hashlib
 import json
@@ -128,7 +128,7 @@ def _repositories(cluster):
 def _accounts(cluster):
     run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "laptop", "-f", "laptop"], os.environ, cluster.folder)
     cluster.cli("user", "add", "bob")
-    cluster.cli("token", "revoke", "--all", "--user", "bob", "--yes")  # the initial token would expire
+    cluster.cli("token", "revoke", "--all", "--user", "bob", "--yes")  # bob's initial token has an expiry date, so remove it
     for line in (
         "group add acme",
         "group set acme bob write",
@@ -196,7 +196,7 @@ def _level_2(cluster, work):
 
 
 def _grow(cluster, work):
-    """node-4 signs changes before it is removed, so only a retired key verifies that part of the history."""
+    """Adds and removes node-4, so that part of the history can be verified only with that node's retired key."""
     cluster.cli("up", "--nodes", str(FAR_NODE))
     for line in ("home us", f"update node-{FAR_NODE} --region eu", "list --watch"):
         cluster.cli("node", *line.split())
@@ -214,7 +214,7 @@ def _grow(cluster, work):
 
 
 def _outpost(cluster, work):
-    """Leaves a conflict ref in alice/far."""
+    """Adds an outpost to alice/far, and creates a conflict ref in that repository."""
     _create(cluster, "alice/far")
     work.git("push", cluster.remote(1, "alice/far"), "main~:refs/heads/main")
     cluster.cli("repo", "edit", "alice/far", "--outpost", "eu", "--writes", "always")
@@ -292,7 +292,7 @@ def _describe(cluster):
 
 def _archive(cluster, path, *more):
     def portable(member):
-        """Leaves out the files with absolute paths or process ids."""
+        """Excludes files that contain absolute paths or process IDs."""
         member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
         return None if re.search(r"node-\d/(log|process\.json|data/\.quarantine/.*/alternates)$", member.name) else member
 

@@ -32,7 +32,7 @@ STATES = ("clean", "killed")
 NODES = (1, 2, 3)
 FAR_NODE = 5
 GROWN_BASE_PORT = 10940
-"""A grown cluster's addresses are in its signed history, so its ports are fixed. Run it only within ``receiver.receiving``."""
+"""A grown cluster's ports are fixed by its signed history, so run such a cluster only within ``receiver.receiving``."""
 TIMEOUT_S = 180
 
 Response = namedtuple("Response", "status headers body")
@@ -54,7 +54,7 @@ class Installation(Cluster):
 
     @cached_property
     def operator_token(self):
-        """An operator's token, which is valid for ten minutes."""
+        """Returns an operator's token, which is valid for ten minutes."""
         return self.cli("token", "operator").out.split()[0]
 
     def cli(self, *arguments, ok=True, timeout_s=TIMEOUT_S, env=None):
@@ -106,12 +106,12 @@ class Installation(Cluster):
 
 
 def richest(release):
-    """Returns the name of the release's fixture that uses the most features. It has a backup if the release had backups."""
+    """Returns the name of the fixture that uses the most features. That fixture has a backup if the release had backups."""
     return "grown" if (FOLDER / release / "grown.tar.xz").exists() else "clean"
 
 
 def marked_if_grown(mark):
-    """Returns all releases as test parameters. Applies ``mark`` to those with a grown cluster, which take far longer."""
+    """Returns all releases as test parameters. Applies ``mark`` to releases with a grown cluster, whose tests are slow."""
     return [pytest.param(release, marks=mark if richest(release) == "grown" else ()) for release in RELEASES]
 
 

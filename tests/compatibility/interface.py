@@ -163,7 +163,7 @@ def _fields(value, path="$"):
 
 
 def missing(earlier, present):
-    """Returns the earlier facts that no longer hold. A field may be null in just one of the runs, so null matches any type."""
+    """Returns the earlier facts that are no longer true. Null matches any type, because a field may be null in only one run."""
     fields = {fact.rpartition(": ")[0] for fact in present}
 
     def holds(fact):

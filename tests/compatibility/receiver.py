@@ -10,7 +10,7 @@ from tests.support.waiting import wait
 ADDRESS = ("127.0.0.1", 11931)
 ORIGIN = "http://{}:{}".format(*ADDRESS)
 SETTINGS = {"GITQUORUM_HOOK_TARGETS": json.dumps([ORIGIN])}
-"""The settings that allow deliveries. Give them only to nodes that run within ``receiving``."""
+"""The settings that allow webhook deliveries. Use these settings only for nodes that run within ``receiving``."""
 
 
 @contextmanager
@@ -43,7 +43,7 @@ def receiving():
 
 
 def announcement(deliveries, hook, commit):
-    """Waits until the hook has announced the commit, and returns (headers, body). Slack's format abbreviates the commit ID."""
+    """Waits until the hook delivers an event for the commit, and returns (headers, body). Slack's format shortens the ID."""
 
     def found():
         return [(headers, body) for path, headers, body in deliveries if path == hook and commit[:7].encode() in body]

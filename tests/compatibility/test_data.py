@@ -41,7 +41,7 @@ def test_a_stopped_cluster_starts_with_all_its_data_and_replicates_a_push(releas
 @pytest.mark.long
 @pytest.mark.parametrize("release", GROWN)
 @pytest.mark.xdist_group("webhook port")
-def test_a_grown_cluster_keeps_all_its_data_before_and_after_it_is_finalized(release, tmp_path):
+def test_a_grown_cluster_loses_no_data_in_an_upgrade_or_its_finalization(release, tmp_path):
     with receiver.receiving() as deliveries, closing(unpack(release, "grown", tmp_path)) as cluster:
         cluster.settings = receiver.SETTINGS
         expected = cluster.expected["repositories"]
@@ -70,7 +70,7 @@ def test_a_grown_cluster_keeps_all_its_data_before_and_after_it_is_finalized(rel
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release", marked_if_grown(pytest.mark.long))
-def test_a_killed_cluster_recovers_and_can_be_finalized_verified_audited_backed_up_and_rejoined(release, tmp_path):
+def test_a_killed_cluster_recovers_and_supports_the_maintenance_commands(release, tmp_path):
     with closing(unpack(release, "killed", tmp_path)) as cluster:
         start(cluster)
         assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
@@ -189,7 +189,7 @@ def check_job_token(cluster, node):
 
 
 def check_regions(cluster, branch):
-    """Checks that the list of nodes is unchanged, and that the outpost keeps its conflict and sends a new push home."""
+    """Checks that the node list is unchanged, and that the outpost retains its conflict ref and forwards a new push home."""
     check_no_data_was_given_up(cluster)
     listed, expected = cluster.read(2, "/-/nodes"), cluster.expected["node_list"]
     assert all(listed[key] == expected[key] for key in ("home", "replicas", "read_replicas"))
@@ -234,7 +234,7 @@ def check_large_files(cluster, node):
 
 
 def check_rights(cluster, node):
-    """Bob may write alice/project through a group, except for its protected branch. Only alice/again is public."""
+    """Checks that Bob's group can write to alice/project except its protected branch, and that only alice/again is public."""
     bob, work = cluster.expected["bob_token"], clone(cluster, node, "alice/project")
     for token, readable in ((bob, {"project", "again"}), ("", {"again"})):
         for name in ("project", "again", "busy"):

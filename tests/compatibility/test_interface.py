@@ -32,7 +32,7 @@ def declared_by(release, kind):
 
 
 @pytest.mark.slow
-def test_commands_flags_settings_metrics_chart_values_and_functions_remain():
+def test_every_declared_interface_of_earlier_releases_still_exists():
     present = interface.declared(sys.executable, ROOT)
     for release in RELEASES:
         earlier = {fact for fact in interface.recorded(release, "declared") if not fact.startswith(("event ", "value "))}

@@ -102,7 +102,7 @@ class Containers:
         self._stack.close()
 
     def _make_rabbitmq(self, secrets: Path, network: Network) -> RabbitMqContainer:
-        """Creates the broker's container. testcontainers waits until ``node-1`` can log in, which requires the definitions."""
+        """Creates the broker's container. testcontainers waits for a login as ``node-1``, so the definitions must be loaded."""
         password = read_passwords(secrets)["node-1"]
         made = RabbitMqContainer(self._engine.rabbitmq_image, username="node-1", password=password, vhost="gitquorum")
         made.ports["5672"] = ("127.0.0.1", None)  # type: ignore[assignment]

@@ -18,13 +18,13 @@ PULL_TIMEOUT_S = 300.0
 BUILD_TIMEOUT_S = 600.0
 PYTHON_IMAGES = ("python:3.13-slim", "local/python:3.11-slim")
 RABBITMQ_IMAGES = ("rabbitmq:4-management", "local/rabbitmq:3-management")
-"""The public image, then a local stand-in for machines without a registry."""
+"""Candidate images in order of preference: the public image, then a local substitute for machines without a registry."""
 
 os.environ.setdefault("TESTCONTAINERS_RYUK_DISABLED", "true")
 """Ryuk's image cannot be pulled on machines without a registry. The fixtures clean up instead."""
 os.environ.setdefault("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
 os.environ.setdefault("TESTCONTAINERS_HOST_OVERRIDE", "127.0.0.1")
-"""The host of published ports. In a sandbox, testcontainers assumes that it runs in a container and would use the gateway."""
+"""The host of published ports. Without this, testcontainers mistakes a sandbox for a container and uses the gateway."""
 
 
 @dataclass(frozen=True)
@@ -85,7 +85,7 @@ def find() -> Engine | str:
 
 
 def _image(variable: str, usual: tuple[str, ...]) -> str | None:
-    """Returns the image named in the environment. Falls back to the first local image, and then to pulling the public one."""
+    """Returns the image named in the environment, if any. Otherwise uses a local candidate or pulls the public image."""
     if named := os.environ.get(variable):
         return named
     for name in usual:

@@ -35,7 +35,7 @@ def compose(request: pytest.FixtureRequest, engine: Engine) -> str:
     return str(request.param)
 
 
-def test_without_secrets_a_one_line_error_names_the_init_command(compose: str, tmp_path: Path) -> None:
+def test_missing_secrets_cause_a_one_line_error_that_suggests_the_init_command(compose: str, tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_bytes((ROOT / "compose.yaml").read_bytes())
     kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
     refused = run([*shlex.split(compose), "up", "--detach"], kept, tmp_path, ok=False)

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.long, pytest.
 
 MAIN = "refs/heads/main"
 DRAIN_S = 10.0
-"""``Limits.drain_s``: how long requests under way may take after SIGTERM."""
+"""The value of ``Limits.drain_s``: how long running requests may continue after SIGTERM."""
 
 
 def test_a_push_to_one_container_is_cloned_from_another(containers: Containers, work: Work) -> None:
@@ -65,7 +65,7 @@ def test_a_killed_container_catches_up_after_a_restart(containers: Containers, w
     assert containers.refs(2, name)[MAIN] == tip
 
 
-def test_pushes_go_on_after_rabbitmqs_container_was_restarted(containers: Containers, work: Work) -> None:
+def test_pushes_succeed_after_the_rabbitmq_container_restarts(containers: Containers, work: Work) -> None:
     name = containers.create()
     work.commit("before")
     work.git("push", containers.url(1, name), "HEAD:main")
@@ -80,7 +80,7 @@ def test_pushes_go_on_after_rabbitmqs_container_was_restarted(containers: Contai
     assert {containers.refs(node, name)[MAIN] for node in NODES} == {tip}
 
 
-def test_a_push_under_way_at_sigterm_is_finished_and_kept(containers: Containers, work: Work) -> None:
+def test_a_push_in_progress_completes_despite_sigterm(containers: Containers, work: Work) -> None:
     """SIGTERM arrives when half of the request has been sent. The other half follows, and the node answers."""
     name = containers.create()
     first = work.commit("first")
@@ -136,7 +136,7 @@ def test_a_push_that_never_ends_does_not_delay_shutdown_beyond_the_deadline(cont
     assert containers.refs(2, name) == {}
 
 
-def test_pushes_to_a_stopping_node_are_either_kept_or_refused(containers: Containers, work: Work) -> None:
+def test_pushes_to_a_stopping_node_are_either_stored_or_refused(containers: Containers, work: Work) -> None:
     """Pushes repeatedly to the node that gets SIGTERM. Every acknowledged push must be in the other nodes' history."""
     name = containers.create()
     url, node = containers.url(1, name), containers.node(1)
@@ -166,7 +166,7 @@ def test_pid_1_reaps_orphans_and_a_container_runs_one_node_process(containers: C
     rows: list[str] = []
 
     def reaped() -> bool:
-        """Must be polled: a child is briefly a zombie when it exits, and has the node's command line until it calls exec."""
+        """Poll this check: an exiting child is briefly a zombie, and a new child shows the node's command line until exec."""
         rows[:] = [" ".join(row) for row in node.top()["Processes"]]
         nodes = sum("gitquorum serve" in row and "tini" not in row for row in rows)
         return nodes == 1 and not any("sleep" in row or "defunct" in row for row in rows)
@@ -179,7 +179,7 @@ def test_pid_1_reaps_orphans_and_a_container_runs_one_node_process(containers: C
 
 
 def wait_until_read(address: str) -> None:
-    """Waits until the node has begun to read an earlier request. That is certain once the node answers later requests."""
+    """Waits until the node answers later requests, which proves that it has begun to read an earlier request."""
     for _ in range(3):
         assert request(f"http://{address}", "GET", "/livez", timeout_s=30).ok
         time.sleep(0.15)

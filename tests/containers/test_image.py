@@ -64,14 +64,14 @@ def test_s3_requests_can_be_signed_without_botocores_service_descriptions(image:
     assert "Signature=" in docker("run", "--rm", "--network", "none", "--entrypoint", "python", image, "-c", script).out
 
 
-def test_a_node_without_its_configuration_says_so_in_one_line(image: str) -> None:
+def test_a_missing_configuration_causes_a_one_line_error(image: str) -> None:
     done = docker("run", "--rm", "--network", "none", image, ok=False)
     assert done.code == 1
     assert done.err.strip() == "gitquorum: /etc/gitquorum/node.toml does not exist; make one with: gitquorum init"
 
 
 def test_an_ordinary_user_needs_nothing_but_docker(engine: Engine, image: str, tmp_path: Path) -> None:
-    """The image also creates the secrets. The same user runs the nodes, and can read the key and write to the volume."""
+    """One ordinary user creates the secrets with the image and runs the nodes, which can read the key and write their data."""
     (tmp_path / "compose.yaml").write_bytes((ROOT / "compose.yaml").read_bytes())
     uid = os.geteuid() or 4711
     os.chown(tmp_path, uid, -1)
@@ -111,7 +111,7 @@ def test_the_build_context_contains_no_secrets_and_no_git_history() -> None:
 
 
 def test_the_copied_layers_are_smaller_than_120_megabytes(image: str) -> None:
-    """Counts gitquorum and its dependencies. The layer that installs git and tini, if needed, counts as part of the base."""
+    """Counts gitquorum and its dependencies. The optional layer that installs git and tini counts as part of the base image."""
     history = docker("history", "--no-trunc", "--format", "{{.Size}} {{.CreatedBy}}", image, "--human=false").out
     sizes = [int(line.split()[0]) for line in history.splitlines() if " COPY " in line][:3]  # newest first
     print(f"image: {len(sizes)} layers copied, {sum(sizes) / 1e6:.0f} MB")  # noqa: T201  # pytest shows it when asked

@@ -48,5 +48,5 @@ def test_the_page_hides_private_names_and_shows_pushes_and_failed_nodes() -> Non
         )
         cluster.kill(2)
         says(browser, 1, "Not accepting pushes", "1 of 3 nodes is reachable, 2 are needed")
-        says(Browser(cluster), 1, "Not accepting pushes", "gitquorum open")  # by now the node cannot check access
+        says(Browser(cluster), 1, "Not accepting pushes", "gitquorum open")  # the node can no longer check access
         says(operator(cluster), 1, "node-2 ✗ unreachable for", f"{PUBLIC} news ✓ committed")

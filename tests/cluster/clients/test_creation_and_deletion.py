@@ -9,7 +9,7 @@ from tests.support.waiting import wait
 pytestmark = pytest.mark.cluster
 
 
-def test_deleted_repository_can_be_recreated_and_its_versions_continue(direct: Cluster, work: Work) -> None:
+def test_a_recreated_repository_continues_the_old_version_numbers(direct: Cluster, work: Work) -> None:
     name = direct.create()
     oid = work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")
@@ -31,7 +31,7 @@ def test_deleted_repository_can_be_recreated_and_its_versions_continue(direct: C
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_without_a_quorum_a_creation_returns_503_and_an_in_doubt_write_returns_202(direct: Cluster, work: Work) -> None:
+def test_without_a_quorum_unsent_writes_return_503_and_sent_writes_return_202(direct: Cluster, work: Work) -> None:
     """Only a write that was sent can be in doubt. Node 1 owns the ballot from an earlier write, so it sends at once (C2)."""
     name = direct.create(1, "doubt")
     work.commit()

@@ -50,7 +50,7 @@ def fill(work: Work, commits: int = 5) -> None:
 
 @pytest.fixture
 def pushed(cluster: Cluster, work: Work) -> str:
-    """A repository with the five commits of ``work``, pushed to node 1."""
+    """Creates a repository by pushing five commits from ``work`` to node 1."""
     name = cluster.create(label="git")
     fill(work)
     work.git("push", "--quiet", cluster.url(1, name), "main")
@@ -96,9 +96,7 @@ def test_push_clone_and_fetch_work_across_nodes_with_every_protocol(
 
 @pytest.mark.parametrize("protocol", ["0", "2"])
 @over("direct", "ssh")
-def test_shallow_clones_by_depth_or_date_work_and_can_be_deepened_from_another_node(
-    cluster: Cluster, pushed: str, tmp_path: Path, protocol: str
-) -> None:
+def test_shallow_clones_can_be_deepened_from_another_node(cluster: Cluster, pushed: str, tmp_path: Path, protocol: str) -> None:
     version = speaking(protocol)
 
     def count(copy: Work) -> int:
@@ -154,7 +152,7 @@ def test_commit_can_be_fetched_by_its_object_id(cluster: Cluster, pushed: str, w
 
 
 @over("direct", "ssh")
-def test_an_empty_repository_is_cloned_and_filled_through_another_node(cluster: Cluster, tmp_path: Path) -> None:
+def test_an_empty_clone_can_push_its_first_commit_through_another_node(cluster: Cluster, tmp_path: Path) -> None:
     name = cluster.create(label="git")
     assert "empty repository" in git("clone", cluster.url(2, name), "copy", cwd=tmp_path).err
     copy = Work(tmp_path / "copy")
@@ -224,7 +222,7 @@ def test_tags_notes_and_deletions_are_visible_on_the_other_nodes(
     assert copy.git("tag").out == ""
 
 
-def test_force_rewrites_history_and_a_stale_lease_is_refused(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+def test_a_force_push_succeeds_unless_its_lease_is_stale(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
     other = cluster.clone(2, pushed, tmp_path / "other")
     work.git("reset", "--quiet", "--hard", "main~3")
     mine = work.commit("another way")
@@ -238,7 +236,7 @@ def test_force_rewrites_history_and_a_stale_lease_is_refused(cluster: Cluster, p
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": other.tip()}
 
 
-def test_a_mirror_push_makes_every_node_equal_to_its_source(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+def test_a_mirror_push_copies_the_exact_refs_to_every_node(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
     work.git("branch", "topic", "main~1")
     work.git("tag", "v1")
     work.git("push", "--quiet", "--mirror", cluster.url(2, pushed))

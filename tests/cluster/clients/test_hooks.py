@@ -23,7 +23,7 @@ pytestmark = pytest.mark.cluster
 
 
 class People:
-    """A cluster with access control, accounts for bob and eve, and one allowed hook target where nothing listens yet."""
+    """A cluster with access control and accounts for bob and eve. One webhook address is allowed, but has no listener yet."""
 
     def __init__(self, folder: Path) -> None:
         self.cluster = Cluster(folder, "direct", base_port=free_port_range(len(NODES) + 1))

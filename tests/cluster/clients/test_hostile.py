@@ -42,7 +42,7 @@ pytestmark = pytest.mark.cluster
 MAIN = "refs/heads/main"
 MIB = 1024**2
 LARGE = os.urandom(200_000)
-"""Makes a pack too large to be sent inline (64 KiB), so that the nodes use their code path for large packs."""
+"""Content that exceeds the limit for inline packs (64 KiB), so that the nodes use their code path for large packs."""
 
 
 # ---------------------------------------------------------------- nothing is left
@@ -119,7 +119,7 @@ def with_dot_git(filling: bytes) -> tuple[bytes, str]:
 
 
 def delta_bomb(filling: bytes) -> tuple[bytes, str]:
-    """Builds a tiny delta that expands to 500 MiB. For a large pack, it expands to 2 GiB, beyond git's memory limit."""
+    """Builds a tiny delta that expands to 500 MiB, or to 2 GiB (above git's memory limit) if the pack is large."""
     base = blob(bytes(65536))
     copies = 8000 if len(filling) < 65536 else 32_000
     bomb = ref_delta(base, varint(65536) + varint(65536 * copies) + b"\x80" * copies)
@@ -311,7 +311,7 @@ class Crowd(Thread):
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_a_crowd_of_two_hundred_bad_clients_does_not_delay_a_push(rabbitmq: Cluster, work: Work) -> None:
+def test_two_hundred_misbehaving_clients_do_not_delay_a_push(rabbitmq: Cluster, work: Work) -> None:
     name = rabbitmq.create(label="crowd")
     work.commit()
     work.git("push", "--quiet", rabbitmq.url(1, name), "HEAD:main")
@@ -403,7 +403,7 @@ class Forger:
     """Sends peer messages to nodes, signed with a stolen or invented key."""
 
     def __init__(self, cluster: Cluster, name: str, *, key_of: int | None, cluster_name: str | None = None) -> None:
-        """``key_of`` is the node whose key is stolen. With ``None``, a new key is generated."""
+        """``key_of`` is the node whose key is stolen. If ``key_of`` is ``None``, a new key is generated."""
         self.cluster = cluster
         self.repository = RepoId(name.lower())
         config = Config.from_file(cluster.home / f"node-{key_of or 2}" / "node.toml")
@@ -435,7 +435,7 @@ class Forger:
         return answer
 
     def take_epoch(self) -> None:
-        """Adopts the impersonated node's journal epoch, as reported by a peer. Nodes ignore messages from other epochs."""
+        """Asks a peer for the impersonated node's journal epoch and uses it, since nodes ignore messages from other epochs."""
         (tagged,) = self.post(1, "ping", self.sealed(Ping(), 1)).json["letters"]
         self.epoch = JournalEpoch(**tagged["body"]["seen"])
 
@@ -475,7 +475,7 @@ def standing(cluster: Cluster, name: str) -> tuple[Position, str]:
 
 @pytest.fixture
 def aimed(cluster: Cluster, work: Work) -> tuple[Cluster, str]:
-    """Creates a repository with one branch. Over HTTP, nodes with a broker accept only queries; others accept all messages."""
+    """Creates a repository with one branch. A node that uses a broker accepts only queries over HTTP, not other messages."""
     name = cluster.create(label="forged")
     work.commit()
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")
@@ -484,7 +484,7 @@ def aimed(cluster: Cluster, work: Work) -> tuple[Cluster, str]:
 
 
 def assert_nobody_was_moved(cluster: Cluster, name: str, work: Work) -> None:
-    """Asserts that the next push finds every node unchanged, and does not have to outbid a forged round."""
+    """Pushes, and asserts that forged messages neither changed a node nor forced the push to use a higher ballot."""
     work.commit()
     pushed = work.git("push", cluster.url(3, name), "HEAD:main")
     assert "version 3 committed on " in pushed.err  # on a busy machine a voter may reply too late to be listed
@@ -505,7 +505,7 @@ def test_messages_signed_with_an_unknown_key_are_refused_and_change_nothing(aime
 
 
 @over("rabbitmq", "direct")
-def test_a_genuine_message_is_accepted_only_unmodified_and_by_its_receiver(aimed: tuple[Cluster, str], work: Work) -> None:
+def test_a_genuine_message_is_refused_if_modified_or_sent_to_another_node(aimed: tuple[Cluster, str], work: Work) -> None:
     cluster, name = aimed
     peer = Forger(cluster, name, key_of=2)
     question = Query(peer.repository)

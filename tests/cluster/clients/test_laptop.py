@@ -1,4 +1,4 @@
-"""A laptop and three machines with access control, SSH and a private CA."""
+"""Tests a client laptop against a cluster of three machines that uses access control, SSH and a private CA."""
 
 import json
 import os

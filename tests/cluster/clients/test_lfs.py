@@ -52,7 +52,7 @@ def test_a_pushed_file_is_still_served_after_one_node_has_died(ssh: SshCluster, 
     assert [path.read_bytes() for path in tmp_path.glob("mirror.git/lfs/objects/*/*/*")] == [logo]
 
 
-def test_a_push_that_lacks_a_large_file_needs_the_missing_files_option(direct: Cluster, work: Work) -> None:
+def test_a_push_without_its_large_file_requires_the_missing_files_push_option(direct: Cluster, work: Work) -> None:
     """Skipping the pre-push hook sends a pointer without its large file, which the node must notice (L4)."""
     url = direct.url(1, direct.create())
     track(work, one=b"1" * 5000)

@@ -1,4 +1,4 @@
-"""Tests every operation that copies or removes data, on a name with a leading dot and on refs created by other tools."""
+"""Runs every operation that copies or removes data. The repository's name has a leading dot, and it has nonstandard refs."""
 
 import json
 import os

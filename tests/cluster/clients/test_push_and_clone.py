@@ -29,7 +29,7 @@ def test_a_real_history_is_on_every_node_when_the_push_returns(cluster: Cluster,
     assert cluster.agree(name) == 2
 
 
-def test_a_second_mirror_push_changes_nothing_and_says_so(cluster: Cluster, work: Work) -> None:
+def test_a_repeated_mirror_push_reports_that_nothing_changed(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     work.commit()
     work.git("tag", "-a", "v1", "-m", "v1")

@@ -245,7 +245,7 @@ def test_every_change_has_a_certificate_that_can_be_verified_offline(rabbitmq: C
             assert "1 votes, but the quorum is 2" in str(short.flaw(config.voters, keys.verify))
 
 
-def test_history_is_paged_and_says_who_did_what(rabbitmq: Cluster, work: Work) -> None:
+def test_history_is_paged_and_shows_the_author_of_each_change(rabbitmq: Cluster, work: Work) -> None:
     name = fresh()
     create(rabbitmq, 1, name)
     oids = []
@@ -288,7 +288,7 @@ def test_every_node_can_report_a_transaction(rabbitmq: Cluster, work: Work) -> N
 # ---------------------------------------------------------------- failures
 
 
-def test_without_a_majority_only_local_reads_are_served_and_are_marked_as_local(cluster: Cluster, work: Work) -> None:
+def test_without_a_majority_only_local_reads_are_served(cluster: Cluster, work: Work) -> None:
     name = cluster.create(label="rest")
     oid = work.commit()
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")
@@ -335,7 +335,7 @@ def test_without_a_majority_only_local_reads_are_served_and_are_marked_as_local(
 
 
 @pytest.mark.smoke
-def test_health_reports_lost_peers_and_their_return(rabbitmq: Cluster) -> None:
+def test_health_reports_when_peers_are_lost_and_when_they_return(rabbitmq: Cluster) -> None:
     def health(node: int) -> dict[str, Any]:
         body: dict[str, Any] = get(rabbitmq, node, "/health").json
         return body

@@ -26,11 +26,11 @@ FILES = {1: (1, PUSH_MIB), 2: (1, PUSH_MIB // 4), 3: (4, PUSH_MIB // 16)}
 """For each push, the number of files and the size of each in MiB."""
 
 COPIES = 6
-"""How many copies of the pushed bytes need disk space at once: the client, three replicas, one clone and one spare."""
+"""Disk space is needed for this many copies of the pushed data: the client, three replicas, one clone and one spare."""
 
 NODE_BYTES_MAX = 200 * MIB
 GIT_BYTES_MAX = 100 * MIB
-"""Limits on the memory allocated by a node and by each of its git processes. Both are below the size of the largest file."""
+"""Memory limits for a node and for each of its git processes. Both limits are smaller than the largest file."""
 
 
 class Memory(Thread):
@@ -123,7 +123,7 @@ def test_large_files_pass_through_every_node_with_little_memory_use(roomy: Path)
                 step("{} files of {} MiB made".format(*FILES[node]))
                 pushed = git("push", cluster.url(node, name), "main", cwd=source, timeout_s=TIMEOUT_S)
                 assert "committed on" in pushed.err
-                cluster.agree(name, timeout_s=TIMEOUT_S)  # a read waits 5 s; the third node may need longer for its copy
+                cluster.agree(name, timeout_s=TIMEOUT_S)  # a read waits only 5 s, but the third node may be slower
                 step(f"pushed through node-{node}")
                 git(
                     "-c",

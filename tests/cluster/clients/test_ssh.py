@@ -55,7 +55,7 @@ def name(ssh: SshCluster, work: Work) -> str:
 
 
 def diverge(ssh: SshCluster, name: str, work: Work, copy: Work) -> str:
-    """Adds one commit on the server and 100 in the copy, so that a fetch takes several rounds. Returns the server's tip."""
+    """Commits once on the server and 100 times in ``copy``, so a fetch takes several rounds. Returns the server's tip."""
     own = b"commit refs/heads/main\ncommitter A <a@b.c> %d +0000\ndata 1\nx\n%b"
     lines = (own % (2_000_000_000 + number, b"" if number else b"from refs/heads/main^0\n") for number in range(100))
     git("fast-import", "--quiet", cwd=copy.path, stdin=b"".join(lines))
@@ -168,7 +168,7 @@ def test_keys_are_added_listed_and_removed_through_the_cli(ssh: SshCluster, tmp_
 
 
 @pytest.mark.slow
-def test_key_rotation_is_seamless_and_a_node_with_wrong_keys_closes_its_port(ssh: SshCluster, tmp_path: Path) -> None:
+def test_host_keys_are_rotated_without_disrupting_clients(ssh: SshCluster, tmp_path: Path) -> None:
     """OpenSSH learns new keys only if all old keys share one host name. Other clients need new known_hosts lines (S8)."""
     file, known = ssh.home / "node-3" / "ssh.key", tmp_path / "known_hosts"
     known.write_text(before := "".join(f"cluster {key.public}\n" for key in read_host_keys(file)))

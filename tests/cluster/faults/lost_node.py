@@ -39,7 +39,7 @@ class Repository:
         ).close()
 
     def push(self, node, size=200):
-        """Pushes a commit. Returns git's error output if that failed."""
+        """Pushes a commit. Returns git's error output if the push failed."""
         self.work.commit(size=size)
         ran = self.work.git("push", self.cluster.url(node, self.name), "HEAD:refs/heads/main", ok=False)
         return ran.err if ran.code else ""

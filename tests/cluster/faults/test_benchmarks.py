@@ -28,7 +28,7 @@ def bench(name: str, *arguments: str) -> dict[str, Any]:
     return found
 
 
-def test_in_doubt_benchmark_settles_the_push_of_every_killed_coordinator() -> None:
+def test_in_doubt_benchmark_settles_every_push_after_killing_its_coordinator() -> None:
     seen = bench("in_doubt", "--kills", "3")
     assert seen["kills"] >= 3
     for way in ("before-decision", "before-commit-sent"):
@@ -71,7 +71,7 @@ def test_broker_faults_benchmark_has_no_refused_or_lost_pushes() -> None:
         assert (seen[fault]["refused"], seen[fault]["lost"]) == (0, 0)
 
 
-def test_the_benchmark_named_real_measures_every_row_for_every_server(tmp_path: Path) -> None:
+def test_real_repository_benchmark_measures_every_operation_on_every_server(tmp_path: Path) -> None:
     work = Work.init(tmp_path / "work")
     for _ in range(10):
         work.commit()

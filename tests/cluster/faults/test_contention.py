@@ -95,7 +95,7 @@ def begin_round(clone: Work, number: int) -> str:
 @pytest.mark.slow
 @pytest.mark.alone
 def test_pushes_to_different_branches_through_all_nodes_all_succeed(cluster: Cluster, tmp_path: Path) -> None:
-    """The pushes share one register, but must not conflict, since none changes another's ref."""
+    """The pushes update the same repository register, but must not conflict, because each push changes a different ref."""
     name = cluster.create()
     works = [Work.init(tmp_path / f"work-{number}") for number in range(6)]
     for work in works:

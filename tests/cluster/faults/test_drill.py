@@ -1,4 +1,4 @@
-"""Tests ``gitquorum drill`` on a real cluster: what it reports, what it undoes, and what it leaves alone."""
+"""Tests ``gitquorum drill`` on a real cluster: its report, the undoing of its faults, and that existing data is unchanged."""
 
 import json
 import signal

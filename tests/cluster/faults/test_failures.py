@@ -70,7 +70,7 @@ def where(cluster: Cluster, name: str, oid: str) -> set[int]:
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_pushes_succeed_with_two_nodes_and_fail_with_one_and_restarted_nodes_catch_up(cluster: Cluster, work: Work) -> None:
+def test_a_push_needs_two_of_three_nodes_and_restarted_nodes_catch_up(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     url = cluster.url(1, name)
     work.commit()
@@ -116,7 +116,7 @@ def test_pushes_succeed_with_two_nodes_and_fail_with_one_and_restarted_nodes_cat
 
 @over("rabbitmq")
 def test_push_with_unresponsive_peers_fails_after_one_deadline(cluster: Cluster, work: Work) -> None:
-    """The peers are paused before git reads the refs. That read must not add its own wait to the deadline."""
+    """The peers are paused before git reads the refs. Reading the refs must not extend the total wait beyond the deadline."""
     name = cluster.create()
     url = cluster.url(1, name)
     work.commit()
@@ -134,7 +134,7 @@ def test_push_with_unresponsive_peers_fails_after_one_deadline(cluster: Cluster,
     cluster.agree(name)
 
 
-def test_push_through_a_resumed_lagging_node_is_accepted(cluster: Cluster, work: Work) -> None:
+def test_a_lagging_node_accepts_a_push_right_after_it_resumes(cluster: Cluster, work: Work) -> None:
     """A load balancer showed the client the refs of node 1, and sends its push to node 2, which is paused. When node 2 resumes
     and checks the push, it lacks the commit that the push builds on."""
     name = cluster.create()
@@ -193,7 +193,7 @@ def test_a_push_that_loses_its_quorum_midway_is_answered_in_time_and_settled(clu
 
 
 def settled(cluster: Cluster, txn: str, node: int) -> dict[str, object]:
-    """Waits until ``tx show`` reports a decided outcome. Until then the replicas may agree on the previous version."""
+    """Waits until ``tx show`` reports a decided outcome. Before that, all replicas may still be at the previous version."""
 
     def certain() -> dict[str, object] | None:
         shown = cluster.tx_show(txn, node)
@@ -204,7 +204,7 @@ def settled(cluster: Cluster, txn: str, node: int) -> dict[str, object]:
 
 @pytest.mark.parametrize(("cluster", "fate"), [("direct", "goes on"), ("rabbitmq", "restarts")], indirect=["cluster"])
 @pytest.mark.slow
-def test_unanswered_push_is_unknown_until_tx_show_reports_its_outcome(cluster: Cluster, work: Work, fate: str) -> None:
+def test_tx_show_eventually_reports_the_outcome_of_an_unanswered_push(cluster: Cluster, work: Work, fate: str) -> None:
     """Both peers are frozen when the prepare is sent; afterwards they either resume, or are killed and restarted."""
     name = cluster.create()
     url = cluster.url(1, name)
@@ -216,7 +216,7 @@ def test_unanswered_push_is_unknown_until_tx_show_reports_its_outcome(cluster: C
     for _ in range(3):
         if "nothing was sent" not in clear(refused):
             break
-        # Git was so slow after its hook that node 1 already suspected both peers. That is not the case under test.
+        # Git was so slow after its hook that node 1 already suspected both peers, which is not the scenario under test.
         cluster.resume(2)
         cluster.resume(3)
         cluster.wait_ready()
@@ -293,8 +293,8 @@ def test_peers_commit_a_change_whose_coordinator_died_after_the_votes(cluster: C
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_push_in_doubt_after_both_voters_die_is_settled_when_they_return(rabbitmq: Cluster, work: Work) -> None:
-    """Both peers accepted durably but never replied. The coordinator must not report an abort, and all three must agree."""
+def test_an_in_doubt_push_is_settled_when_both_dead_voters_restart(rabbitmq: Cluster, work: Work) -> None:
+    """Both peers accept durably but never reply. The coordinator must not report an abort, and all three nodes must agree."""
     cluster = rabbitmq
     name = cluster.create()
     first = work.commit()
@@ -424,7 +424,7 @@ def test_acknowledged_pushes_survive_killing_all_nodes_at_once(cluster: Cluster,
 
 
 def synced_version(cluster: Cluster, node: int, name: str, copy: Path) -> int:
-    """Returns the synced version in a dead node's journal. It reads a copy, because SQLite would checkpoint the files."""
+    """Returns the synced version from a copy of a dead node's journal. Opening the original would trigger a checkpoint."""
     shutil.copytree(cluster.home / f"node-{node}" / "data" / ".journal", copy)
     with closing(sqlite3.connect(copy / "journal.sqlite")) as journal:
         return int(journal.execute("SELECT synced FROM registers WHERE repository = ?", (name,)).fetchone()[0])
@@ -435,9 +435,9 @@ def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster
     name = direct.create()
     first = work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")
-    for version in range(3, 8):  # the kill must come within a second of the push; on a busy machine it may be too late
+    for version in range(3, 8):  # retry, because a busy machine may not kill the node within a second of the push
         synced = set((direct.bare(1, name) / "objects" / "pack").iterdir())
-        time.sleep(1.6)  # synced by now (replica.SYNC_DELAY_S)
+        time.sleep(1.6)  # waits for the sync (replica.SYNC_DELAY_S)
         second = work.commit()
         work.git("push", direct.url(1, name), "HEAD:main", "HEAD:refs/heads/new")
         bare = direct.bare(1, name)
@@ -462,7 +462,7 @@ def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_a_node_killed_right_after_acknowledging_a_push_has_it_on_disk_after_a_restart(rabbitmq: Cluster, work: Work) -> None:
+def test_an_acknowledged_push_survives_an_immediate_kill_of_its_node(rabbitmq: Cluster, work: Work) -> None:
     cluster = rabbitmq
     name = cluster.create()
     for _ in range(2):
@@ -471,7 +471,7 @@ def test_a_node_killed_right_after_acknowledging_a_push_has_it_on_disk_after_a_r
         cluster.kill(1)
         cluster.start(1)
         cluster.wait_ready()
-        assert cluster.ls_remote(1, name) == {"refs/heads/main": oid}  # it may have died before its commit was written (J1)
+        assert cluster.ls_remote(1, name) == {"refs/heads/main": oid}  # node 1 may have died before writing the commit (J1)
         assert cluster.disk_refs(1, name) == cluster.refs(1, name) == {"refs/heads/main": oid}
         git("fsck", "--strict", cwd=cluster.bare(1, name))
     cluster.agree(name)

@@ -116,7 +116,7 @@ def test_a_node_without_its_journal_stops_voting_and_rejoins_by_itself(work: Wor
         pushes = Pushes(cluster, work, cluster.create())
         nodes, places = cycle(NODES), cycle(("", ".journal"))
         for kill in (False, True):
-            for strike in STRIKES:  # the number of faults is odd, so each fault hits both places
+            for strike in STRIKES:  # the number of faults is odd, so the second pass swaps each fault's target folder
                 struck(cluster, pushes, next(nodes), next(places), strike, tmp_path / "old", kill=kill)
 
 

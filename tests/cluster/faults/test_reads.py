@@ -50,9 +50,7 @@ def served(cluster: Cluster, node: int, name: str, timeout_s: float = PATIENCE_S
     [("rabbitmq", "before-decision"), ("direct", "before-commit-sent")],
     indirect=["cluster"],
 )
-def test_strong_reads_during_a_takeover_are_monotonic_and_end_at_the_new_value(
-    cluster: Cluster, work: Work, fault: str
-) -> None:
+def test_strong_reads_are_monotonic_during_a_takeover(cluster: Cluster, work: Work, fault: str) -> None:
     """The coordinator dies after collecting a quorum of votes. During the takeover, reads may return only the last acknowledged
     value or the new one, and never the old value after any node has returned the new one."""
     name = cluster.create()
@@ -101,7 +99,7 @@ def test_strong_reads_on_a_resumed_node_include_the_pushes_that_it_missed(cluste
             wait(lambda: cluster.unread_connections(3) == 3, PATIENCE_S, "the reads wait at the frozen node")
             cluster.resume(3)
             local, strong, mine = (each.result() for each in asked)
-            while strong.status == 503:  # it briefly suspects all peers, because its heartbeats timed out
+            while strong.status == 503:  # the resumed node briefly suspects all peers, because its heartbeats timed out
                 assert strong.json["type"] == "/problems/read-unavailable", strong
                 time.sleep(0.05)
                 strong = get(cluster, 3, path)
@@ -128,7 +126,7 @@ def cut_off(cluster: Cluster, node: int) -> Iterator[None]:
 
 @pytest.mark.slow
 @over("rabbitmq", "direct")
-def test_a_partitioned_node_refuses_strong_reads_and_serves_local_reads_marked_as_local(cluster: Cluster, work: Work) -> None:
+def test_a_partitioned_node_refuses_strong_reads_but_serves_local_reads(cluster: Cluster, work: Work) -> None:
     """Checks git and REST, both before and after the isolated node suspects its peers."""
     name = cluster.create()
     first = work.commit()

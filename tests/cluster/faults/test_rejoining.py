@@ -84,7 +84,7 @@ def test_an_older_copy_of_a_data_directory_is_noticed(direct: Cluster, work: Wor
     direct.kill(3)
     shutil.copytree(data(direct, 3), tmp_path / "old", symlinks=True)
     direct.start(3)
-    direct.wait_ready()  # so that its peers learn its journal's new epoch
+    direct.wait_ready()  # so that the peers learn the new epoch of this node's journal
     before = incarnation(direct, 3)
     pushed(direct, work, name, 2)
     direct.agree(name, 1, 2, 3)

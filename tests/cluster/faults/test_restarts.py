@@ -38,11 +38,11 @@ defaults
   timeout client 1m
   timeout server 1m
 """
-"""As in docs/scaling.md, but without health checks, so a stopping node gets connections for as long as it accepts them."""
+"""The configuration from docs/scaling.md without health checks, so that a stopping node keeps receiving connections."""
 
 
 @pytest.mark.parametrize("wanted", [{"nodes": 2}, {"regions": "us:1,eu:1"}], ids=["growth", "regions"])
-def test_an_interrupted_up_that_adds_nodes_is_completed_by_running_up_again(tmp_path, wanted):
+def test_rerunning_the_up_command_finishes_adding_nodes_after_an_interruption(tmp_path, wanted):
     home, usual = Home(tmp_path / "home"), {"base_port": free_port_range(2), "broker": "direct", "access": "open"}
 
     def prepare(_):
@@ -101,7 +101,7 @@ def balancer(folder, port, places):
 
 
 class Load:
-    """Runs clients of every kind through the load balancer. None of them retries a failed request."""
+    """Runs clients of every kind through the load balancer. No client retries a failed request."""
 
     def __init__(self, cluster, port):
         self.port, self.folder = port, cluster.folder

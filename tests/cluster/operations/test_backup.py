@@ -38,7 +38,7 @@ BUSY = ("acme/r0", "acme/r1", "acme/r2")
 
 
 class ClosedCluster:
-    """A closed cluster, and its operator."""
+    """A cluster that requires credentials, and its operator."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
@@ -116,7 +116,7 @@ def fill(site: ClosedCluster, tmp_path: Path) -> tuple[Work, dict[str, str]]:
 
 
 def while_clients_push(site: ClosedCluster, tmp_path: Path, path: Path) -> dict[str, dict[str, str]]:
-    """Makes a backup; returns the refs that each busy repository had at the saved version."""
+    """Makes a backup while clients push. Returns the refs of each busy repository at the version in the backup."""
     stop, pushes = threading.Event(), [0] * CLIENTS
     copy, waited = Source.copy, list[int]()
 
@@ -281,7 +281,7 @@ def test_later_backups_are_incremental_and_verify_reports_damage(
     assert not (path / pack).exists()
     verify(path, output)
 
-    # If a pack is unavailable, only the backup of its repository fails, and no old backup is pruned.
+    # An unavailable pack fails the backup of only one repository, and no old backup is pruned.
     work.git("push", site.address("acme/r2"), "HEAD:refs/heads/newer")
     monkeypatch.setattr(Source, "copy", lambda *_: False)
     with pytest.raises(CommandError, match="backup 6 missed 1") as missed:

@@ -54,7 +54,7 @@ def test_every_command_works_for_an_operator_and_fails_without_credentials(close
 
 @pytest.mark.slow
 def test_the_folder_of_one_node_is_enough_to_act_as_operator(closed: Cluster) -> None:
-    """This is the situation in a container, which has only its own node's folder."""
+    """A container has access only to the folder of its own node."""
     one = ("-C", str(closed.home / "node-2"))
     assert "Username: carol" in closed.cli(*one, "user", "add", "carol", "--admin").out
     assert closed.cli(*one, "status", "--json").json()["ready"]
@@ -65,7 +65,7 @@ def test_the_folder_of_one_node_is_enough_to_act_as_operator(closed: Cluster) ->
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_git_forgets_a_wrong_password_but_keeps_one_that_the_node_cannot_verify(closed: Cluster) -> None:
+def test_git_forgets_a_wrong_password_but_not_an_unverifiable_password(closed: Cluster) -> None:
     store, url = closed.folder / "passwords", closed.url(1, "ada/web")
     helper = ("-c", "credential.helper=", "-c", f"credential.helper=store --file={store}")
     closed.cli("repo", "create", "ada/web")
@@ -99,7 +99,7 @@ def test_git_forgets_a_wrong_password_but_keeps_one_that_the_node_cannot_verify(
 @pytest.mark.long
 @pytest.mark.slow
 def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster) -> None:
-    """Works even after the node's cached permissions expire. Plain git fails then, as it sends a password only after a 401."""
+    """Mirroring works after the node's cached permissions expire. Plain git fails, as it sends a password only after a 401."""
     closed.cli("repo", "create", "ada/app")
     work, copy = Work.init(closed.folder / "app"), closed.folder / "app.git"
     work.commit("first")

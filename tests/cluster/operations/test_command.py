@@ -110,7 +110,7 @@ def test_a_cluster_can_be_started_stopped_restarted_and_purged(own: Cluster, wor
     assert own.cli("down", "--purge").code == 0, "nothing to do is no error"
 
 
-def test_up_names_the_process_that_holds_its_port_and_leaves_nothing_behind(direct: Cluster, own: Cluster) -> None:
+def test_the_up_command_names_the_process_that_occupies_its_port(direct: Cluster, own: Cluster) -> None:
     """The shared cluster occupies the ports."""
     own.folder.mkdir()
     line = told(_cli(own, "up", "--base-port", str(direct.base_port - 1), "--broker", "direct"), Exit.FAILED)
@@ -122,7 +122,7 @@ def test_up_names_the_process_that_holds_its_port_and_leaves_nothing_behind(dire
 
 
 @pytest.mark.slow
-def test_start_and_doctor_name_the_process_that_took_the_port_of_a_killed_node(direct: Cluster) -> None:
+def test_start_and_doctor_name_the_process_that_occupies_a_nodes_port(direct: Cluster) -> None:
     direct.kill(3)
     port = str(direct.base_port + 2)
     stranger = psutil.Popen([sys.executable, "-c", STRANGER, port], stdout=subprocess.PIPE)
@@ -188,7 +188,7 @@ def test_status_text_and_json_agree(own_rabbitmq: Cluster) -> None:
     assert json.loads(Path(state["broker"]["passwords"]).read_text())[OPERATOR]
 
 
-def test_a_second_serve_on_a_running_nodes_data_is_refused_with_one_clear_line(direct: Cluster) -> None:
+def test_a_second_server_on_the_same_data_directory_fails_with_a_one_line_error(direct: Cluster) -> None:
     """The second process uses another port, so that the refusal comes from the data directory's lock."""
     name = direct.create(label="command")
     environment = {**os.environ, "GITQUORUM_PORT": str(free_port_range(1))}
@@ -271,7 +271,7 @@ def test_exit_codes_distinguish_aborted_from_unknown(direct: Cluster, work: Work
     name = f"command/doubt-{time.monotonic_ns()}"
 
     def edit_here() -> Ran:
-        """Runs the command in this process. A new process starts so slowly that node 1 may suspect its peers and not send."""
+        """Runs the command in this process. While a new process started, node 1 might suspect its peers and send nothing."""
         capsys.readouterr()
         with timed() as seconds:
             code = main(["-C", str(direct.home), "repo", "edit", name, "--default-branch", "main", "--node", "1"])

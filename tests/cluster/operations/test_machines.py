@@ -119,7 +119,7 @@ def test_a_node_with_an_untrusted_certificate_is_not_reported_as_down(
 
 
 @pytest.mark.slow
-def test_a_voucher_fences_a_restored_founder_in_spite_of_strict_mutual_tls(tmp_path, monkeypatch, capsys) -> None:
+def test_a_rolled_back_founder_is_fenced_even_with_strict_mutual_tls(tmp_path, monkeypatch, capsys) -> None:
     def gitquorum(*words):
         capsys.readouterr()
         assert main(["-C", str(founder), *words, "--json"]) == 0

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.long
-def test_a_local_cluster_grows_from_one_node_which_then_leaves(tmp_path, work):
+def test_a_local_cluster_adds_nodes_and_then_removes_its_first_node(tmp_path, work):
     with closing(Cluster(tmp_path, "direct", base_port=free_port_range(3))) as cluster:
         cluster.cli("up", "--nodes", "1", "--broker", "direct", "--base-port", str(cluster.base_port))
         name, first = cluster.create(), work.commit()
@@ -45,7 +45,7 @@ def test_a_local_cluster_grows_from_one_node_which_then_leaves(tmp_path, work):
         work.git("push", cluster.url(2, name), "HEAD:refs/heads/main")
 
 
-def test_a_machine_joins_by_invitation_over_mutual_tls_and_moves(tmp_path, capsys, monkeypatch):
+def test_a_machine_joins_by_invitation_over_mutual_tls_and_changes_its_address(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
     port = free_port_range(3)
     urls = [f"https://127.0.0.1:{port + offset}" for offset in range(3)]

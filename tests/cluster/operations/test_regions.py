@@ -44,7 +44,7 @@ def header_options(headers):
 
 
 @pytest.mark.long
-def test_a_read_replica_serves_git_large_files_and_pages_while_it_is_cut_off(regions, tmp_path):
+def test_a_partitioned_read_replica_serves_clones_large_files_and_web_pages(regions, tmp_path):
     need("git-lfs")
     name, work, logo = regions.repository("web"), Work.init(tmp_path / "work"), os.urandom(300_000)
     work.git("lfs", "install", "--local")
@@ -94,13 +94,13 @@ def bytes_to_europe(regions):
 
 
 @pytest.mark.long
-def test_no_read_in_europe_misses_a_push_at_home(regions):
+def test_reads_in_a_remote_region_see_every_push_to_the_home_region(regions):
     assert not pairs(regions, count=60, clients=12).bad
 
 
 @pytest.mark.skipif(compiler() is None, reason="the clocks need a C compiler")
 @pytest.mark.long
-def test_no_bounded_read_is_too_old_when_the_link_is_cut_and_the_clocks_jump(regions):
+def test_bounded_reads_stay_within_their_bound_despite_partitions_and_clock_jumps(regions):
     assert not bounded(regions, bound_s=1, cut_s=3.0, rate=20, jump_s=0.1).bad
 
 

@@ -1,4 +1,4 @@
-"""Real nodes on dedicated folders rotate their shared keys after a removal, while stock git pushes over TLS."""
+"""Tests rotating the shared keys after a node is removed, while git pushes over TLS. Each node has its own folder."""
 
 import json
 import shutil

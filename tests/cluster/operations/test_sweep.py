@@ -35,7 +35,7 @@ def page_of(cluster: Cluster, name: str, commit: str) -> int:
 
 
 @pytest.mark.long
-def test_a_pushed_password_is_in_no_file_after_a_sweep(tmp_path: Path, work: Work) -> None:
+def test_a_sweep_erases_a_pushed_password_from_every_file(tmp_path: Path, work: Work) -> None:
     with closing(Cluster(tmp_path / "cluster", "direct", settings={"GITQUORUM_REPLACED_PACKS_KEEP_S": "1"})) as cluster:
         cluster.up()
         name, password = cluster.create(), secrets.token_hex(12)
@@ -64,7 +64,7 @@ def test_a_pushed_password_is_in_no_file_after_a_sweep(tmp_path: Path, work: Wor
 
 
 @pytest.mark.long
-def test_a_node_that_rejoins_after_a_sweep_does_not_keep_the_password_in_its_journal(tmp_path: Path, work: Work) -> None:
+def test_a_node_that_rejoins_after_a_sweep_has_no_password_in_its_journal(tmp_path: Path, work: Work) -> None:
     """The rejoining node copies the history, and its peers still serve the obsolete packs."""
     with closing(Cluster(tmp_path / "cluster", "direct")) as cluster:
         cluster.up()

@@ -36,7 +36,7 @@ def test_tx_show_names_a_slow_disk_a_slow_link_and_a_full_disk(work: Work) -> No
 
 
 def typed(shell: Shell, block: str) -> str:
-    """Runs a transcript and returns how its output differs, if at all. Ignores the version, which varies with retries."""
+    """Runs a transcript and returns any differences from the expected output. Ignores the version, which varies."""
     comparer = Comparer()
     try:
         for step in steps(re.sub(r"version \d+ committed", "version … committed", block)):

@@ -1,4 +1,4 @@
-"""Real nodes send spans to a receiver that parses them with ``opentelemetry-proto``. Pushes never wait for it (W4)."""
+"""Nodes send spans to a receiver that parses them with ``opentelemetry-proto``. Pushes never wait for the receiver (W4)."""
 
 from contextlib import closing
 
@@ -17,12 +17,12 @@ CLIENTS_TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 TRACEPARENT = f"00-{CLIENTS_TRACE}-00f067aa0ba902b7-01"
 
 
-def test_an_aborted_push_arrives_as_spans_with_a_link_to_its_client(direct: Cluster, work: Work) -> None:
+def test_the_trace_of_an_aborted_push_links_to_the_clients_trace(direct: Cluster, work: Work) -> None:
     name = direct.create()
     work.commit()
     with receiver() as jaeger:
         tracing = {"GITQUORUM_OTLP_URL": jaeger.url, "GITQUORUM_TRACE_SHARE": "1"}
-        # Node 1 must not suspect node 3, even if git is slow after its hook: it would refuse the push instead of aborting it.
+        # Even if git is slow after its hook, node 1 must not suspect node 3, or node 1 would refuse the push, not abort it.
         direct.start_with({**tracing, "GITQUORUM_QUORUM": "all", "GITQUORUM_SUSPECT_AFTER_S": "15"}, 1)
         direct.agree(name)
         created = direct.post(1, "/repos", {"repo_id": f"{name}-2"}, {"traceparent": TRACEPARENT}).body["transaction_id"]

@@ -64,7 +64,7 @@ def test_the_tutorial_prints_the_documented_output(clone: Path) -> None:
 
 
 def test_the_tutorials_transcript_includes_expected_output() -> None:
-    """Keeps the other test from passing merely because there is nothing to compare."""
+    """Without expected output, the test that runs the tutorial would pass without comparing anything."""
     found = steps((ROOT / "docs/tutorial.md").read_text())
     commands = [step.command for step in found]
     assert commands[0] == "make up"
@@ -84,6 +84,6 @@ def _environment(folder: Path, base_port: int) -> dict[str, str]:
         "TMPDIR": str(folder / "tmp"),
         "GIT_CONFIG_NOSYSTEM": "1",
         "COLUMNS": "100",
-        "GIT_LFS_FORCE_PROGRESS": "1",  # as on a terminal
+        "GIT_LFS_FORCE_PROGRESS": "1",  # show progress as git-lfs does on a terminal
         "PORT": str(base_port),
     }

@@ -1,4 +1,4 @@
-"""Tests the queues, connections and users that the management UI shows for a cluster. They are named after the nodes."""
+"""Tests that the management UI shows a cluster's queues, connections and users under the names of its nodes."""
 
 from collections import Counter
 from typing import Any
@@ -23,7 +23,7 @@ def rows(management: Management, path: str) -> list[dict[str, Any]]:
     return found
 
 
-def test_broker_has_only_the_node_queues_and_the_inspect_and_dead_letter_queues(own_rabbitmq: Cluster) -> None:
+def test_broker_has_only_the_expected_queues(own_rabbitmq: Cluster) -> None:
     queues = {each["name"]: each for each in rows(Management(own_rabbitmq), f"queues/{VHOST}")}
     of_nodes = {queue(node) for node in NAMES for queue in (inbox, replies)}
     assert set(queues) == of_nodes | {INSPECT_QUEUE, DEAD_QUEUE}
@@ -36,7 +36,7 @@ def consumers(cluster: Cluster) -> Counter[str]:
 
 
 @pytest.mark.slow
-def test_every_node_has_one_pair_of_connections_with_its_name_and_its_own_user(own_rabbitmq: Cluster, work: Work) -> None:
+def test_every_node_opens_two_named_connections_as_its_own_user(own_rabbitmq: Cluster, work: Work) -> None:
     name = own_rabbitmq.create(label="overview")
     work.commit()
     work.git("push", own_rabbitmq.url(1, name), "HEAD:main")

@@ -109,7 +109,7 @@ def connect(broker: Broker, user: str) -> pika.BlockingConnection:
 
 
 def refusal(broker: Broker, user: str, act: Act) -> tuple[int, str]:
-    """Returns the code and text with which the broker closes the channel, or code 0 if it lets ``user`` do this."""
+    """Tries ``act`` as ``user``. Returns the code and text of the broker's refusal. The code is 0 if the broker allows it."""
     with closing(connect(broker, user)) as connection:
         channel = connection.channel()
         channel.confirm_delivery()
@@ -164,7 +164,7 @@ def test_a_forged_user_id_is_refused(broker: Broker) -> None:
 
 @pytest.mark.parametrize("user", [ONE, OPERATOR])
 def test_same_operations_succeed_for_a_user_with_permission(broker: Broker, user: str) -> None:
-    """This shows that the other attempts fail because a permission is missing, and not because they are malformed."""
+    """Shows that the refusals in the other tests are caused by missing permissions, not by malformed operations."""
     allowed = (
         {
             "get from its own inbox": lambda c: c.basic_get(inbox(ONE)),
@@ -181,7 +181,7 @@ def test_same_operations_succeed_for_a_user_with_permission(broker: Broker, user
 
 
 @pytest.mark.parametrize("what", ALLOWED)
-def test_broker_allows_the_documented_exceptions_to_a_node_user(broker: Broker, what: str) -> None:
+def test_broker_allows_a_node_user_the_operations_documented_as_exceptions(broker: Broker, what: str) -> None:
     """Records that these operations are allowed, so that they are not assumed to be blocked."""
     try:
         assert refusal(broker, ONE, ALLOWED[what]) == (0, "")
@@ -194,7 +194,7 @@ def test_broker_allows_the_documented_exceptions_to_a_node_user(broker: Broker, 
 
 @pytest.mark.parametrize("queue_type", ["classic", "quorum"])
 async def test_routing_key_forged_by_dead_lettering_does_not_impersonate_a_node(broker: Broker, queue_type: QueueType) -> None:
-    """RabbitMQ checks no topic permission on dead-lettering. But it keeps ``user_id``, and signatures cannot be forged."""
+    """Dead-lettering bypasses topic permissions, but it preserves ``user_id``, and signatures cannot be forged."""
     key = routing_key(THREE, TWO, "claim")
     captured = codec(THREE).seal(TWO, TaggedMessage("1", claim("node-3"))).data
     signed_by_one = json.loads(codec(ONE).seal(TWO, TaggedMessage("1", claim("node-3"))).data)
@@ -320,7 +320,7 @@ async def test_a_node_connects_although_passive_declares_need_the_configure_perm
     assert "exchange gitquorum" in checked
 
 
-def test_a_node_that_leaks_connections_or_channels_hits_a_limit_that_spares_its_peers(broker: Broker) -> None:
+def test_connection_and_channel_limits_stop_a_leaking_node_but_not_its_peers(broker: Broker) -> None:
     """Connects as ``GHOST``, a user that no other test uses, because closed connections and channels still count briefly."""
     refused, leaks = f"({NOT_ALLOWED})", broker.url(GHOST)
     assert in_the_end(lambda: refused_when_opening(leaks, channels=NODE_CHANNELS_MAX), "") == ""
@@ -333,11 +333,11 @@ def test_a_node_that_leaks_connections_or_channels_hits_a_limit_that_spares_its_
         told(broker, "one connection too many", NOT_ALLOWED, words)
         assert refused in words
         assert f"user connection limit ({NODE_CONNECTIONS_MAX}) is reached" in words
-        room = NODE_CHANNELS_MAX // 2  # leave room for an earlier test's closed channels and for the next test's
+        room = NODE_CHANNELS_MAX // 2  # half the limit, since closed channels of neighboring tests still count briefly
         assert refused_when_opening(broker.url(TWO), channels=room) == ""
 
 
-def test_vhost_accepts_a_few_extra_queues_up_to_its_limit(broker: Broker) -> None:
+def test_vhost_accepts_extra_queues_only_up_to_its_limit(broker: Broker) -> None:
     limit = vhost_limits(MEMBERS).queues
     assert limit is not None
 
@@ -365,7 +365,7 @@ def test_the_live_broker_has_the_limits_that_the_topology_states(broker: Broker)
 
 
 async def test_deleting_the_inspect_queue_does_not_affect_other_nodes(broker: Broker) -> None:
-    """That queue is the only shared resource that a node may delete, because a node setting determines its length."""
+    """The inspect queue is the only shared resource that a node may delete, because a node setting determines its length."""
     async with amqp_cluster(broker) as cluster:
         two, three = await cluster.start(TWO), await cluster.start(THREE)
         assert await asyncio.to_thread(refusal, broker, ONE, lambda c: c.queue_delete(INSPECT_QUEUE)) == (0, "")

@@ -42,7 +42,7 @@ async def test_broker_accepts_every_queue_argument_and_creates_the_declared_queu
     assert {queue["type"] for queue in found} == {"quorum"}
 
 
-async def test_requests_are_answered_and_can_be_inspected_and_a_missing_peer_fails_fast(cluster: AmqpCluster) -> None:
+async def test_requests_inspection_and_fast_failure_work_with_quorum_queues(cluster: AmqpCluster) -> None:
     one, _ = await cluster.start(ONE), await cluster.start(TWO)
     assert isinstance(await one.ask(TWO, prepare(pack_bytes=100_000)), Refused)
     one.post(GHOST, claim())
@@ -60,7 +60,7 @@ async def test_reading_the_inspect_queue_beyond_the_delivery_limit_loses_nothing
         assert len(await seen(cluster.broker, INSPECT_QUEUE, lambda messages: len(messages) >= 2)) == 2
 
 
-async def test_inspect_keeps_the_last_messages_only(cluster: AmqpCluster) -> None:
+async def test_the_inspect_queue_keeps_only_the_latest_messages(cluster: AmqpCluster) -> None:
     one, _ = await cluster.start(ONE, inspect_length=5), await cluster.start(TWO, inspect_length=5)
     for number in range(1, 11):
         await one.ask(TWO, claim(round_=number))
@@ -78,7 +78,7 @@ async def test_malformed_message_is_dead_lettered(cluster: AmqpCluster) -> None:
 
 
 async def test_repeatedly_requeued_request_is_eventually_dead_lettered(cluster: AmqpCluster) -> None:
-    """A request that crashes its node on every delivery must not do so forever."""
+    """A request that crashes its node on every delivery must not be redelivered forever."""
 
     def take(channel: Any, *, expected: bool) -> int | None:
         """Returns the next delivery's tag, or ``None`` on a timeout. A quorum queue requeues only after consensus."""

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture(autouse=True)
 def no_time_limit_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Raises the timeouts, so that a node that waits for a timeout fails the test, and a slow broker is not skipped."""
+    """Raises the timeouts, so that the test fails if a node waits for one, and so that a slow broker is not skipped."""
     for name in ("CONNECT_TIMEOUT_S", "HANDSHAKE_TIMEOUT_S"):
         monkeypatch.setattr(f"broker.connection.{name}", 4 * PATIENCE_S)
 

@@ -184,16 +184,16 @@ async def test_nodes_sharing_a_user_declare_the_same_topology_as_the_definitions
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
-async def test_nodes_work_without_a_dead_letter_queue_that_they_may_not_create(cluster: AmqpCluster) -> None:
+async def test_nodes_work_when_the_dead_letter_queue_is_missing(cluster: AmqpCluster) -> None:
     await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{DEAD_QUEUE}", method="DELETE")
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "prepare"), b"no envelope")
     await until(lambda: dead_lettered(two) == 1, PATIENCE_S, 0.02)
     assert isinstance(await one.ask(TWO, claim()), Refused)
-    await asyncio.to_thread(cluster.broker.purge)  # the next test may need the queue without starting a cluster
+    await asyncio.to_thread(cluster.broker.purge)  # recreates the queue, which the next test may need
 
 
-async def test_changing_inspect_length_recreates_the_queue_and_zero_removes_it(cluster: AmqpCluster) -> None:
+async def test_the_inspect_queue_is_recreated_or_removed_when_its_length_setting_changes(cluster: AmqpCluster) -> None:
     def lengths() -> list[int]:
         queues = cluster.broker.api(f"queues/{VHOST}")
         return [q["arguments"]["x-max-length"] for q in queues if q["name"] == INSPECT_QUEUE]
@@ -204,7 +204,7 @@ async def test_changing_inspect_length_recreates_the_queue_and_zero_removes_it(c
         await one.transport.stop()
 
 
-async def test_inspect_keeps_the_last_messages_only(cluster: AmqpCluster) -> None:
+async def test_the_inspect_queue_keeps_only_the_latest_messages(cluster: AmqpCluster) -> None:
     one, _ = await cluster.start(ONE, inspect_length=5), await cluster.start(TWO, inspect_length=5)
     for number in range(1, 21):
         await one.ask(TWO, claim(round_=number))
@@ -217,7 +217,7 @@ async def test_inspect_keeps_the_last_messages_only(cluster: AmqpCluster) -> Non
     await cluster.start(NodeId("node-3"))
 
 
-async def test_all_valid_deliveries_are_acknowledged_despite_rejected_ones_between_them(cluster: AmqpCluster) -> None:
+async def test_valid_deliveries_are_acknowledged_even_when_mixed_with_invalid_ones(cluster: AmqpCluster) -> None:
     """One acknowledgement covers several deliveries; an invalid delivery between them is rejected separately."""
     two = await cluster.start(TWO)
     good = [codec(ONE).seal(TWO, tagged).data for tagged in tag_all(*(claim(round_=number) for number in range(1, 601)))]

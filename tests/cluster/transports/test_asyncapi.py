@@ -72,7 +72,7 @@ async def test_every_message_kind_matches_the_document_through_a_real_broker(clu
     assert ("x-delivery-count" in added) == (cluster.queue_type == "quorum")
 
 
-async def test_dead_lettered_message_keeps_its_headers_alongside_those_of_rabbitmq(cluster: AmqpCluster) -> None:
+async def test_dead_lettered_message_has_both_its_own_headers_and_rabbitmqs_headers(cluster: AmqpCluster) -> None:
     one, _ = await cluster.start(ONE, its_codec=codec(ONE, "another cluster")), await cluster.start(TWO)
     one.post(TWO, claim())
     (tagged,) = await seen(cluster.broker, DEAD_QUEUE, bool)
@@ -84,13 +84,13 @@ async def test_dead_lettered_message_keeps_its_headers_alongside_those_of_rabbit
 
 
 def test_messages_of_a_running_cluster_match_the_document(own_rabbitmq: Cluster, work: Work) -> None:
-    """Pushes through each node in turn, once with two nodes paused. That produces all checked message kinds at any speed."""
+    """Pushes through each node, then with two nodes paused. This produces every checked message kind regardless of timing."""
     name = own_rabbitmq.create(label="asyncapi")
     for node in (1, 2, 3, 1):
         work.commit()
         work.git("push", own_rabbitmq.url(node, name), "HEAD:main")
     work.commit()
-    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # pause late, or node 1 suspects them and sends no prepare
+    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # if paused earlier, they are suspected and get no prepare
     work.git("push", own_rabbitmq.url(1, name), "HEAD:main", ok=False)
     own_rabbitmq.resume(2)
     own_rabbitmq.resume(3)

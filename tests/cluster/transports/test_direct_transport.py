@@ -96,7 +96,7 @@ async def test_unanswered_messages_leave_connections_free_for_heartbeats(
     for number in range(1, 51):
         one.post(TWO, claim(round_=number))
         await asyncio.sleep(0)
-    await until(lambda: len(two.requests) == 50, PATIENCE_S, 0.02)  # the wait ends before any held response times out
+    await until(lambda: len(two.requests) == 50, PATIENCE_S, 0.02)  # finishes before any pending response times out
     assert await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
 
 
@@ -135,7 +135,7 @@ async def test_a_pack_is_streamed_from_its_offset(cluster: DirectCluster) -> Non
     assert await drained(cluster.peers[ONE], Download(REPO, PACK, False, 300)) == BYTES[300:1000]
 
 
-async def test_a_read_timer_that_expired_on_an_idle_connection_does_not_fail_a_download(cluster: DirectCluster) -> None:
+async def test_a_download_is_unaffected_by_an_expired_timer_of_an_idle_connection(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO, download=serving([BYTES[:1000]]))
     await drained(cluster.peers[ONE])
@@ -220,19 +220,19 @@ async def test_bad_envelopes_are_refused_and_counted(cluster: DirectCluster) -> 
     assert (await server.serve("mail", good)).status == 200
 
 
-async def test_a_stopping_node_releases_held_responses_and_answers_503(cluster: DirectCluster) -> None:
+async def test_a_stopping_node_finishes_pending_responses_and_returns_503(cluster: DirectCluster) -> None:
     two = await cluster.start(TWO, lambda sender, message: None)
     server = cluster.servers[TWO]
     waiting = asyncio.create_task(server.serve("mail", sealed(claim())))
     await asyncio.sleep(0)
-    async with asyncio.timeout(PATIENCE_S):  # expires before a held response would time out
+    async with asyncio.timeout(PATIENCE_S):  # expires before a pending response would time out
         await two.transport.stop()
         assert (await waiting).body == b""
         answer = await server.serve("mail", sealed(claim()))
     assert (answer.status, answer.retry_after_s) == (503, 1)
 
 
-async def test_a_failing_handler_gives_500_without_a_traceback_and_a_busy_handler_gives_503() -> None:
+async def test_a_failing_handler_returns_500_and_a_busy_handler_returns_503() -> None:
     async def fails(sender: NodeId, message: object) -> Any:
         raise Busy("full") if isinstance(message, Ping) else RuntimeError("secret detail")
 

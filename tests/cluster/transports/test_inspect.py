@@ -58,7 +58,7 @@ def test_a_prepare_stays_in_the_queue_after_it_is_read(own_rabbitmq: Cluster, ma
     txn = work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction
 
     def of_both() -> list[dict[str, Any]]:
-        """Returns the prepares once those for both peers have arrived. A prepare may be late or retransmitted."""
+        """Returns the prepare messages once each peer's prepare has arrived. A prepare may be late or retransmitted."""
         found = [each for each in of(management.messages(), name, "gitquorum.prepare.v1") if txn in each["payload"]]
         return found if len({each["routing_key"] for each in found}) > 1 else []
 
@@ -147,7 +147,7 @@ def test_the_inspecting_user_cannot_publish_declare_delete_or_read_protocol_queu
 
 
 @pytest.mark.slow
-def test_a_sweep_empties_the_queue_and_copying_resumes(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
+def test_a_sweep_empties_the_queue_without_disabling_it(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
     """The queue's copies of messages could still contain a password that the sweep removed (K3)."""
     name = own_rabbitmq.create(label="swept")
 

@@ -44,7 +44,7 @@ async def test_a_request_reaches_the_peer_and_its_reply_comes_back(cluster: Any)
     assert two.requests == [(ONE, message)]
 
 
-async def test_many_requests_at_once_each_get_their_own_reply(cluster: Any) -> None:
+async def test_concurrent_requests_each_receive_their_own_reply(cluster: Any) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     there = [one.ask(TWO, claim("node-1", number)) for number in range(1, 151)]
     back = [two.ask(ONE, claim("node.2", number)) for number in range(1, 151)]
@@ -125,7 +125,7 @@ async def test_an_oversized_message_is_dropped_and_the_rest_of_its_batch_is_sent
     assert len(two.requests) == 2
 
 
-async def test_the_same_message_may_be_sent_twice_and_both_are_answered(cluster: Any) -> None:
+async def test_a_message_that_is_sent_twice_is_answered_twice(cluster: Any) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     message = claim(round_=6)
     assert await one.ask(TWO, message) == await one.ask(TWO, message) == refused(6)
@@ -152,7 +152,7 @@ async def test_messages_posted_before_stop_are_still_sent(cluster: Any) -> None:
     await until(lambda: two.requests, PATIENCE_S, 0.02)
 
 
-async def test_after_stop_nothing_is_sent_or_delivered_and_a_second_stop_is_harmless(cluster: Any) -> None:
+async def test_a_stopped_transport_neither_sends_nor_delivers_messages(cluster: Any) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     await one.ask(TWO, claim())
     assert one.transport.up

@@ -117,7 +117,7 @@ async def test_a_damaged_repository_stays_damaged_until_it_is_repaired(data, tmp
         "ALTER TABLE refs RENAME COLUMN oid TO oie",
     ],
 )
-async def test_a_node_with_a_damaged_promise_or_file_rejoins(data, damage):
+async def test_a_node_rejoins_if_a_promise_or_file_record_is_damaged(data, damage):
     edit(data, damage)
     async with opened(data) as journal:
         assert journal.epochs.member_record.state is MemberState.REJOINING
@@ -131,7 +131,7 @@ async def test_a_node_with_a_damaged_promise_or_file_rejoins(data, damage):
         ("version 3: two digests", SetAside(Cause.HISTORY, "version 3: two digests")),
     ],
 )
-async def test_a_stopped_replica_stays_set_aside(data, stopped, aside):
+async def test_a_stopped_replica_is_still_set_aside_after_migration(data, stopped, aside):
     columns = f"repository, sequence, present, name, head, voters, floor, refs_sum, applied, synced, '{stopped}'"
     edit(data, f"UPDATE registers SET stopped = '{stopped}', value_sum = row_sum('registers value', {columns})")
     async with opened(data) as journal:
@@ -139,7 +139,7 @@ async def test_a_stopped_replica_stays_set_aside(data, stopped, aside):
 
 
 @pytest.mark.parametrize("column", ["present", "in_doubt"])
-def test_a_repository_named_like_the_access_records_stops_the_migration(data, column):
+def test_migration_fails_if_a_repository_has_the_reserved_access_name(data, column):
     edit(data, f"UPDATE registers SET {column} = 1 WHERE repository = 'gitquorum/access'")
     before = (data / JOURNAL).read_bytes()
     with pytest.raises(JournalRefused, match="git clone --mirror"):

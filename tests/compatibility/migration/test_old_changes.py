@@ -26,7 +26,7 @@ async def test_a_node_that_is_far_behind_catches_up_from_history(monkeypatch):
 
 
 @simulated
-async def test_only_the_first_backup_adds_an_empty_update(monkeypatch):
+async def test_only_the_first_backup_commits_an_empty_change(monkeypatch):
     async with InProcessCluster() as cluster:
         await write_old_changes(cluster, monkeypatch, 2)
         before = await cluster.read(A)

@@ -44,7 +44,7 @@ def test_a_node_on_loopback_keeps_open_access(config, encoding):
     assert config.stat().st_mode & 0o777 == 0o600
 
 
-async def test_a_node_keeps_access_control_if_it_is_configured_or_the_data_is_newer(config, monkeypatch):
+async def test_migration_does_not_disable_access_control_on_a_configured_or_newer_node(config, monkeypatch):
     monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
     assert not migrate_settings(config)
     await open_journal(config.with_name("data")).close()
@@ -53,7 +53,7 @@ async def test_a_node_keeps_access_control_if_it_is_configured_or_the_data_is_ne
 
 
 @pytest.mark.parametrize("line", ['host = "0.0.0.0"', 'public_url = "https://proxy.example.org"'])
-def test_a_node_on_a_network_is_not_migrated_and_suggests_settings_that_work(config, line):
+def test_migrating_an_exposed_node_fails_and_suggests_working_settings(config, line):
     config.write_text(config.read_text().replace('host = "127.0.0.1"', line))
     before = files(config.parent)
     with pytest.raises(JournalRefused) as refused:
@@ -65,7 +65,7 @@ def test_a_node_on_a_network_is_not_migrated_and_suggests_settings_that_work(con
     assert "git.example.org" in Config.from_file(config).hosts
 
 
-def test_up_also_sets_open_access_on_a_node_that_has_lost_its_data(config, tmp_path):
+def test_the_up_command_sets_open_access_even_on_a_node_without_data(config, tmp_path):
     (lost := tmp_path / "lost").mkdir()
     (lost / "node.toml").write_text(config.read_text())
     prepare_migration(cluster_in(tmp_path, lost), output := Recorder())
@@ -73,7 +73,7 @@ def test_up_also_sets_open_access_on_a_node_that_has_lost_its_data(config, tmp_p
     assert STAYS_OPEN in output.said
 
 
-def test_up_changes_nothing_if_an_old_repository_has_the_name_of_the_access_repository(config, tmp_path):
+def test_the_up_command_changes_nothing_if_a_repository_has_the_reserved_access_name(config, tmp_path):
     (tmp_path / "data/GitQuorum/Access.git").mkdir(parents=True)
     before = files(tmp_path)
     with pytest.raises(CommandError, match="git clone --mirror"):

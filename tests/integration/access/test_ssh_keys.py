@@ -30,7 +30,7 @@ def security_key() -> str:
     return f"{kind.decode()} {b64encode(blob).decode()}"
 
 
-def test_a_fingerprint_is_the_one_that_openssh_shows(tmp_path: Path) -> None:
+def test_fingerprints_match_openssh(tmp_path: Path) -> None:
     need("ssh-keygen")
     line = new_key(tmp_path / "id")
     shown = subprocess.run(["ssh-keygen", "-lf", tmp_path / "id.pub"], capture_output=True, text=True, check=True).stdout
@@ -64,7 +64,7 @@ def test_an_unusable_key_is_refused_with_advice_and_never_echoed() -> None:
         assert blob[:40] not in str(refused.value)
 
 
-def test_a_key_has_one_holder_but_can_be_moved_to_another() -> None:
+def test_a_key_belongs_to_one_holder_at_a_time() -> None:
     """A key identifies its holder, so it may be in only one record (S3)."""
     world = access({"ada": user("ada", **DESK), "bob": user("bob")})
     for patch in ({"bob": DESK}, {"bob/web": {"keys": {"ci": {"key": f"{KEY} with a comment"}}}}):

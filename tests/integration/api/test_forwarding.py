@@ -179,7 +179,7 @@ async def test_a_push_fails_over_only_before_its_body_is_sent(site, monkeypatch)
 
 
 def cut_off(site, node):
-    """Cuts the node off from the other voters, but not from the node that forwards."""
+    """Disconnects the node from the other voters, but not from the forwarding node."""
     site.cluster.network.cut |= {frozenset((node, other)) for other in site.voters if other != node}
 
 
@@ -202,7 +202,7 @@ async def test_requests_fail_over_to_another_voter_if_the_first_is_cut_off(site,
     first, second, _ = site.voters
     cut_off(site, first)
     with monkeypatch.context() as patch:
-        patch.setattr(routing, "FRESH_BEATS", 0)  # simulates an idle cluster, where heartbeats have not yet revealed the cut
+        patch.setattr(routing, "FRESH_BEATS", 0)  # simulates an idle cluster whose heartbeats have missed the partition so far
         assert (await call(site, "GET", f"/repos/{WEB}/refs")).status == 200
     await until(lambda: second in site.cluster[first].runtime.cluster.peers.silent, every_s=0.02)
     site.forwarded.clear()

@@ -39,7 +39,7 @@ EXPECTED = {route: TABLE[route] for route, needs in ROUTES.items() if needs.on i
 
 @pytest.mark.slow
 async def test_access_rules_also_apply_to_a_former_name_and_in_the_trash(tmp_path, monkeypatch):
-    """The rival owned the repository under its original name, and must not keep any access through that name (N4)."""
+    """A user who owned the repository before it was renamed must not retain access through the former name (N4)."""
     monkeypatch.setattr("node.service.access.authorizer.PAUSE_S", 0)
     async with site(tmp_path, trash_days=7) as here:
 

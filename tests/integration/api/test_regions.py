@@ -129,7 +129,7 @@ async def test_a_new_cluster_is_restored_from_read_replicas_after_losing_the_hom
 
 
 @pytest.mark.slow
-async def test_after_the_loss_of_another_region_its_repositories_are_recovered_in_place(tmp_path, capsys):
+async def test_repositories_of_a_lost_remote_region_are_recovered_in_place(tmp_path, capsys):
     async with two_regions(tmp_path, access="open") as site:
         shell, site.auth = Terminal(site.url(A), "none", tmp_path, capsys), {}
         await shell.run(f"repo create {WEB} --home eu")

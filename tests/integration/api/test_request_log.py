@@ -169,7 +169,7 @@ async def test_a_fetch_that_git_rejects_counts_as_refused(front: Front, tmp_path
 async def test_a_fetch_counts_as_failed_if_git_dies(
     front: Front, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
 ) -> None:
-    """This holds even if git reports the error to the client in a well-formed response."""
+    """The fetch counts as failed even if git reports the error to the client in a well-formed response."""
     body = await wish(front, tmp_path / "work", b"filter blob:none")
     monkeypatch.setitem(SETTINGS, "uploadpack.packObjectsHook", f"cat >/dev/null; {end};")
     await front.fetch(body)
@@ -252,7 +252,7 @@ async def test_refusals_are_rate_limited_in_the_log_without_hiding_failures(fron
     assert sum(line.get("told") == "failed" for line in lines) == 1
 
 
-async def test_an_excess_connection_counts_as_failed_and_garbage_counts_as_refused(front: Front) -> None:
+async def test_excess_connections_count_as_failed_and_malformed_requests_as_refused(front: Front) -> None:
     listener, stop, started = listen("127.0.0.1", 0), asyncio.Event(), asyncio.Event()
     connections = Connections(Limits(connections_max=1, crowded_patience_s=30), front.request_log)
     serving = asyncio.create_task(

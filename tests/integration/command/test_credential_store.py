@@ -1,4 +1,4 @@
-"""Which secret the CLI sends to which address, and how git is configured to find it."""
+"""Tests which secret the CLI sends to each address, and how git is configured to find the secret."""
 
 import json
 import os
@@ -69,7 +69,7 @@ def test_an_operators_secret_goes_to_the_clusters_own_addresses_only(home: Home)
         assert wallet.secret(url) == ""
 
 
-def test_a_secret_sent_to_one_node_works_on_no_other(home: Home) -> None:
+def test_a_secret_sent_to_one_node_is_invalid_on_other_nodes(home: Home) -> None:
     """With only one node's folder, the CLI cannot check which process listens on another node's port."""
     one = CredentialStore(home)
     secret = one.secret("http://127.0.0.1:4001")
@@ -78,7 +78,7 @@ def test_a_secret_sent_to_one_node_works_on_no_other(home: Home) -> None:
 
 
 @pytest.mark.parametrize("brought", ["cluster.json", "node.toml"])
-def test_a_config_folder_inside_a_clone_is_sent_no_token(
+def test_no_token_is_sent_to_an_address_configured_inside_a_clone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], brought: str
 ) -> None:
     """A command run in a hostile clone must not send GITQUORUM_TOKEN to the address in its .gitquorum/node.toml."""
@@ -100,7 +100,7 @@ def test_a_config_folder_inside_a_clone_is_sent_no_token(
 
 
 def test_a_foreign_folder_cannot_obtain_another_clusters_secret(home: Home, tmp_path: Path) -> None:
-    """A repository can contain a folder with a symbolic link to a key whose path was guessed."""
+    """A malicious repository could guess the path of a key, and include a folder with a symbolic link to that key."""
     bait = Home(tmp_path / "bait")
     bait.make()
     (bait.folder / "key.pem").symlink_to(home.load().nodes[0].key)
@@ -120,7 +120,7 @@ def test_the_token_of_the_user_is_used_when_no_node_key_is_readable(home: Home, 
     assert CredentialStore(Home(home.folder / "nowhere")).secret("http://127.0.0.1:4001") == "gqt_mine"
 
 
-def test_a_token_that_is_invalid_in_a_header_is_reported(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_token_with_invalid_header_characters_is_reported(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GITQUORUM_TOKEN", "one\ntwo")
     with pytest.raises(CommandError, match="GITQUORUM_TOKEN is not a token") as refused:
         CredentialStore(home).secret(ELSEWHERE)
@@ -140,8 +140,8 @@ def test_an_open_cluster_is_sent_no_secret(tmp_path: Path) -> None:
     assert CredentialStore(home).secret("http://127.0.0.1:4001") == ""
 
 
-def test_the_folder_of_one_node_is_enough(tmp_path: Path) -> None:
-    """A container has only this folder, at ``/etc/gitquorum``."""
+def test_the_folder_of_one_node_provides_operator_credentials(tmp_path: Path) -> None:
+    """A container has only its own node's folder, at ``/etc/gitquorum``."""
     home = Home(tmp_path / "state")
     place = init(home, name="berlin").nodes[0]
     config = place.config.read_text().replace("http://127.0.0.1:3002", "http://node-2:3001")
@@ -270,7 +270,7 @@ def test_a_revoked_token_is_recreated(running: Home, monkeypatch: pytest.MonkeyP
 
 
 def test_a_foreign_credential_stored_by_git_is_discarded(running: Home) -> None:
-    """Git stores whatever was typed, and would use it for every later request."""
+    """Git stores any credential that a user types, and would send it with every later request."""
     node = running.load().nodes[1]
     before = running.credentials.read_text()
     running.credentials.write_text(node.url.replace("://", "://x:gqo_old@").replace(":2", "%3a2") + f"\n{before}")

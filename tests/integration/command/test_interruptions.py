@@ -34,7 +34,7 @@ def refs(node, name):
     return {each["name"]: each["oid"] for each in node.do("GET", f"/repos/{name}/refs")["refs"]}
 
 
-def test_rerunning_an_interrupted_user_add_finishes_it_unless_the_token_was_already_created(node):
+def test_an_interrupted_user_add_can_be_rerun_unless_the_token_already_exists(node):
     def run(step):
         return users.add(node.url, f"ada-{step}", Recorder(), admin=True)
 
@@ -47,7 +47,7 @@ def test_rerunning_an_interrupted_user_add_finishes_it_unless_the_token_was_alre
         assert records.record(node.url, f"ada-{step}")["admin"]
 
 
-def test_user_add_does_not_hand_over_an_account_that_has_rights_but_no_token(node):
+def test_user_add_does_not_issue_a_token_for_an_existing_account_with_rights(node):
     node.do("PATCH", "/access", {"bob": {"kind": "user"}, "acme/web": {"grants": {"bob": "read"}}})
     with pytest.raises(CommandError, match="bob exists already"):
         users.add(node.url, "bob", Recorder(), admin=False)
@@ -71,7 +71,7 @@ def test_rerunning_repo_import_does_not_restore_data_deleted_since_the_import(no
     assert "refs/tags/v1" not in refs(node, "acme/used")
 
 
-def test_fork_rename_and_delete_are_atomic_and_a_rerun_reports_whether_they_took_effect(node):
+def test_interrupted_fork_rename_and_delete_commands_are_atomic(node):
     """Each command is a single request, which the node finishes even if the client dies."""
 
     def fork(step):

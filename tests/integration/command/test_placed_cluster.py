@@ -36,7 +36,7 @@ async def placed(tmp_path, capsys):
             yield here, shell, tips
 
 
-async def test_a_backup_is_complete_and_restores_by_name(placed, tmp_path, capsys, monkeypatch):
+async def test_a_backup_is_complete_and_can_be_restored_by_repository_name(placed, tmp_path, capsys, monkeypatch):
     monkeypatch.setattr("node.placement.moves.handovers.KEEP_S", 0.1)
     monkeypatch.setattr("node.service.repositories.snapshots.COPIES_PAGE", 2)
     (here, shell, tips), folder = placed, tmp_path / "backup"

@@ -1,4 +1,4 @@
-"""The commands print a repository as ``--id ID``, and accept that argument whatever state the repository is in."""
+"""Commands identify a repository as ``--id ID`` in their output, and accept that option for a repository in any state."""
 
 import asyncio
 import hashlib
@@ -69,7 +69,7 @@ async def test_a_trashed_repository_is_checked_saved_and_recovered_by_id(tmp_pat
 
 
 @pytest.mark.long
-async def test_surviving_repositories_are_saved_for_a_new_cluster_if_the_access_records_have_no_majority(tmp_path, capsys):
+async def test_surviving_repositories_can_be_saved_after_the_access_records_lose_their_majority(tmp_path, capsys):
     with capture_logs():
         async with forwarding_site(tmp_path) as here:
             tips = {name: await here.create(name, {"name": name}) for name in (WEB, "acme/gone")}

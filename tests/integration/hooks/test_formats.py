@@ -94,7 +94,7 @@ async def test_no_github_ref_event_is_missed_or_repeated_after_an_outage(monkeyp
 
 
 @simulated
-async def test_slack_gets_a_line_in_which_names_are_escaped():
+async def test_names_are_escaped_in_slack_messages():
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.service.hooks.add(BOB, "chat", URL, ["bob/*"], "slack")

@@ -13,7 +13,7 @@ from tests.support.in_process.operated import operated
 from tests.unit.hooks.hook_cluster import TARGET, URL
 
 
-def test_either_secret_verifies_during_the_overlap_and_only_the_new_one_afterwards(tmp_path):
+def test_the_old_secret_is_valid_only_until_the_rotation_ends(tmp_path):
     new = new_key("hook")
     with operated(tmp_path, hook_targets=(TARGET,)) as node:
         cluster = node.server.service.cluster

@@ -62,7 +62,7 @@ async def covered(cluster: InProcessCluster, packs: int) -> Path:
     return folder
 
 
-async def test_a_bitmap_is_built_at_the_size_threshold_and_renewed_by_large_pushes_and_repacks(tmp_path: Path) -> None:
+async def test_a_bitmap_is_built_at_the_size_threshold_and_rebuilt_after_large_changes(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, join_packs=5, **LARGE) as cluster:
         await cluster.create()
         with capture_logs() as logs:
@@ -105,7 +105,7 @@ async def test_a_sweep_does_not_wait_for_the_next_bitmap(tmp_path: Path) -> None
         assert set(seen) == {False}, "one that is late gives way to the deletion, and is begun again"
 
 
-async def test_swept_packs_do_not_wait_for_a_bitmap_after_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_restarted_node_deletes_swept_packs_without_a_bitmap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
     async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 2.5}) as cluster:
         await cluster.create()
@@ -121,9 +121,7 @@ async def test_swept_packs_do_not_wait_for_a_bitmap_after_a_restart(tmp_path: Pa
         await until(lambda: not any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
 
 
-async def test_a_restart_does_not_extend_the_retention_of_swept_packs_for_a_bitmap(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_restart_does_not_extend_the_retention_of_swept_packs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
     monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.0)
     async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 600.0}) as cluster:
@@ -210,7 +208,7 @@ async def test_a_damaged_bitmap_is_detected_and_rebuilt(tmp_path: Path) -> None:
         assert has_valid_trailer(anew)
 
 
-async def test_a_failure_is_logged_once_and_delays_nothing(tmp_path: Path) -> None:
+async def test_a_failed_bitmap_build_is_logged_once_and_does_not_delay_repacks(tmp_path: Path) -> None:
     async def failing(_: object) -> None:
         raise PackRefused("out of memory")
 

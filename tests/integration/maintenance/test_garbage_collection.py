@@ -52,7 +52,7 @@ def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def with_garbage(cluster: InProcessCluster, content: bytes = b"password\n") -> tuple[list[Thing], list[Thing]]:
-    """Creates a repository, and returns the objects of main and those of a deleted branch."""
+    """Creates a repository. Returns the objects of main and the objects of a deleted branch."""
     await cluster.create()
     main = history(2)
     gone = history(2, content, main[-1])
@@ -98,7 +98,7 @@ def names(*things: Thing) -> set[str]:
 
 
 def held_up(part: Any, method: str) -> tuple[asyncio.Event, asyncio.Event]:
-    """Blocks a method. Returns an event that is set when it is called, and an event that releases it."""
+    """Blocks a method. Returns two events: the first is set when the method is called, and the second unblocks the method."""
     real, reached, go_on = getattr(part, method), asyncio.Event(), asyncio.Event()
 
     async def waiting(*arguments: Any, **options: Any) -> Any:
@@ -124,7 +124,7 @@ async def test_every_node_removes_exactly_the_unreachable_objects(tmp_path: Path
         assert {each.kind for each in activity.pushes} == {ChangeKind.CREATE, ChangeKind.UPDATE}
 
 
-async def test_a_rejoining_node_hides_swept_packs_that_it_fetched_with_history(
+async def test_a_rejoining_node_hides_downloaded_packs_that_were_already_swept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The first page of history is written before the node learns of the sweep. The repository is idle afterwards."""
@@ -190,7 +190,7 @@ async def test_a_small_push_cannot_depend_on_packs_from_before_the_mark(tmp_path
 
 
 @pytest.mark.parametrize("size", [10, 100_000])
-async def test_a_push_overtaken_by_a_mark_is_examined_again(tmp_path: Path, size: int) -> None:
+async def test_a_push_is_checked_again_if_a_sweep_begins_before_it_commits(tmp_path: Path, size: int) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await cluster.read(B)
@@ -207,7 +207,7 @@ async def test_a_push_overtaken_by_a_mark_is_examined_again(tmp_path: Path, size
 
 
 @pytest.mark.parametrize("lie", ["loses an object", "keeps one too many"])
-async def test_a_node_with_a_faulty_git_replaces_no_pack_and_another_node_sweeps(tmp_path: Path, lie: str) -> None:
+async def test_another_node_sweeps_if_the_first_node_has_a_faulty_git(tmp_path: Path, lie: str) -> None:
     async with InProcessCluster(disks=tmp_path, join_quiet_s=4.0, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.sweep
@@ -227,8 +227,8 @@ async def test_a_node_with_a_faulty_git_replaces_no_pack_and_another_node_sweeps
         assert await swept(cluster) == names(*main)
 
 
-async def test_a_node_cancels_its_slow_sweep_when_a_peer_has_the_pack(tmp_path: Path) -> None:
-    """A node runs one maintenance git process at a time, so its check of the peer's pack would wait for its own sweep."""
+async def test_a_node_cancels_its_slow_sweep_when_a_peer_finishes_first(tmp_path: Path) -> None:
+    """A node runs one maintenance git process at a time, so its own sweep would otherwise delay checking the peer's pack."""
     async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=2.0, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         slow, begun = cluster[A].store.repacker, asyncio.Event()
@@ -272,7 +272,7 @@ async def test_a_fast_node_whose_packs_are_refused_does_not_starve_the_others(tm
 
 
 async def test_a_second_mark_cancels_the_first_sweep(tmp_path: Path) -> None:
-    """The admin forgets --now and repeats the command with it. Removing a leaked password must not take two sweeps."""
+    """The admin forgets --now, then repeats the command with --now. Removing a leaked password must not take two sweeps."""
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         repacker, sweep = cluster[A].store.repacker, cluster[A].store.repacker.sweep
@@ -284,7 +284,7 @@ async def test_a_second_mark_cancels_the_first_sweep(tmp_path: Path) -> None:
         assert await swept(cluster) == names(*main)
 
 
-async def test_a_pack_cancelled_at_the_last_moment_is_unstaged(tmp_path: Path) -> None:
+async def test_a_sweep_cancelled_at_the_last_moment_lets_its_staged_pack_expire(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         await (replica := await cluster[A].replica()).write_out()
@@ -389,7 +389,7 @@ async def test_access_rights_are_never_swept(tmp_path: Path) -> None:
         assert garbage_collection.obstacle_to_sweep(cluster.config(A), cluster[A].store, await cluster.read(A, REGISTER))
 
 
-async def test_a_repair_does_not_restore_a_swept_pack_that_a_push_could_depend_on(tmp_path: Path) -> None:
+async def test_a_slow_repair_does_not_restore_a_swept_pack(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         register = await cluster.read(B)
@@ -423,7 +423,7 @@ def staged(cluster: InProcessCluster, node: NodeId) -> dict[str, int]:
     }
 
 
-async def test_a_pack_that_a_late_peer_downloads_is_unstaged_within_15_minutes(tmp_path: Path) -> None:
+async def test_a_pack_downloaded_late_by_a_peer_is_unstaged_within_15_minutes(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, main := history(1))
@@ -445,8 +445,8 @@ async def test_a_pack_that_a_late_peer_downloads_is_unstaged_within_15_minutes(t
         assert all(s < 900 for each in left.values() for s in each.values()), left
 
 
-async def test_a_pack_that_was_looked_up_for_a_promise_is_still_unstaged(tmp_path: Path) -> None:
-    """B's claim makes A look for the packs of its last accepted change, which is already written to the repository."""
+async def test_looking_up_a_pack_for_a_promise_does_not_keep_it_staged(tmp_path: Path) -> None:
+    """B's claim makes A look up the packs of the last change that A accepted. That change is already applied on A."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, things := history(1, os.urandom(100_000)))
@@ -483,7 +483,7 @@ async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> 
         await until(lambda: pack_files(folder) == files_of(register), every_s=0.02)
 
 
-async def test_a_sweeps_pack_is_unstaged_within_15_minutes_if_a_second_mark_supersedes_it(tmp_path: Path) -> None:
+async def test_the_pack_of_a_superseded_sweep_is_unstaged_within_15_minutes(tmp_path: Path) -> None:
     """The first sweep has already built its pack."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await with_garbage(cluster, os.urandom(100_000))
@@ -501,7 +501,7 @@ async def test_a_sweeps_pack_is_unstaged_within_15_minutes_if_a_second_mark_supe
 
 
 class Client:
-    """Pushes and deletes its own branches, and builds on old commits without resending those commits."""
+    """A client that pushes and deletes its own branches, and builds on old commits without resending them."""
 
     def __init__(self, cluster: InProcessCluster, seed: int, counts: Counter[str]) -> None:
         self._cluster, self._rng, self._seed, self._counts = cluster, random.Random(seed), seed, counts
@@ -542,9 +542,7 @@ class Client:
 
 @pytest.mark.slow
 @pytest.mark.timeout(0)
-async def test_git_fsck_passes_after_random_pushes_deletions_restored_branches_and_sweeps(
-    tmp_path: Path, pytestconfig: pytest.Config
-) -> None:
+async def test_git_fsck_passes_after_random_ref_changes_and_sweeps(tmp_path: Path, pytestconfig: pytest.Config) -> None:
     steps, counts = int(os.environ.get("GITQUORUM_TEST_SWEEP_STEPS", "300")), Counter[str]()
     async with InProcessCluster(disks=tmp_path, join_packs=16, join_quiet_s=8.0, prepare_timeout_s=30.0, **SOON) as cluster:
         await cluster.create()

@@ -26,7 +26,7 @@ STEPS = int(os.environ.get("STEPS", "120"))
 
 
 def pointing(content: bytes, padding: int = 0) -> list[Thing]:
-    """Returns the objects of a commit with one pointer. Padding makes its pack too large to be read without git."""
+    """Returns the objects of a commit with one LFS pointer. Padding makes the pack so large that only git can read it."""
     blobs = [blob(pointer(content)), *(blob(os.urandom(500)) for _ in range(padding))]
     root = tree(*((b"100644", b"%06d" % number, each) for number, each in enumerate(blobs)))
     return [*blobs, root, commit(root)]
@@ -61,7 +61,7 @@ def test_pointers_are_recognized_as_git_lfs_recognizes_them(change: object, is_o
 
 
 @pytest.mark.parametrize("padding", [0, 70, 200], ids=["tiny", "small", "large"])
-async def test_pointers_require_their_files_after_the_first_upload(tmp_path: Path, padding: int) -> None:
+async def test_pushed_pointers_are_checked_once_a_repository_has_large_files(tmp_path: Path, padding: int) -> None:
     """Once a repository has a large file, a push is refused if a new pointer lacks its file (L4)."""
     async with InProcessCluster(disks=tmp_path) as cluster:
         await cluster.create()
@@ -73,7 +73,7 @@ async def test_pointers_require_their_files_after_the_first_upload(tmp_path: Pat
         assert (await push(cluster, A, "refs/heads/old", pointing(b"lost", 1))).kind is OutcomeKind.COMMITTED, "no news"
 
 
-async def test_git_does_not_search_ordinary_pushes_for_pointers_before_the_first_upload(
+async def test_ordinary_pushes_are_not_scanned_for_pointers_before_the_first_upload(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     searches = Mock(wraps=lfs_pointers.in_scratch_packs)
@@ -88,7 +88,7 @@ async def test_git_does_not_search_ordinary_pushes_for_pointers_before_the_first
         assert searches.call_count == 1
 
 
-async def test_a_sweep_drops_only_old_files_that_nothing_points_to(tmp_path: Path) -> None:
+async def test_a_sweep_drops_only_old_unreferenced_files(tmp_path: Path) -> None:
     """A recent upload is kept by default, because the push that refers to it may still arrive (L5)."""
     async with InProcessCluster(disks=tmp_path, replaced_packs_keep_s=0.2) as cluster:
         await cluster.create()

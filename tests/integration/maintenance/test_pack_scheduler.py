@@ -76,7 +76,7 @@ async def tidy(cluster: InProcessCluster, count: int) -> Register:
     return replica.register
 
 
-async def test_the_deciding_node_repacks_and_every_node_deletes_the_old_packs(tmp_path: Path) -> None:
+async def test_the_coordinator_repacks_and_every_node_deletes_the_old_packs(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         with capture_logs() as logs:
@@ -107,8 +107,8 @@ async def test_another_node_repacks_an_idle_repository_if_the_first_does_not(tmp
         assert [change.requests[0].node for change in await joins(cluster, B)] in ([B], [C])
 
 
-async def test_a_node_whose_git_loses_an_object_replaces_no_pack(tmp_path: Path) -> None:
-    """The node repacks all packs but one, and its own check is broken too. Its peers must refuse the pack (K2)."""
+async def test_a_repack_that_loses_an_object_is_refused(tmp_path: Path) -> None:
+    """A faulty node omits one pack from its repack, and its own check is broken too. Its peers must refuse the result (K2)."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.join
 
@@ -124,7 +124,7 @@ async def test_a_node_whose_git_loses_an_object_replaces_no_pack(tmp_path: Path)
         assert await joins(cluster) == []
 
 
-async def test_a_node_checks_its_own_joined_pack(tmp_path: Path) -> None:
+async def test_a_node_verifies_the_result_of_its_own_repack(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         honest = cluster[A].store.repacker.join
         cluster[A].store.repacker.join = lambda name, packs: honest(name, packs[1:])
@@ -196,7 +196,7 @@ async def test_no_pack_is_removed_before_its_replacement_is_synced(tmp_path: Pat
         await tidy(cluster, 1)
 
 
-async def test_hidden_packs_are_kept_until_they_expire_and_the_scrub_finds_old_stray_packs(tmp_path: Path) -> None:
+async def test_hidden_packs_and_stray_packs_are_deleted_only_when_they_are_old(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, join_packs=4, replaced_packs_keep_s=1.0) as cluster:
         await cluster.create()
         await pushes(cluster, (A,) * 4)
@@ -224,7 +224,7 @@ async def test_a_repack_yields_to_queued_pushes_for_a_limited_time(tmp_path: Pat
         await tidy(cluster, 1)
 
 
-async def test_a_node_that_was_down_while_packs_were_deleted_catches_up(tmp_path: Path) -> None:
+async def test_a_node_catches_up_after_missing_the_deletion_of_packs(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         tip = await pushes(cluster, (A, A))
@@ -256,7 +256,7 @@ async def test_access_records_are_repacked_too_and_stay_readable(tmp_path: Path)
         assert len(rights.packs) < len(names) <= len(wanted)
 
 
-def test_a_repack_produces_one_audit_row_but_no_event_or_data_loss() -> None:
+def test_a_repack_adds_one_audit_row_and_is_not_reported_as_an_event_or_loss() -> None:
     first, second, joined = (pack_of(bytes([number]))[0] for number in range(3))
     change = replacing(nothing(), joined, first, second)
     span = events.Movement(0, 1)
@@ -267,7 +267,7 @@ def test_a_repack_produces_one_audit_row_but_no_event_or_data_loss() -> None:
 
 
 @pytest.mark.slow
-async def test_after_a_move_only_the_new_voters_store_the_files_and_check_a_repack(tmp_path, monkeypatch):
+async def test_after_a_move_only_the_new_voters_store_files_and_verify_repacks(tmp_path, monkeypatch):
     monkeypatch.setattr(handovers, "KEEP_S", 0.1)
     monkeypatch.setattr(rebalancer, "PASS_S", 0.05)
     async with InProcessCluster(node_ids(4), disks=tmp_path, replicas=3, **SOON) as cluster:

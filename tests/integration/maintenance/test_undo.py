@@ -1,4 +1,4 @@
-"""Restoring a ref either protects all of its objects from a sweep or is refused."""
+"""Restoring a ref must protect all of the ref's objects from a sweep. If that is impossible, the restore is refused."""
 
 import pytest
 

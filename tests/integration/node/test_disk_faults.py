@@ -38,7 +38,7 @@ COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
 
 
 @simulated
-async def test_a_failed_fsync_of_applied_changes_stops_the_node_from_voting_and_is_reported() -> None:
+async def test_a_node_stops_voting_and_reports_the_error_after_a_failed_fsync() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -123,7 +123,7 @@ async def test_a_bug_in_one_sync_does_not_stop_later_syncs() -> None:
 
 
 @simulated
-async def test_a_full_disk_sets_no_replica_aside_however_long_it_lasts() -> None:
+async def test_a_full_disk_never_causes_a_replica_to_be_set_aside() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -139,7 +139,7 @@ async def test_a_full_disk_sets_no_replica_aside_however_long_it_lasts() -> None
 
 
 @simulated
-async def test_below_the_watermark_deletions_are_allowed_and_creations_are_refused() -> None:
+async def test_low_disk_space_blocks_creations_but_not_deletions() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         for box in cluster.boxes.values():
@@ -188,7 +188,7 @@ async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
 
 
 class FailingSync:
-    """Makes one fsync fail. Later calls succeed, as if nothing had happened."""
+    """Makes one fsync call fail. Later calls succeed, and do not report the earlier failure."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, at: int) -> None:
         self.at = at

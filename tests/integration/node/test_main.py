@@ -35,7 +35,7 @@ def run(home: Home, *arguments: str) -> int:
 
 
 @pytest.mark.parametrize("arguments", [["status"], ["kill", "1"], ["start", "1"], ["repo", "list"], ["broker", "kill"]])
-def test_without_a_cluster_commands_explain_how_to_create_one_and_write_nothing(
+def test_commands_explain_how_to_create_a_cluster_if_none_exists(
     home: Home, capsys: pytest.CaptureFixture[str], arguments: list[str]
 ) -> None:
     assert run(home, *arguments) == Exit.NOT_FOUND

@@ -62,7 +62,7 @@ async def test_a_node_that_was_down_catches_up_automatically_while_pushes_contin
 
 
 @simulated
-async def test_a_node_that_missed_a_deletion_and_recreation_needs_no_packs_of_the_old_repository() -> None:
+async def test_catching_up_on_a_recreated_repository_needs_no_packs_of_the_deleted_one() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1, content=b"small, seen by all")
@@ -151,14 +151,14 @@ async def test_catch_up_does_not_spin_when_the_journal_refuses_writes() -> None:
 
 
 @simulated
-async def test_a_returning_node_learns_a_change_whose_certificate_was_lost_with_its_coordinator() -> None:
+async def test_a_returning_node_learns_a_committed_change_that_has_no_certificate() -> None:
     """B only infers that the change was committed (V2). C learns the change because B reports its position as committed."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to == C else 0.001
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
-        # B infers the commit from the base of the next prepare, whose coordinator dies before its change is decided.
+        # The coordinator of the next change dies before deciding. B infers the earlier commit from that prepare's base.
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to in (C, A) else 0.001
         pushing = asyncio.create_task(cluster.push(A, 2, 1, content=b"y"))
         await asyncio.sleep(0.05)
@@ -187,7 +187,7 @@ async def test_every_acknowledged_push_survives_the_crash_of_all_nodes() -> None
 
 
 @simulated
-async def test_replay_applies_an_unsynced_deletion_and_the_creation_that_followed() -> None:
+async def test_replay_applies_an_unsynced_deletion_followed_by_a_creation() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1, content=b"old")
@@ -250,7 +250,7 @@ async def test_idle_replicas_are_evicted_unless_they_are_in_doubt(monkeypatch: p
 
 
 @simulated
-async def test_an_unloadable_repository_does_not_keep_others_from_settling(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unloadable_repository_does_not_block_the_settling_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first repository in doubt has a damaged row. The others must still be loaded and settled."""
     async with InProcessCluster() as cluster:
         for number in (0, 1):
@@ -311,7 +311,7 @@ async def test_an_evicted_replica_has_no_timer_or_tasks() -> None:
 
 
 @simulated
-async def test_a_set_aside_replica_is_never_evicted() -> None:
+async def test_a_replica_is_never_evicted_while_it_is_set_aside() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(5)
@@ -323,7 +323,7 @@ async def test_a_set_aside_replica_is_never_evicted() -> None:
 
 
 @simulated
-async def test_a_state_machine_that_raises_sets_its_replica_aside_and_answers_waiters() -> None:
+async def test_an_exception_in_the_state_machine_sets_the_replica_aside() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -342,7 +342,7 @@ async def test_a_state_machine_that_raises_sets_its_replica_aside_and_answers_wa
 
 
 @simulated
-async def test_setting_a_replica_aside_answers_its_waiters_immediately() -> None:
+async def test_waiting_requests_are_answered_at_once_when_a_replica_is_set_aside() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)

@@ -1,4 +1,4 @@
-"""An outpost push is applied at home if its credential has since expired, but becomes a conflict after a revocation (H6)."""
+"""Home applies an outpost's push if the credential has since expired, but stores it as a conflict if it was revoked (H6)."""
 
 from unittest.mock import patch
 
@@ -97,7 +97,7 @@ async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(tmp_path, sta
         assert await arrived(w) == (set(good), set(bad))
 
 
-async def test_a_revoked_credential_cannot_write_under_the_name_of_its_successor(tmp_path):
+async def test_a_revoked_credential_cannot_write_after_its_name_is_reused(tmp_path):
     """The outpost is partitioned, so it accepts the old credentials even after new credentials have reused their names."""
     async with world(tmp_path) as w:
         await w.add_outpost()

@@ -41,7 +41,7 @@ def limit_packs(w, node, size_bytes):
     w.cluster[node].store._shared.limits = git.limits
 
 
-async def test_a_persistent_failure_is_reported_and_once_it_is_fixed_a_backlog_above_the_pack_limit_is_sent_home(tmp_path):
+async def test_doctor_reports_a_persistent_failure_and_a_large_backlog_is_sent_after_the_fix(tmp_path):
     program = tmp_path / "pre-receive"
     program.write_text("#!/bin/sh\n")
     program.chmod(0o755)
@@ -74,7 +74,7 @@ async def test_a_persistent_failure_is_reported_and_once_it_is_fixed_a_backlog_a
         assert (found.state, found.fix.endswith(f"gitquorum repo conflicts {WEB}")) == ("problem", True)
 
 
-async def test_the_printed_command_completes_a_removal_that_waits_for_a_lost_region(tmp_path, capsys):
+async def test_the_printed_command_completes_a_removal_blocked_by_a_lost_region(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost()
         near, key, home = w.leader(), w.outpost().id, w.site.service
@@ -104,7 +104,7 @@ def operator_secret(w):
     return operators.secret("gitquorum", A, w.cluster[A].clock.wall_ms() // 1000, w.cluster.signers[A].sign)
 
 
-def test_a_region_that_runs_an_older_release_is_told_to_raise_the_pack_limit():
+def test_doctor_suggests_a_higher_pack_limit_for_a_region_with_an_older_release():
     shown = dict.fromkeys(("unsent_refs", "conflicts"), 0) | {"repo_id": WEB, "region": "eu", "problem": "too large"}
     (found,) = outposts._findings(shown | {"pack_bytes_needed": 5000}, "active", [])
     assert (found.state, "set pack_bytes_max = 5000 on the nodes of eu" in found.fix) == ("problem", True)

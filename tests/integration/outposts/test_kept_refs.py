@@ -1,4 +1,4 @@
-"""No push deletes a conflict ref, or a copy of one, unless it names that ref."""
+"""A push deletes a conflict ref, or a copy of a conflict ref, only if the push names that ref explicitly."""
 
 import json
 import shlex
@@ -35,7 +35,7 @@ def refs_of(w, name):
     return {ref: each.oid for ref, each in registry(w.cluster[A].runtime).peek(name).register.refs.items()}
 
 
-async def test_mirror_pushes_and_imports_keep_conflicts_and_an_explicit_deletion_works(tmp_path, capsys):
+async def test_conflict_refs_survive_mirror_pushes_and_imports_but_can_be_deleted_by_name(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())

@@ -35,8 +35,8 @@ async def resolved(w, node=A):
     return await w.cluster[node].service.access.resolve(RepositoryName.parse(WEB), OPERATOR)
 
 
-async def test_home_applies_its_current_permissions_rules_and_pre_receive_hook(tmp_path):
-    """Home checks an outpost's pushes again when they arrive, and keeps the refused ones as conflicts (H6)."""
+async def test_the_home_region_rechecks_outpost_pushes_against_its_current_rules(tmp_path):
+    """The home region rechecks an outpost's pushes when they arrive, and stores refused pushes as conflicts (H6)."""
     program = tmp_path / "pre-receive"
     program.write_text(f"#!/bin/sh\n! [ -e {tmp_path}/strict ] || ! grep -q vetoed\n")
     program.chmod(0o755)
@@ -60,7 +60,7 @@ async def test_home_applies_its_current_permissions_rules_and_pre_receive_hook(t
         assert any("bob is disabled" in each["reason"] for each in w.logs if each["event"] == "conflict kept")
 
 
-async def test_large_files_are_copied_both_ways_and_a_dropped_file_is_copied_back_only_if_a_push_points_to_it(tmp_path):
+async def test_large_files_are_copied_both_ways_but_dropped_files_only_when_referenced(tmp_path):
     """Large files are copied first, so that no pointer lacks its file (H9)."""
 
     async def upload(node, content):
@@ -93,7 +93,7 @@ async def test_large_files_are_copied_both_ways_and_a_dropped_file_is_copied_bac
         assert w.register().files.keys() == {old}
 
 
-async def test_the_later_push_wins_whichever_outpost_reconciles_first(tmp_path):
+async def test_the_later_push_wins_regardless_of_the_order_of_reconciliation(tmp_path):
     """Under last-writer-wins, the time of the push decides, not the order of arrival (H10)."""
     async with world(tmp_path, ("us", "eu", "asia")) as w:
         for region in ("eu", "asia"):
@@ -110,7 +110,7 @@ async def test_the_later_push_wins_whichever_outpost_reconciles_first(tmp_path):
         assert await w.equal("eu", "asia") == winners | {kept("a", hers, "asia"): hers, kept("b", his, "asia"): his}
 
 
-async def test_the_manual_policy_holds_the_branch_until_it_is_merged_at_home(tmp_path, capsys):
+async def test_the_manual_policy_blocks_a_branch_until_it_is_merged_in_the_home_region(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost(policy="manual")
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
@@ -162,7 +162,7 @@ async def test_reconciliation_handles_ref_name_clashes_tags_paging_and_a_lost_re
         assert (lost[0].kind, w.register("eu").head) == (OutcomeKind.COMMITTED, "refs/heads/trunk")
 
 
-async def test_a_ref_that_home_refuses_delays_no_other_ref_in_either_direction(tmp_path):
+async def test_a_ref_refused_by_the_home_region_does_not_delay_other_refs(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
@@ -211,7 +211,7 @@ async def test_a_push_that_reaches_a_trashed_repository_moves_no_branch(tmp_path
         assert w.refs() == {MAIN: w.first, kept("main", tip): tip}
 
 
-async def test_an_outpost_is_removed_only_after_it_stops_accepting_pushes_and_has_sent_them_all_home(tmp_path):
+async def test_an_outpost_sends_all_its_pushes_home_before_it_is_removed(tmp_path):
     """Removing an outpost loses no push unless an operator accepts the loss (H11)."""
     async with world(tmp_path, ("us", "eu", "asia")) as w:
         await w.add_outpost(), await w.add_outpost("asia")

@@ -71,7 +71,7 @@ async def test_the_unsent_pushes_of_a_lost_outpost_are_kept(tmp_path, capsys, ho
 
 
 @pytest.mark.parametrize("copy_is_left", [pytest.param(True, marks=pytest.mark.long), False])
-async def test_a_home_is_recovered_with_its_outpost(tmp_path, capsys, copy_is_left):
+async def test_a_repository_is_recovered_together_with_its_outpost(tmp_path, capsys, copy_is_left):
     async with world(tmp_path, ("us", "us", "us", "eu")) as w:
         await w.add_outpost()
         far, outpost = w.leader(), w.outpost().id

@@ -52,7 +52,7 @@ async def sweep(cluster, node=C):
         pytest.param((0, 0, 0), (15, 15, 15), B, False, id="old, with a node down"),
     ],
 )
-async def test_a_sweep_removes_only_data_that_most_clocks_consider_old(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
+async def test_a_sweep_judges_the_age_of_data_by_a_majority_of_clocks(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     async with InProcessCluster(disks=tmp_path) as cluster:
         set_clocks(cluster, *at_push)
@@ -93,7 +93,7 @@ async def test_a_sweep_is_refused_if_no_peer_reports_its_time(tmp_path, monkeypa
 
 
 @simulated
-async def test_history_compression_uses_the_time_of_a_majority_and_pauses_during_a_partition(monkeypatch):
+async def test_history_compression_uses_the_majoritys_time_and_pauses_in_a_partition(monkeypatch):
     cutoffs = []
 
     async def compressible(after, limit):
@@ -117,7 +117,7 @@ async def test_history_compression_uses_the_time_of_a_majority_and_pauses_during
 
 @pytest.mark.parametrize(("days", "said"), [(30, "30 days ahead of"), (-1, "24 hours behind")])
 @simulated
-async def test_health_the_metric_and_doctor_all_report_the_wrong_clock(days, said):
+async def test_a_wrong_clock_is_reported_by_health_metrics_and_doctor(days, said):
     async with InProcessCluster() as cluster:
         cluster[C].clock.ahead_ms = days * DAY_MS
         await cluster.settle()

@@ -15,7 +15,7 @@ LARGE = PackRef("pack-" + "a" * 40, Digest("b" * 64), 324_000_000, Digest("c" * 
 
 
 async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tuple[str, float]:
-    """Distributes a large pack to peers that take ``takes_s`` to check it. Returns any error, and the elapsed seconds."""
+    """Distributes a large pack to peers whose check lasts ``takes_s``. Returns the error, if any, and the elapsed seconds."""
 
     async def ask(to: NodeId, message: Stage, *, timeout_s: float) -> Staged:
         await asyncio.sleep(takes_s)
@@ -33,12 +33,12 @@ async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tu
 
 @simulated
 async def test_a_busy_peer_may_take_half_an_hour_to_check_a_large_pack() -> None:
-    """Busy peers have needed more than 378 s for the git/git repository. Giving up would restart the sweep."""
+    """Busy peers have needed over 378 s to check the git/git repository. A timeout would restart the sweep."""
     assert (await checked(1800.0))[0] == ""
 
 
 @simulated
-async def test_the_wait_for_a_peer_that_never_finishes_its_check_times_out() -> None:
+async def test_a_pack_check_that_never_finishes_times_out() -> None:
     problem, after_s = await checked(1e6)
     assert "staged nothing" in problem
     assert after_s < 3600

@@ -46,7 +46,7 @@ async def test_a_large_pack_is_on_a_quorum_before_the_change_is_prepared() -> No
 
 
 @simulated
-async def test_a_slow_transfer_that_makes_progress_is_awaited_and_delays_no_other_push() -> None:
+async def test_a_slow_transfer_completes_without_delaying_other_pushes() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 2.0 if isinstance(message, Download) else 0.001
@@ -76,7 +76,7 @@ async def test_a_stalled_transfer_is_abandoned_after_the_stall_timeout() -> None
 
 
 @simulated
-async def test_a_straggler_is_waited_for_only_briefly() -> None:
+async def test_a_push_waits_only_briefly_for_the_slowest_peer() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 1.0 if isinstance(message, Download) and C in (sender, to) else 0.001
@@ -129,7 +129,7 @@ async def test_a_stale_large_push_is_neither_sent_nor_kept() -> None:
 
 
 @simulated
-async def test_a_large_push_through_a_lagging_node_is_checked_against_the_refs_of_a_majority() -> None:
+async def test_a_lagging_node_checks_a_large_push_against_the_majoritys_refs() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -141,7 +141,7 @@ async def test_a_large_push_through_a_lagging_node_is_checked_against_the_refs_o
 
 
 @simulated
-async def test_without_a_majority_a_large_push_that_looks_stale_is_aborted_for_lack_of_a_quorum() -> None:
+async def test_a_seemingly_stale_large_push_is_aborted_if_there_is_no_quorum() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -307,7 +307,7 @@ def put(stage: DiskStage, content: bytes) -> Path:
 
 
 async def test_an_unreferenced_staged_pack_expires(stage: DiskStage) -> None:
-    """Peers are not notified when a push is refused or abandoned, so they must drop its pack themselves."""
+    """Peers are not notified when a push is refused or abandoned, so each peer must drop the staged pack by itself."""
     path = put(stage, BIG)
     await stage.download(pack_of(BIG)[0], no_bytes)
     assert path.exists()

@@ -59,7 +59,7 @@ async def journal(tmp_path: Path, store: DiskObjects) -> AsyncIterator[SqliteJou
 
 
 async def pushed(journal: SqliteJournal, store: DiskObjects, name: RepositoryName, value: Register | None = None) -> Register:
-    """Creates a repository with one push that is committed and applied but not synced. ``value`` is its previous register."""
+    """Creates a repository with one push that is committed and applied but not synced. ``value`` is the initial register."""
     value = value or register(name)
     change = creation(value, name)
     await journal.write(CommitOp(name.key, change), at_ms=1)
@@ -172,7 +172,7 @@ async def test_damage_in_one_repository_does_not_prevent_startup(
         assert OTHER.key not in {repository for repository, *_ in await journal.unsynced()}, synced
 
 
-async def test_after_a_journal_is_lost_only_folders_that_cannot_belong_to_any_row_are_moved_aside(
+async def test_replay_moves_a_folder_aside_only_if_no_journal_row_could_refer_to_it(
     journal: SqliteJournal, store: DiskObjects, tmp_path: Path
 ) -> None:
     """Repositories listed after damaged rows must not be mistaken for leftovers and removed."""
@@ -219,8 +219,8 @@ async def test_a_deleted_folder_is_removed_even_if_its_name_is_reused_in_another
     assert await store.cleanup.namesakes(old.key) == [str(new)]
 
 
-async def test_a_deletion_is_not_reapplied_over_packs_that_came_after_it(journal: SqliteJournal, store: DiskObjects) -> None:
-    """The synced version is lost if its row is damaged, and the repository holds the only copy of the packs."""
+async def test_replaying_a_deletion_does_not_remove_newer_packs(journal: SqliteJournal, store: DiskObjects) -> None:
+    """A damaged row loses the synced version, and the repository's folder contains the only copy of the packs."""
     value = register(NAME)
     for make in (lambda value: creation(value, NAME), deletion):
         change = make(value)
@@ -240,7 +240,7 @@ async def test_a_deletion_is_not_reapplied_over_packs_that_came_after_it(journal
     assert refs_by_git(store.path(str(NAME))) == refs_of(value)
 
 
-async def test_accepting_a_loss_saves_a_copy_of_packs_that_no_journal_lists(journal: SqliteJournal, store: DiskObjects) -> None:
+async def test_accepting_a_loss_saves_packs_missing_from_the_journal(journal: SqliteJournal, store: DiskObjects) -> None:
     """Otherwise the packs would count as obsolete and be deleted ten minutes later."""
     value = await pushed(journal, store, NAME)
     storage = SimpleNamespace(journal=journal, store=store, dirty=DirtySet(128))

@@ -21,7 +21,7 @@ async def filled(cluster):
     return cluster[A].service.bundles, things[-1]
 
 
-async def test_the_second_clone_gets_a_bundle_which_is_replaced_when_the_repository_grows(tmp_path):
+async def test_a_bundle_is_built_for_the_second_clone_and_rebuilt_after_growth(tmp_path):
     async with InProcessCluster((A,), disks=tmp_path) as cluster:
         cache, tip = await filled(cluster)
         assert await cache.for_clone(NAME.key) is None
@@ -37,7 +37,7 @@ async def test_the_second_clone_gets_a_bundle_which_is_replaced_when_the_reposit
         assert await cache.find(NAME.key, first.sha256) is first
 
 
-async def test_a_bundle_that_does_not_fit_is_not_rebuilt_for_each_clone(tmp_path):
+async def test_an_oversized_bundle_is_not_rebuilt_for_each_clone(tmp_path):
     async with InProcessCluster((A,), disks=tmp_path, bundles_bytes_max=10_000) as cluster:
         cache, _ = await filled(cluster)
         with capture_logs() as lines:
@@ -45,7 +45,7 @@ async def test_a_bundle_that_does_not_fit_is_not_rebuilt_for_each_clone(tmp_path
         assert [line["event"] for line in lines].count("bundle not made") == 1
 
 
-async def test_a_sweep_ends_downloads_and_frees_the_disk_automatically(tmp_path, monkeypatch):
+async def test_a_sweep_stops_bundle_downloads_and_frees_their_disk_space(tmp_path, monkeypatch):
     monkeypatch.setattr(bundles, "CHECK_S", 0.02)
     monkeypatch.setattr(bundles, "READ_BYTES", 15_000)
     async with InProcessCluster((A,), disks=tmp_path) as cluster:

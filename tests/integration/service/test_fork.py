@@ -25,7 +25,7 @@ async def fork(cluster: InProcessCluster, node: NodeId = B, name: RepositoryName
     return await cluster[node].service.forks.fork(NAME, name, by=Credential(), key=None)
 
 
-async def test_forks_made_during_pushes_and_repacks_are_complete_without_their_parent(tmp_path: Path) -> None:
+async def test_forks_created_during_pushes_and_repacks_are_self_contained(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, join_packs=3, replaced_packs_keep_s=0.2) as cluster:
         await cluster.create()
         things, names = history(60), [RepositoryName("ada", f"fork-{number}") for number in range(6)]
@@ -54,7 +54,7 @@ async def test_forks_made_during_pushes_and_repacks_are_complete_without_their_p
 
 
 @simulated
-async def test_a_fork_copies_refs_and_files_but_not_locks_and_survives_the_deletion_of_its_parent() -> None:
+async def test_a_fork_copies_refs_and_files_but_not_locks() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1, content=b"x" * 100_000)

@@ -56,7 +56,7 @@ def test_the_record_of_a_name_with_a_leading_dot_has_a_valid_tag():
     assert name_of(check_writable_ref(tag_of("acme/.github"))) == "acme/.github"
 
 
-async def test_rights_apply_under_every_capitalization(tmp_path):
+async def test_rights_apply_regardless_of_the_case_of_the_repository_name(tmp_path):
     async with site(tmp_path) as here:
         _, bob, eve = [await here.account(name) for name in ("ada", "bob", "eve")]
         await here.create("ada/.GitHub", {"a": "1"}, grants={"bob": "read"})

@@ -39,7 +39,7 @@ async def edit(cluster: InProcessCluster, patch: dict[str, Any]) -> None:
 
 
 async def begin(cluster: InProcessCluster) -> None:
-    """Makes ada an admin and bob a writer, creates three refs at commit 5, and waits until every node has these changes."""
+    """Makes ada an admin and bob a writer, creates three refs at commit 5, and waits until every node has applied this."""
     await edit(cluster, {"ada": user("ada", admin=True), "bob": user("bob")})
     await cluster[A].service.names.create(NAME, by=OPERATOR, head=None, key=None)
     await edit(cluster, {str(NAME): {"grants": {"bob": "write"}}})
@@ -83,7 +83,7 @@ async def test_a_rule_that_was_just_changed_applies_on_every_node() -> None:
 
 
 @simulated
-async def test_a_node_that_lacks_the_old_commit_catches_up_before_it_checks() -> None:
+async def test_a_node_catches_up_before_checking_ancestry_if_it_lacks_the_old_commit() -> None:
     async with InProcessCluster(access="tokens", suspect_after_s=60) as cluster:
         await begin(cluster)
         await cluster.read(C)
@@ -96,7 +96,7 @@ async def test_a_node_that_lacks_the_old_commit_catches_up_before_it_checks() ->
 
 
 @simulated
-async def test_a_node_that_missed_a_new_default_branch_still_refuses_to_rewind_that_branch() -> None:
+async def test_a_lagging_node_refuses_to_rewind_a_new_default_branch() -> None:
     async with InProcessCluster(access="tokens", suspect_after_s=60) as cluster:
         await begin(cluster)
         await cluster.read(C)
@@ -121,7 +121,7 @@ async def test_concurrent_first_pushes_all_commit_although_one_sets_the_default_
 
 
 @simulated
-async def test_ancestry_checks_per_push_are_limited_and_the_remaining_refs_must_be_pushed_again() -> None:
+async def test_a_push_is_refused_for_the_refs_that_exceed_the_limit_on_ancestry_checks() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         await edit(cluster, {str(NAME): {"protect": {"refs/heads/*": {}}}})
@@ -146,7 +146,7 @@ def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | No
 
 
 async def test_a_slow_pre_receive_hook_does_not_delay_disabling_the_pusher(tmp_path: Path) -> None:
-    """The hook must not hold the slots that are needed to receive packs of access records."""
+    """The hook must not occupy the upload slots, because changes to access records need those slots too."""
     program, work = tmp_path / "judge", tmp_path / "work"
     program.write_text("#!/bin/sh\nsleep 3\n")
     program.chmod(0o755)

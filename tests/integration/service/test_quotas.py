@@ -46,7 +46,7 @@ async def test_an_owners_quota_covers_all_its_repositories_and_concurrent_pushes
 
 
 @simulated
-async def test_a_fork_counts_toward_the_quota_in_full_and_a_refused_fork_leaves_nothing_behind():
+async def test_a_fork_counts_in_full_toward_the_quota_and_leaves_no_data_if_refused():
     async with HookCluster() as world:
         await world.make("bob/web")
         await fits(world, "bob/web", "main")

@@ -30,7 +30,7 @@ WHO = {f"GIT_{role}_{what}": "a" for role in ("AUTHOR", "COMMITTER") for what in
 
 
 class Behind:
-    """Three nodes. C lacks the newest commit, which the client has seen on A, and learns of changes only by asking."""
+    """Three nodes. C lacks the newest commit, which the client saw on A. C learns of changes only by querying its peers."""
 
     def __init__(self, cluster: InProcessCluster, folder: Path) -> None:
         self.cluster = cluster
@@ -63,7 +63,7 @@ class Behind:
         return oid
 
     def thin_pack(self, content: bytes = b"line\n" * 200 + b"one more\n", onto: str = "") -> tuple[str, bytes]:
-        """Returns a new commit on top of the one that the client has seen, and a thin pack with only the new objects."""
+        """Returns a child of the commit that the client has seen, and a thin pack with only the new objects."""
         onto = onto or self.seen
         new = self.commit("new", onto, content=content)
         wanted = f"{new}\n^{onto}\n".encode()
@@ -91,7 +91,7 @@ async def node(tmp_path: Path) -> AsyncIterator[Behind]:
 TAKEN = pkt(b"ok refs/heads/x\n")
 
 
-async def test_a_new_branch_at_a_commit_that_this_node_lacks_is_accepted(node: Behind) -> None:
+async def test_a_node_accepts_a_new_branch_at_a_commit_that_only_its_peers_have(node: Behind) -> None:
     answer = await node.push(node.seen, EMPTY_PACK)
     assert TAKEN in answer.body
     assert answer.headers["x-gitquorum-version"] == "3", "one created, one caught up, one pushed"
@@ -106,7 +106,7 @@ async def test_a_small_thin_pack_is_checked_twice_if_this_node_lacks_its_base(no
     assert git("rev-parse", "refs/heads/x", cwd=node.store.path(str(NAME))).decode().strip() == new
 
 
-async def test_a_push_that_needs_objects_this_node_has_lost_is_rechecked_after_the_repair(
+async def test_a_push_that_needs_lost_objects_is_rechecked_after_the_repair(
     node: Behind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def repaired(register: Register, said: str, repairs: int) -> bool:
@@ -153,7 +153,7 @@ async def test_a_valid_small_push_needs_no_query(node: Behind) -> None:
     assert node.questions == 0
 
 
-async def test_objects_missing_on_all_nodes_are_refused_after_one_query_per_push(node: Behind) -> None:
+async def test_a_push_that_needs_unknown_objects_is_refused_after_one_query(node: Behind) -> None:
     answer = await node.push("1" * 40, EMPTY_PACK)
     assert b"ng refs/heads/x missing necessary objects\n" in answer.body
     answer = await node.push(*node.thin_pack(onto=node.commit("never pushed")))
@@ -186,7 +186,7 @@ async def test_without_a_majority_the_refusal_says_that_this_node_may_be_behind(
     assert excuse in answer.body.splitlines()[0], "in git's unpack line too"
 
 
-async def test_a_push_benefits_from_a_catch_up_that_later_timed_out(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_push_succeeds_after_a_partial_catch_up(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node caught up with the history that the push needs, and then timed out on a newer change."""
 
     async def late(name: RepositoryName, consistency: Consistency) -> Register:

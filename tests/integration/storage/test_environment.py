@@ -80,7 +80,7 @@ for step in range(200):
 
 @pytest.mark.parametrize("resource", ["memory", "descriptors"])
 async def test_the_journal_is_kept_when_startup_runs_out_of_a_resource(data, resource):
-    """Each start gets a little more of the resource, until one succeeds."""
+    """Each startup attempt is allowed slightly more of the resource, until an attempt succeeds."""
     refused = subprocess.check_output([sys.executable, "-c", STARVED, data, resource], text=True)  # noqa: ASYNC221
     assert int(refused) > 2
     journal = SqliteJournal.open(data, node=ME, cluster="test")

@@ -59,7 +59,7 @@ async def test_a_connection_that_sends_endless_headers_is_closed(number: int) ->
     assert await say(number, b"GET /metrics HTTP/1.1\r\nX: " + b"a" * 100_000) == (0, b"")
 
 
-async def test_silent_clients_block_no_scrape_and_are_disconnected(number: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_silent_clients_are_disconnected_without_blocking_scrapes(number: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(port, "CONNECTION_S", 2.0)
     silent = [Client(*await asyncio.open_connection("127.0.0.1", number)) for _ in range(3 * port.CONNECTIONS_MAX)]
     assert (await say(number, b"GET /metrics HTTP/1.1\r\n\r\n"))[0] == 200

@@ -77,7 +77,7 @@ async def test_a_node_reports_being_behind_until_it_obtains_the_missing_change()
 
 
 @simulated
-async def test_a_node_that_keeps_up_with_sustained_load_is_not_behind_and_not_in_doubt() -> None:
+async def test_a_node_under_sustained_load_is_not_reported_as_behind_or_in_doubt() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         for number in range(1, 60):
@@ -128,7 +128,7 @@ async def test_an_alarm_is_counted_without_the_name_of_its_repository() -> None:
 
 
 @simulated
-async def test_sizes_are_measured_only_after_a_scrape_and_show_names_only_if_configured() -> None:
+async def test_sizes_are_measured_on_demand_and_labeled_with_names_only_if_configured() -> None:
     async with InProcessCluster(metrics_names=True) as cluster:
         count = usage.PAGE + 5
         for number in range(count):
@@ -163,7 +163,7 @@ async def test_the_scrub_reports_the_time_of_its_last_pass() -> None:
 
 
 @simulated
-async def test_writes_and_votes_are_counted_including_votes_after_the_answer() -> None:
+async def test_writes_and_votes_are_counted_including_late_votes() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: 0.3 if sender == C and isinstance(message, Vote) else 0.001

@@ -1,4 +1,4 @@
-"""The walk that finds the last commit of each folder entry agrees with ``git log -1``, even when it is interrupted."""
+"""Tests that the search for each folder entry's last commit agrees with ``git log -1``, even if it is interrupted."""
 
 import random
 from itertools import count

@@ -1,4 +1,4 @@
-"""Where the link of a submodule leads."""
+"""Tests the link targets of submodules."""
 
 import pytest
 

@@ -56,7 +56,7 @@ def _find_failing_seed(name, seeds):
 
 
 def _interrupt(*_):
-    """Aborts the seed and its cluster. Raises neither ``KeyboardInterrupt`` nor ``SystemExit``, because commands catch both."""
+    """Aborts the seed and its cluster. Avoids ``KeyboardInterrupt`` and ``SystemExit``, because commands catch those."""
     raise BaseException("terminated")
 
 

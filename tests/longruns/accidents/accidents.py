@@ -26,7 +26,7 @@ class Accidents:
         self.lost_keys = {}
         """The public keys of the nodes that are lost for good, by name."""
         self.data_lost = False
-        """Whether a disk was destroyed or rolled back. If not, the operator must never have to accept a loss."""
+        """Whether a disk was destroyed or rolled back. If no disk was, recovery must never require accepting a loss."""
         self._deployment, self._ledger, self._rng = deployment, ledger, rng
         self._copies = {}
         self._numbers = count(1)
@@ -150,7 +150,7 @@ class Accidents:
         return True
 
     def mount_late(self):
-        """Nodes start on empty mount points, receive a push, and then get their volumes one by one."""
+        """Starts nodes on empty mount points, pushes, and then mounts the nodes' volumes one by one."""
         running = self._deployment.running
         late = running if self._rng.random() < 0.5 else self._rng.sample(running, self._rng.randint(1, len(running)))
         self._start_unmounted(late)
@@ -186,7 +186,7 @@ class Accidents:
         time.sleep(2 * NOTICED_S)
 
     def _mount(self, nodes):
-        """Mounts the volumes one by one. Returns whether there was a pause while most nodes, but not all, had their volumes."""
+        """Mounts the volumes one by one. Returns whether there was a pause while most, but not all, volumes were mounted."""
         paused = False
         for mounted, node in enumerate(nodes, 1):
             processes.kill(node)
@@ -278,7 +278,7 @@ class Accidents:
         return [node for node, health in self._health().items() if health["status"] == "ok"]
 
     def _intact(self):
-        """Returns the health of each member that the others still list and that has restored everything."""
+        """Returns the health of each node that has its complete history and is still a member according to its peers."""
         found = {node: health for node, health in self._health().items() if health.get("history_whole")}
         return {node: health for node, health in found.items() if not self._is_removed(node)}
 

@@ -72,7 +72,7 @@ class Deployment:
         out, err = io.StringIO(), io.StringIO()
         with redirect_stdout(out), redirect_stderr(err), patch.object(typer.main, "get_command", _parser):
             code = main(arguments)
-        self._credentials = CredentialStore(self.home)  # the command may have removed the node whose key it used
+        self._credentials = CredentialStore(self.home)  # the command may have removed the node that supplied the key
         failure = f": exit {code}: {err.getvalue().strip()[-600:]}" if code else ""
         self.record(f"$ {line.replace(f' -C {self.home.folder}', '')}{failure}")
         return Result(code, out.getvalue(), err.getvalue())

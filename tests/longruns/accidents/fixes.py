@@ -1,4 +1,4 @@
-"""Removes one fix from the product, to show that the test detects its absence. ``Fix.seed`` fails without the fix."""
+"""Disables one bug fix at a time, to show that the test detects the bug. ``Fix.seed`` is a seed that then fails."""
 
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
@@ -36,7 +36,7 @@ FIXES = {
     "founding-file": Fix(26, [replaced(node_list.DiskFolder, "_read_founding", lambda _: None)]),
     # An empty journal does not invalidate the real disk that is mounted later.
     "empty-journal": Fix(14, [replaced(membership, "has_been_member", lambda _, record: record.state is not MemberState.NEW)]),
-    # From the node list beside its key, a founder detects that its data predates the cluster's growth.
+    # A founder uses the node list stored beside its key to detect that its data predates the cluster's growth.
     "list-beside-key": Fix(
         2,
         [
@@ -44,11 +44,11 @@ FIXES = {
             rewritten(recall, "recall", ("newest = key_nodes if", "newest = nodes or key_nodes if")),
         ],
     ),
-    # A founder stops serving when a peer proves that the founder once signed a cluster growth that its data does not record.
+    # A founder stops serving when a peer proves that the founder has forgotten signing a change that added nodes.
     "vouchers": Fix(70, [replaced(Vouchers, "issue", lambda *_: UNSET)]),
     # Recovery finds a repository by its ID, because another repository may have taken over its name.
     "recovery-by-id": Fix(60, [rewritten(RecoveryService, "_find", ("name.key if by_id else ", ""))]),
-    # Advice names a repository by its ID.
+    # Doctor's advice identifies a repository by its ID.
     "advice-by-id": Fix(60, [rewritten(survey, "recover_command", ("--id {stored.id}", "{stored.name}"))]),
     # Recovery covers repositories in every state, not only live ones.
     "every-state": Fix(

@@ -26,7 +26,7 @@ class Push:
     repository: Repository
     at_outpost: bool
     versions: dict[str, float]
-    """For each repository ID, a version that includes the push. A recovery gives the repository another ID."""
+    """Maps each repository ID to a version that includes the push. Recovering a repository changes its ID."""
     announced: bool = False
     """Whether doctor warned that this push might be lost, before a command accepted the loss."""
 

@@ -53,7 +53,7 @@ WEIGHTS = {
     "lose_nodes": 4,
 }
 LAST = "found_second_cluster"
-"""This accident ends a round, because it may leave two clusters, and a client could not tell them apart."""
+"""This accident must be the last of its round, because it may create a second cluster that clients cannot distinguish."""
 SETTINGS = {"outpost_after_s": 2, "client_requests_per_s": 0}
 IN_MEMORY = "/dev/shm" if shutil.disk_usage("/dev/shm").free > 2 * 1024**3 else None
 PATIENCE_S = 90.0
@@ -86,7 +86,7 @@ def local_cluster(*, real=False):
 
 
 def run(seed, *, real=False, verbose=False):
-    """Returns a ``Report``. ``verbose`` adds the log of simulated nodes to its trace."""
+    """Runs one seed and returns a ``Report``. ``verbose`` adds the simulated nodes' logs to the report's trace."""
     with local_cluster(real=real) as (deployment, simulation):
         report = Report(seed, trace=deployment.trace)
         if simulation and verbose:
@@ -158,7 +158,7 @@ class Seed:
             time.sleep(min(10.0, 1.0 + (time.monotonic() - advised_at) / 2))
 
     def _follow(self, finding):
-        """Returns whether there was anything to do. Freeing disk space is the one step that no command can perform."""
+        """Follows one finding's advice, and returns whether it required any action. Only freeing disk space has no command."""
         if finding["fix"].startswith("free space") and (not finding["commands"] or self._rng.random() < 0.5):
             self._accidents.free_space(self._deployment.home.load().node(re.match(r"node-\d+", finding["detail"])[0]))
             return True

@@ -33,7 +33,7 @@ from tests.support.in_process.runtime import SimulatedLoop
 
 NEVER_S = 1e9
 POLL_S = 0.7
-"""Commands poll less often than usual, because every request costs more CPU than simulating an idle node for a second."""
+"""A long poll interval for commands, because one request costs more CPU than simulating an idle node for a second."""
 
 
 class Simulation:
@@ -172,7 +172,7 @@ class _SerialExecutor(ExitStack):
 
 
 class _KeyedNetwork(Network):
-    """Refuses a message unless the receiver knows the sender's key, as the real envelope does. Vouchers are exempt."""
+    """Like the real envelope check, refuses a message unless the receiver knows the sender's key. Vouchers are exempt."""
 
     def __init__(self, machines):
         super().__init__()

@@ -1,4 +1,4 @@
-"""In each stuck state, doctor names the cause and exits with 1, and its suggested commands fix it. No command hangs."""
+"""For each way a cluster gets stuck, doctor names the cause, exits with 1, and prints commands that fix it without hanging."""
 
 import random
 import shutil
@@ -29,7 +29,7 @@ class Operator:
         self.accidents = Accidents(deployment, self.ledger, random.Random(0))
 
     def up(self, *options):
-        """Returns the repository's voters."""
+        """Starts the cluster and returns the repository's voters."""
         self.deployment.must("up", "--broker", "direct", "--admin", "ada", *options)
         self.ledger.create(WEB, self.deployment.nodes[0])
         return [
@@ -71,7 +71,7 @@ def operator():
         yield Operator(*made)
 
 
-def test_two_lost_nodes_are_drained_their_repository_is_recovered_and_they_are_removed(operator):
+def test_a_repository_is_recovered_after_two_of_its_nodes_are_lost(operator):
     first, second, _ = operator.up("--nodes", 5)
     operator.lose(first, second)
     operator.follow("only one silent node of a region", f"drain {first.id}", f"drain {second.id}")
@@ -107,7 +107,7 @@ def test_an_interrupted_replacement_can_be_run_again(operator):
     operator.assert_healthy()
 
 
-def test_doctor_proposes_no_data_loss_while_a_node_can_be_started_and_no_command_hangs(operator):
+def test_doctor_does_not_propose_data_loss_while_a_node_can_still_be_started(operator):
     first, second, _ = operator.up()
     for node in (first, second):
         processes.kill(node)
@@ -136,7 +136,7 @@ def test_an_outpost_with_two_voters_recovers_from_a_lost_disk_without_losing_dat
     operator.assert_healthy()
 
 
-def test_a_repository_whose_voters_were_all_rolled_back_continues_from_the_newest_old_copy(operator):
+def test_a_repository_resumes_from_the_newest_copy_after_all_voters_are_rolled_back(operator):
     operator.up("--regions", "us:3,eu:2")
     deployment, nodes = operator.deployment, operator.deployment.nodes[-2:]
     outpost = deployment.must("repo", "edit", WEB, "--outpost", "eu", "--writes", "always", "--json").json["id"]
@@ -166,10 +166,10 @@ def test_a_repository_whose_voters_were_all_rolled_back_continues_from_the_newes
     assert f"rejoin --node {nodes[1].id}" in refused.err
     for node in reversed(nodes):
         operator.follow("acme/web (outpost", f"rejoin --node {node.id}")
-    operator.assert_healthy()  # the ledger has accepted no loss
+    operator.assert_healthy()  # no loss was accepted, so every push must still exist
 
 
-def test_doctor_reports_a_removed_node_from_the_cluster_folder_and_from_its_own_machine(operator):
+def test_doctor_reports_a_removed_node_whether_run_on_that_node_or_on_the_cluster(operator):
     operator.up("--nodes", 4)
     before = operator.deployment.home.load()
     node = before.nodes[0]
@@ -184,7 +184,7 @@ def test_doctor_reports_a_removed_node_from_the_cluster_folder_and_from_its_own_
     operator.assert_healthy()
 
 
-def test_a_drain_fails_on_a_full_disk_and_the_full_node_can_be_removed(operator):
+def test_a_node_with_a_full_disk_blocks_a_drain_but_can_be_removed(operator):
     voters = operator.up("--nodes", 4)
     (spare,) = set(operator.deployment.nodes) - set(voters)
     operator.accidents.configure(spare, FULL + spare.config.read_text())

@@ -17,7 +17,7 @@ def test_doctors_advice_repairs_the_damage_from_operator_errors(seed):
 
 @pytest.mark.long
 @pytest.mark.parametrize("fix", FIXES)
-def test_removing_any_fix_makes_its_seed_fail(fix):
+def test_each_disabled_fix_is_detected_by_a_seed(fix):
     assert not run(FIXES[fix].seed).violation
     with FIXES[fix].removed():
         assert run(FIXES[fix].seed).violation

@@ -33,7 +33,7 @@ class Writers:
         self.acknowledged, self.unknown, self.statuses = [], [], []
 
     def send(self, method, path, body=None, headers=None):
-        """Sends a request to a random node. Status 0 means that it was not sent, and status 1 that there was no response."""
+        """Sends a request to a random node. The status is 0 if the request was not sent, and 1 if there was no response."""
         try:
             answer = self.http.request(method, self.cluster.url(random.choice(NODES)) + path, json=body, headers=headers)
             status, shown = answer.status, answer.json()

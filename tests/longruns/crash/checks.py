@@ -30,7 +30,7 @@ async def promises(node: Subject, told: RecordedEvents) -> list[str]:
         match message["kind"]:
             case "committed":
                 if message["version"] in await journal.skipped(NAME.key):
-                    continue  # a snapshot of a later version covers it
+                    continue  # a snapshot of a later version includes this change
                 pages = [await journal.history(one, message["version"] - 1, 1) for one in REPOSITORIES]
                 if message["digest"] not in {entry.change.position.digest for page in pages for entry in page}:
                     wrong.append(f"version {message['version']} was acknowledged and is not in history")

@@ -39,7 +39,7 @@ REPOSITORIES = tuple(RepositoryName("alice", f"r{number}") for number in range(3
 BRANCHES = 4
 SMALL_PACKS, LARGE_PACKS = 24, 4
 STEPS_MAX, DELAY_S_MAX = 24, 0.06
-"""The power is cut after a random number of request events plus a random delay. This works on both slow and fast machines."""
+"""The power is cut after a random number of request events plus a random delay, which suits both slow and fast machines."""
 LIFE_S_MAX = 8.0
 PATIENCE_S = 60.0
 PREFIX = "gitquorum-power-"
@@ -53,7 +53,7 @@ class Report:
     acknowledged: Counter[str] = field(default_factory=Counter)
     """The number of acknowledged requests of each kind, over all runs."""
     in_flight: int = 0
-    """The number of requests that were in flight during a cut, and so may or may not have taken effect."""
+    """The number of requests that were in flight during a power cut. Such a request may or may not have taken effect."""
     survived: int = 0
     """How many of the requests in flight turned out to have taken effect."""
     busy_cuts: int = 0
@@ -175,12 +175,12 @@ class Cuts:
             elif any(one["kind"] in ("rejected", "no") for one in told):
                 tell("refused", repository=key)
             else:
-                return  # unknown, or aborted because the disk is gone: the next start shows the outcome
+                return  # the outcome is unknown, or aborted by the power cut; the next start shows the result
 
     def _child(
         self, function: Callable[[Callable[..., None]], Any], cut_after: tuple[int, float] | None
     ) -> list[dict[str, Any]]:
-        """Runs ``function`` in a child process. ``cut_after`` is (message count, delay), after which the power is cut."""
+        """Runs ``function`` in a child process. ``cut_after`` gives the message count and delay before the power is cut."""
         ours, theirs = socket.socketpair()
         pid = os.fork()
         if pid == 0:

@@ -93,7 +93,7 @@ async def _created(script: Script, node: Subject) -> bool:
 
 
 async def _push(script: Script, node: Subject) -> bool:
-    """Pushes the next branch. If that only settles a push left in doubt before the restart, pushes another branch."""
+    """Pushes the next branch. If the push merely settles an in-doubt push from before the restart, pushes one more branch."""
     replica = await node.replica()
     for number, pack in enumerate(script.packs):
         ref = RefName(f"refs/heads/b{number}")
@@ -151,7 +151,7 @@ async def _with_two_packs(script: Script, node: Subject) -> bool:
 
 def _only_listed_packs(node: Subject, register: Register) -> bool:
     folder = node.store.path(str(NAME))
-    return folder.is_dir() and pack_files(folder) == files_of(register)  # the fault "gone" removes the folder
+    return folder.is_dir() and pack_files(folder) == files_of(register)  # the injected "gone" fault removes the folder
 
 
 async def _remove_obsolete(node: Subject) -> None:

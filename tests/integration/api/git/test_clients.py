@@ -326,7 +326,7 @@ def test_a_fetch_by_object_id_is_linearizable_although_it_lists_no_refs(filled: 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_git_shows_why_a_read_cannot_be_served(filled: Server, protocol: str) -> None:
-    """This must also work if a later request of the command fails, although git then shows only the HTTP status code."""
+    """git must show the reason even when a later HTTP request fails, although it prints only the status of such requests."""
     why = "an up-to-date read needs 2 of 3 voters; no answer from node-2, node-3"
     filled.service.fails["read"] = ReadUnavailable(why)
     for command in (("ls-remote", filled.url()), ("clone", filled.url(), "copy")):
@@ -336,14 +336,14 @@ def test_git_shows_why_a_read_cannot_be_served(filled: Server, protocol: str) ->
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_git_shows_a_busy_error_even_for_its_last_request(filled: Server, protocol: str) -> None:
+def test_git_shows_a_busy_error_even_if_only_the_final_request_fails(filled: Server, protocol: str) -> None:
     filled.service.fails["upload_pack"] = Busy("16 fetches run on this node already")
     ran = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "copy", ok=False)
     assert ran.code == 128
     assert "remote error: 16 fetches run on this node already" in ran.err
 
 
-# Protocol v2 without sideband-all, as in git before 2.21 and in other clients.
+# Simulates protocol v2 without sideband-all, as used by git before 2.21 and by other clients.
 OLDER = {"GIT_TEST_SIDEBAND_ALL": "0"}
 
 
@@ -413,7 +413,7 @@ def test_a_reader_can_require_a_minimum_version(filled: Server) -> None:
 
 
 def test_a_push_to_a_busy_node_is_refused_early_and_with_a_reason(server: Server) -> None:
-    """git shows the text of an HTTP error only for its first request, so later requests are refused in the push report."""
+    """git shows HTTP error text only for its first request, so the node puts later refusals in the push report."""
     work = server.work()
     why = "64 writes of this repository are running and 128 queued; try again in a second"
     server.service.fails["check"] = Busy(why)

@@ -19,7 +19,7 @@ from tests.support.wire import ZERO, push_body, push_request
 
 BIG_BYTES = 100 * 1024**2
 GROWTH_BYTES_MAX = 40 * 1024**2
-"""How much the server's memory may grow, regardless of the transfer size. It allows a few buffers for each connection."""
+"""How much the server's memory may grow, regardless of the transfer size. The limit covers a few buffers per connection."""
 
 FORBIDDEN = (ZERO, "1" * 40, "refs/changes/1")
 """A command that is refused before its pack is read."""

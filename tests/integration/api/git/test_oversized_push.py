@@ -31,13 +31,13 @@ async def test_an_oversized_ref_list_is_refused_with_a_message_that_names_the_li
 
 
 @pytest.mark.slow
-def test_a_push_far_above_the_pack_limit_is_told_to_use_repo_import(tmp_path):
+def test_the_error_for_a_far_oversized_push_suggests_repo_import(tmp_path):
     with serve(tmp_path, pack_bytes_max=100_000, push_commands_bytes_max=500_000) as server:
         objects = server.service.cluster[A].store
         objects._git.limits = objects._shared.limits = replace(objects._git.limits, pack_bytes_max=100_000)
         server.create("alice/project")
         work = server.work(commits=1)
-        for size in (200_000, 500_000, 6_000_000):  # refused by git, by the Content-Length check, and while streaming
+        for size in (200_000, 500_000, 6_000_000):  # refused by git, by the Content-Length check, and mid-stream, respectively
             (work / "noise").write_bytes(random.Random(size).randbytes(size))
             server.commit(work, str(size))
             pushed = server.git("push", "origin", "main", cwd=work, ok=False)

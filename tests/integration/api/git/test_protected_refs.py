@@ -37,7 +37,7 @@ def work(tmp_path: Path) -> Iterator[tuple[Server, Path]]:
         yield server, path
 
 
-def test_a_non_admin_is_refused_each_protected_ref_and_shown_the_rule(work: tuple[Server, Path]) -> None:
+def test_a_refused_push_to_a_protected_ref_shows_the_protection_rule(work: tuple[Server, Path]) -> None:
     server, path = work
     ran = server.git("push", "--force", "bob", "main", "v1", "main:topic", cwd=path, ok=False)
     assert f"! [remote rejected] main -> main {FORCE}" in ran.err

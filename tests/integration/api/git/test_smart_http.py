@@ -115,7 +115,7 @@ async def test_the_fetch_advertisement_matches_stock_git(
     path = str(service.bare(f"alice/{repository}"))
     # The node uses this setting for its own git processes.
     real = git("-c", "uploadpack.allowSidebandAll=true", "upload-pack", "--http-backend-info-refs", path, env=env)
-    if b" capabilities^{}" in real:  # newer git lists capabilities even without refs (for the hash); clients accept both forms
+    if b" capabilities^{}" in real:  # newer git sends capabilities without refs to name the hash; clients accept either form
         real = b"0000"
     assert answer.body.startswith(b"001e# service=git-upload-pack\n0000")
     assert agentless(answer.body.removeprefix(b"001e# service=git-upload-pack\n0000")) == agentless(real)
@@ -173,7 +173,7 @@ async def test_a_local_read_is_marked_as_local(app: SmartHttp) -> None:
 
 
 async def test_every_answer_carries_version_digest_and_consistency(app: SmartHttp, service: GitNode) -> None:
-    """The v2 capabilities need no majority and are marked local. A push's response shows the version that it created."""
+    """The v2 capabilities are served without a majority and marked as local. A push's response shows the new version."""
     before = await service.position("alice/project")
     ls_refs = b"".join(map(pkt, (b"command=ls-refs\n", b"object-format=sha1"))) + b"0000"
     fetch = pkt(f"want {main_of(service)} side-band-64k".encode()) + b"0000" + pkt(b"done\n")
@@ -360,7 +360,7 @@ async def test_two_hundred_garbage_pushes_are_all_refused_cheaply(app: SmartHttp
 
 
 @pytest.mark.parametrize("length", [1, 1000])
-async def test_an_advertisement_comes_in_small_pieces_however_long_its_names_are(service: GitNode, length: int) -> None:
+async def test_an_advertisement_is_sent_in_small_chunks_even_with_long_ref_names(service: GitNode, length: int) -> None:
     tags = {RefName(f"refs/tags/{'x' * length}{number}"): Ref(ZERO_OID, ZERO_OID) for number in range(3000)}
     register = replace(await service.reads.read(RepositoryName.parse("alice/project"), Consistency.LOCAL), refs=tags)
     pieces = list(advertise.upload_pack_v0(register))
@@ -403,7 +403,7 @@ async def test_many_identical_large_fetches_are_admitted_while_their_clients_sta
 # ---------------------------------------------------------------- pushes
 
 
-async def test_a_quick_push_is_answered_in_one_piece(app: SmartHttp, service: GitNode) -> None:
+async def test_a_quick_push_gets_an_unstreamed_response(app: SmartHttp, service: GitNode) -> None:
     answer = await push(app, push_of(service, "refs/heads/x"))
     assert int(answer.headers["content-length"]) == len(answer.body)
     assert answer.headers["x-gitquorum-version"] == "3"
@@ -485,7 +485,7 @@ async def test_the_report_says_why_a_pack_was_refused(app: SmartHttp, service: G
         (StorageError("the journal refuses writes"), b"unpacker error"),
     ],
 )
-async def test_an_unavailable_node_answers_git_with_a_report_and_other_clients_with_503(
+async def test_an_unavailable_node_sends_git_a_push_report_and_other_clients_a_503(
     app: SmartHttp, service: GitNode, error: Exception, reason: bytes
 ) -> None:
     service.fails["push"] = error
@@ -512,7 +512,7 @@ async def test_an_atomic_push_with_missing_objects_submits_nothing(app: SmartHtt
     assert service.transactions == BEGUN
 
 
-async def test_a_ref_that_is_named_twice_is_refused_and_the_other_refs_are_updated(app: SmartHttp, service: GitNode) -> None:
+async def test_a_duplicated_ref_is_refused_without_affecting_other_refs(app: SmartHttp, service: GitNode) -> None:
     said = bands(await push(app, push_of(service, "refs/heads/x", "refs/heads/y", "refs/heads/x")))[1]
     assert said.count(b"ng refs/heads/x multiple updates for one ref are not allowed\n") == 2
     assert pkt(b"ok refs/heads/y\n") in said

@@ -97,7 +97,7 @@ async def test_a_merge_leaves_the_stored_packs_untouched(tmp_path):
         assert (await api("GET", "contents/a?ref=other", accept="application/vnd.github.raw")).body == b"x\n2\ny\n"
 
 
-async def test_protection_tokens_quotas_and_pre_receive_apply(tmp_path):
+async def test_rest_writes_obey_protection_rules_tokens_quotas_and_hooks(tmp_path):
     program = tmp_path / "pre-receive"
     program.write_text('#!/bin/sh\nread old new ref\n! git log -1 --format=%s "$new" | grep WIP\n')
     program.chmod(0o755)

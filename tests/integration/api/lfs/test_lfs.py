@@ -86,7 +86,7 @@ REQUESTS = [
 """Each entry ends with two expected statuses: for a reader, and for an anonymous client of a public repository."""
 
 
-async def test_every_route_requires_its_right(site: LfsNode) -> None:
+async def test_every_route_checks_the_required_permission(site: LfsNode) -> None:
     assert len({request[:2] for request in REQUESTS}) == sum(map(len, ROUTES.values()))
     for method, path, body, reader, _ in REQUESTS:
         assert [(await site.ask(who, method, path, body)).status for who in ("", "eve", "bob")] == [401, 404, reader], path

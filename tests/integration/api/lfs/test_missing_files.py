@@ -34,11 +34,11 @@ async def upload(web, content: bytes) -> None:
     await web.service.files.upload(register, file_of(content), stream(content), by=OPERATOR)
 
 
-async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_its_pointer_is_swept(tmp_path: Path) -> None:
+async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_unreferenced(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, "node-3"), access="open") as web:
 
         async def reported() -> list[set[str]]:
-            """Returns the missing files according to two nodes, and to a new service instance that simulates a restart."""
+            """Returns the missing files as reported by two nodes and by a new service instance, which simulates a restart."""
             restarted = MissingFiles(web.cluster[A].runtime.storage, web.service.contents, web.service.access)
             found = []
             for node, service in ((A, web.service.missing_files), (B, web.cluster[B].service.missing_files), (A, restarted)):
@@ -128,7 +128,7 @@ async def test_the_documented_recipe_moves_the_files_despite_a_committed_lfsconf
         assert len((await web.service.reads.read(NAME, Consistency.LINEARIZABLE)).files) == 1
 
 
-def test_lost_files_too_numerous_to_list_are_accepted_with_a_single_entry() -> None:
+def test_accepting_the_loss_of_very_many_files_stores_a_single_entry() -> None:
     register = Register(NAME.key, None)
     names = [file_of(b"%d" % number).sha256 for number in range(LOST_FILES_MAX + 2)]
     acceptance = _missing(register, names[1:], (), True).acceptance

@@ -67,7 +67,7 @@ async def family(tmp_path: Path) -> AsyncIterator[Family]:
         yield made
 
 
-async def test_a_download_falls_back_to_readable_relatives_in_both_directions(family: Family) -> None:
+async def test_a_fork_and_its_parent_serve_each_others_large_files(family: Family) -> None:
     for name, holder in ((FORK, PARENT), (PARENT, FORK)):
         action = (await family.batch("ada", "download", name, holder))["actions"]["download"]
         ticket = action["header"]["Authorization"].removeprefix("Bearer ")
@@ -75,14 +75,14 @@ async def test_a_download_falls_back_to_readable_relatives_in_both_directions(fa
     assert (await family.download("ada", PARENT, UNRELATED)).status == 404
 
 
-async def test_a_repository_that_reuses_a_deleted_forks_name_is_not_a_relative(family: Family) -> None:
+async def test_reusing_the_name_of_a_deleted_fork_does_not_make_a_repository_a_fork(family: Family) -> None:
     assert (await family.download("ada", FORK, PARENT)).status == 200
     await family.web.service.names.delete(RepositoryName.parse(FORK), by=OPERATOR, key=None, permanent=True)
     await family.web.create(FORK, public=True)
     assert (await family.download("ada", FORK, PARENT)).status == 404
 
 
-async def test_a_file_of_an_unreadable_relative_is_treated_as_nonexistent(family: Family) -> None:
+async def test_files_of_an_unreadable_fork_or_parent_are_not_found(family: Family) -> None:
     hidden, absent = [await family.batch("bob", "download", FORK, content) for content in (PARENT, "nowhere")]
     assert hidden["error"] == absent["error"]
     assert (await family.download("bob", FORK, PARENT)).status == 404
@@ -91,7 +91,7 @@ async def test_a_file_of_an_unreadable_relative_is_treated_as_nonexistent(family
     assert len((await family.register(FORK)).files) == 1
 
 
-async def test_a_file_added_by_a_push_or_upload_request_survives_its_sources_deletion(family: Family) -> None:
+async def test_a_file_copied_from_the_parent_survives_the_deletion_of_the_parent(family: Family) -> None:
     assert "actions" not in await family.batch("ada", "upload", PARENT, FORK)
     assert file_of(FORK.encode()).sha256 in (await family.register(PARENT)).files
     assert (await family.push("ada", FORK, PARENT)).kind is OutcomeKind.COMMITTED
@@ -99,7 +99,7 @@ async def test_a_file_added_by_a_push_or_upload_request_survives_its_sources_del
     assert (await family.download("bob", FORK, PARENT)).body == PARENT.encode()
 
 
-async def test_a_file_beyond_the_quota_is_not_added_and_its_pointer_is_reported(family: Family) -> None:
+async def test_a_file_that_would_exceed_the_quota_is_reported_as_missing(family: Family) -> None:
     assert (await family.push("ada", FORK, PARENT, b"missing-files")).kind is OutcomeKind.COMMITTED
     await family.web.edit({FORK: {"quota_bytes": 1}})
     assert "quota" in (await family.batch("ada", "upload", FORK, PARENT))["error"]["message"]
@@ -115,13 +115,13 @@ async def test_a_forks_token_or_ticket_cannot_download_the_private_parents_files
         assert [(await family.download(who, FORK, holder)).status for holder in (FORK, PARENT)] == [200, 404]
 
 
-async def test_a_push_does_not_add_a_private_file_for_another_clients_pointer(family: Family) -> None:
+async def test_a_push_does_not_copy_private_files_for_pointers_pushed_by_others(family: Family) -> None:
     assert (await family.push("bob", FORK, PARENT, b"missing-files")).kind is OutcomeKind.COMMITTED
     assert (await family.push("ada", FORK, PARENT, ref="refs/heads/other")).kind is OutcomeKind.COMMITTED
     assert (await family.download("bob", FORK, PARENT)).status == 404
 
 
-async def test_an_archive_reads_each_relative_once(family: Family, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_archive_reads_each_related_repository_once(family: Family, monkeypatch: pytest.MonkeyPatch) -> None:
     service, contents = family.web.service, [b"lost", PARENT.encode(), b"also lost"]
     register, read, names = await family.register(FORK), service.reads.read, []
     monkeypatch.setattr(service.reads, "read", lambda name, *rest: names.append(name.key) or read(name, *rest))

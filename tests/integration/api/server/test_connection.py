@@ -104,7 +104,7 @@ FRAMINGS = {
 
 
 @pytest.mark.parametrize("data", FRAMINGS.values(), ids=FRAMINGS.keys())
-async def test_contradictory_framing_gets_400_and_a_closed_connection_and_has_no_effect(server: Server, data: bytes) -> None:
+async def test_contradictory_framing_returns_400_and_closes_the_connection(server: Server, data: bytes) -> None:
     smuggled = b"DELETE /repos/a/b HTTP/1.1\r\nHost: a\r\n\r\n"
     status, received = await server.say(data + smuggled)
     assert status == 400, received
@@ -146,7 +146,7 @@ async def test_headers_and_body_of_a_response_are_sent_in_one_write(server: Serv
     assert not alone
 
 
-async def test_a_late_response_does_not_register_a_lost_connection_with_the_loop() -> None:
+async def test_a_late_response_does_not_register_a_closed_socket_with_the_event_loop() -> None:
     """In Python 3.12 and 3.13, writelines registers a socket even if it is about to be closed."""
     loop = asyncio.get_running_loop()
     ours, theirs = socket.socketpair()
@@ -311,7 +311,7 @@ async def test_oversized_requests_are_refused_with_a_readable_error(server: Serv
     assert server.service.calls == []
 
 
-async def test_a_client_that_goes_on_sending_after_a_refusal_still_gets_the_answer(server: Server) -> None:
+async def test_a_client_that_keeps_sending_after_a_refusal_still_receives_the_response(server: Server) -> None:
     client = await server.connect()
     await client.send(post(b"", b"Content-Length: 2000000"))
     client.writer.transport.pause_reading()  # type: ignore[attr-defined]
@@ -376,7 +376,7 @@ async def test_an_idle_connection_is_closed(server: Server) -> None:
 
 
 @pytest.mark.parametrize("every_s", [60.0, 0.1], ids=["stalled", "trickling"])
-async def test_a_body_without_progress_is_408(server: Server, every_s: float) -> None:
+async def test_a_stalled_request_body_returns_408(server: Server, every_s: float) -> None:
     client = await server.connect()
     await client.send(post(b"", b"Content-Length: 60000"))
 
@@ -415,7 +415,7 @@ async def test_the_body_timeout_starts_only_when_the_application_reads(tmp_path:
         client.writer.close()
 
 
-async def test_a_client_that_does_not_read_is_cut_off_and_costs_bounded_memory(tmp_path: Path) -> None:
+async def test_a_client_that_does_not_read_uses_bounded_memory_and_is_disconnected(tmp_path: Path) -> None:
     written = 0
     ended = asyncio.Event()
 
@@ -440,11 +440,11 @@ async def test_a_client_that_does_not_read_is_cut_off_and_costs_bounded_memory(t
         before = written
         await asyncio.sleep(0.2)
         assert written == before  # back-pressure blocks the application
-        assert written < 16 * 1024**2  # at most the capacity of the kernel's buffers and ours
+        assert written < 16 * 1024**2  # bounded by the kernel's buffers plus the server's buffers
         await asyncio.sleep(2.0)
         gone.set()
         async with asyncio.timeout(5):
-            await ended.wait()  # ends because the server closes the connection, not the client
+            await ended.wait()  # returns when the server closes the connection; the client never does
         client.writer.transport.abort()
 
 
@@ -502,7 +502,7 @@ async def test_clients_that_disconnect_in_mid_request_have_no_effect(tmp_path: P
 
 
 class SlowService(FakeService):
-    """Reads take a while."""
+    """A fake service with slow reads."""
 
     async def read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
         await asyncio.sleep(0.5)
@@ -523,7 +523,7 @@ async def test_draining_finishes_running_requests_and_closes_idle_connections(tm
     assert now() - began < 2.5
 
 
-async def test_peers_can_connect_for_as_long_as_a_draining_server_has_a_client(tmp_path: Path) -> None:
+async def test_a_draining_server_accepts_peers_until_its_last_client_finishes(tmp_path: Path) -> None:
     """Like a large push, the client's request can finish only after a peer has connected."""
     begun, fetched = asyncio.Event(), asyncio.Event()
 

@@ -41,7 +41,7 @@ async def test_a_push_completes_after_its_pack_even_if_the_client_sends_no_eof(h
             )
 
 
-async def test_a_push_may_pause_before_but_not_during_its_commands_or_pack(tmp_path: Path) -> None:
+async def test_a_push_may_pause_only_before_its_commands_or_its_pack(tmp_path: Path) -> None:
     """A client may run its hooks or build its pack for a long time, but must not stall within the pack (S6)."""
     async with ssh_site(tmp_path, body_timeout_s=1) as here, here.connect("ada") as connection:
         hook, packing, cut = [await started(connection, "receive-pack") for _ in range(3)]
@@ -111,7 +111,7 @@ async def test_an_archive_prefers_a_tag_to_a_branch_of_the_same_name(here: SshSi
             assert ("later" in archive.getnames()) == (name == "refs/heads/main")
 
 
-async def test_a_key_has_its_holders_rights_limited_by_the_keys_restrictions(here: SshSite) -> None:
+async def test_a_restricted_key_grants_only_part_of_its_holders_rights(here: SshSite) -> None:
     client = here.site.client(WEB)
     await here.add_key(WEB, "ci", may="read")
     await here.add_key("ada", "old", ends="2020-01-01")

@@ -41,8 +41,8 @@ async def closed(reader: asyncio.StreamReader) -> None:
         await asyncio.wait_for(reader.read(), 60)
 
 
-async def test_only_the_key_that_signed_determines_the_clients_identity(here: SshSite) -> None:
-    """A key that was only offered must not determine the identity, as it did in CVE-2024-45337 (S1)."""
+async def test_identity_comes_only_from_the_key_used_for_the_signature(here: SshSite) -> None:
+    """A key that is offered but never used to sign must not determine the identity. That flaw was CVE-2024-45337 (S1)."""
     ada, bob, forged = (asyncssh.load_keypairs(str(here.folder / name))[0] for name in ("ada", "bob", "bob"))
     forged.public_data = ada.public_data
     with pytest.raises(asyncssh.PermissionDenied):
@@ -52,8 +52,8 @@ async def test_only_the_key_that_signed_determines_the_clients_identity(here: Ss
         assert b"Repository not found: no ada/web here, or bob may" in (await connection.run(f"git-upload-pack '{WEB}'")).stderr
 
 
-async def test_no_command_runs_before_a_key_has_signed(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A channel must not open before authentication, as it did in CVE-2018-7749 (S1)."""
+async def test_no_command_runs_before_authentication(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A channel must not open before authentication. That flaw was CVE-2018-7749 (S1)."""
 
     def opening(self: Any, **_: Any) -> None:
         self._auth_complete = True
@@ -115,7 +115,7 @@ async def test_only_git_commands_run_and_the_clients_environment_is_ignored(here
 
 
 async def test_weak_or_costly_algorithms_are_not_offered(here: SshSite) -> None:
-    """This includes ChaCha20-Poly1305 and encrypt-then-MAC, to protect unpatched clients from Terrapin (S11)."""
+    """ChaCha20-Poly1305 and encrypt-then-MAC are also disabled, to protect unpatched clients from Terrapin (S11)."""
     for options in (
         {"encryption_algs": ["chacha20-poly1305@openssh.com", "aes128-cbc"]},
         {"encryption_algs": ["aes128-ctr"], "mac_algs": ["hmac-sha2-256-etm@openssh.com", "hmac-sha1"]},
@@ -240,7 +240,7 @@ async def test_a_crashed_process_ends_only_its_own_connection(here: SshSite) -> 
     assert here.tip in (await here.git("ls-remote", here.url)).out
 
 
-async def test_the_port_is_open_only_if_the_node_is_ready_and_a_peer_knows_its_host_keys(here: SshSite) -> None:
+async def test_the_port_opens_only_when_the_node_is_ready_and_a_peer_knows_its_host_keys(here: SshSite) -> None:
     """Clients must not be shown host keys that no peer knows (S8), and must not reach a node that cannot serve them (S9)."""
 
     async def expect(word: str, problem: str = "") -> None:
@@ -280,7 +280,7 @@ async def test_closing_a_channel_cancels_even_a_waiting_command(here: SshSite, m
     assert here.request_log.counts["clone", "left"] == 1
 
 
-async def test_git_is_asked_about_a_bounded_number_of_haves(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_number_of_have_lines_passed_to_git_is_bounded(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     service, sizes = here.site.service, []
 
     def upload_pack(register: Any, wanted: Any, ask: Any = service.fetches.upload_pack, **options: Any) -> Any:

@@ -107,7 +107,7 @@ def test_the_table_covers_every_url() -> None:
     assert [each.pattern.pattern for each in addresses.ADDRESSES if each.method == "GET" and each not in met] == []
 
 
-async def test_each_viewer_gets_what_the_table_allows_even_from_the_cache(world: SiteWithViewers) -> None:
+async def test_cached_and_uncached_pages_follow_the_permission_table(world: SiteWithViewers) -> None:
     for role in reversed(ROLES):  # privileged viewers go first and fill the cache
         await check(world.viewers[role], role)
 
@@ -124,7 +124,7 @@ async def test_an_expired_or_revoked_session_is_treated_as_anonymous(world: Site
     await asyncio.gather(*(check(world.viewers[role], "stranger") for role in ("reader", "owner", "boss")))
 
 
-async def test_a_browser_is_told_to_drop_a_session_whose_token_was_revoked(world: SiteWithViewers) -> None:
+async def test_revoking_a_token_clears_the_browsers_session_cookie(world: SiteWithViewers) -> None:
     reader = world.viewers["reader"]
     for visitor in (reader, world.here.stranger(), Visitor(reader.app, "of-another-cluster")):
         assert "set-cookie" not in (await visitor.get("/")).headers
@@ -143,7 +143,7 @@ async def test_revoking_a_permission_immediately_hides_cached_pages(world: SiteW
     assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [404, 404]
 
 
-async def test_a_permission_revoked_during_rendering_hides_that_page(world: SiteWithViewers) -> None:
+async def test_a_page_is_withheld_if_permission_is_revoked_during_rendering(world: SiteWithViewers) -> None:
     workers = world.here.workers[A]
     run = workers.run
 

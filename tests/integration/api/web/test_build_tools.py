@@ -72,7 +72,7 @@ async def test_public_archives_need_no_token_within_a_rate_limit(tmp_path, monke
         assert (await ada.get(path)).status == 200
 
 
-async def test_go_get_finds_the_url_without_learning_whether_the_repository_exists(tmp_path):
+async def test_the_response_to_go_get_does_not_reveal_whether_a_repository_exists(tmp_path):
     async with site(tmp_path) as here:
         for package in ("", "/v2", "/raw/sub", "/settings"):
             answer = await ask(here.stranger().app, "GET", f"/{WEB}{package}?go-get=1", headers={"Host": HOST})

@@ -153,7 +153,7 @@ async def test_without_a_majority_the_push_page_lists_the_missing_nodes(tmp_path
         assert "node-3 ✗ does not answer" in await operator.reads("/ada/Web/pushes")
 
 
-async def test_a_node_that_cannot_read_its_history_still_shows_the_nodes(
+async def test_the_cluster_page_lists_the_nodes_even_if_history_is_unreadable(
     here: WebSite, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ada, root = await here.account("ada"), await here.account("root", admin=True)
@@ -175,7 +175,7 @@ async def test_the_refresh_interval_grows_with_the_number_of_viewers(here: WebSi
     assert [here.service.overview.pause_s() for _ in range(50)][19::10] == [2, 3, 4, 5]
 
 
-async def test_a_first_push_that_sets_the_default_branch_shows_the_branch_once(here: WebSite) -> None:
+async def test_a_first_push_lists_the_new_default_branch_only_once(here: WebSite) -> None:
     ada = await here.account("ada")
     await here.create("ada/Web")
     await here.commit("ada/Web", {"a": "1"}, branch="master")

@@ -50,7 +50,7 @@ async def test_the_front_page_shows_files_their_last_changes_and_the_readme(here
     assert re.search("a.py First .* b.py Second", await you.reads(f"/{WEB}/files/main:z/"))
 
 
-async def test_a_revision_is_a_branch_a_tag_or_an_id_and_never_an_option(here: WebSite, you: Visitor) -> None:
+async def test_a_revision_is_never_interpreted_as_a_git_option(here: WebSite, you: Visitor) -> None:
     first = await here.create(WEB, {"a": "one"})
     tags = b"tag v1\nfrom %b\ntagger A <a@b> 1 +0000\ndata 0\n\nreset refs/tags/feature/x\nfrom %b\n\n" % (
         (first.encode(),) * 2
@@ -225,7 +225,7 @@ async def test_a_raw_file_is_served_as_image_text_or_download_but_never_as_html(
     assert headers["content-disposition"] == "attachment; filename=\"a__.bin\"; filename*=UTF-8''a%22%C3%BC.bin"
 
 
-async def test_a_file_that_hangs_pygments_is_shown_plain_and_blocks_no_push(here: WebSite, you: Visitor) -> None:
+async def test_a_file_that_hangs_pygments_is_shown_as_plain_text_without_blocking_pushes(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"slow.html": "<!--" * 100_000})  # for each "<!--", the lexer scans to the end of the file
     page, longest_s = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.html")), 0.0
     await here.commit(WEB, {"b": "1"})
@@ -287,7 +287,7 @@ async def test_the_compare_log_and_refs_pages_reflect_each_push(here: WebSite, y
     assert "n0" not in await you.reads(f"/{WEB}/log/main:a")
 
 
-async def test_find_lists_file_names_before_lines_and_blame_shows_each_lines_commit(here: WebSite, you: Visitor) -> None:
+async def test_the_search_and_blame_pages_show_the_expected_results(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"pkt/a.py": "one\nread(PKT)\n", "src/pkt.py": "x\n", "bin": b"pkt\0"})
     await here.commit(WEB, {"pkt/a.py": "eins\nread(PKT)\n"}, "German")
     assert re.search(r"src/pkt.py ?pkt/a.py Lines pkt/a.py 2read\(PKT\)$", await you.reads(f"/{WEB}/find/main:?q=pkt"))

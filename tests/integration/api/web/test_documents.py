@@ -1,4 +1,4 @@
-"""Pages show READMEs, legacy encodings and long files as their authors meant them."""
+"""Pages display READMEs, legacy encodings and long files as their authors intended."""
 
 import re
 
@@ -88,7 +88,7 @@ async def test_the_front_page_shows_the_tip_commit_even_if_it_changed_no_file(he
 
 
 @pytest.mark.slow
-@pytest.mark.alone  # a page has a time limit
+@pytest.mark.alone  # rendering a page has a time limit
 async def test_blame_shows_8000_lines_of_alternating_commits(here):
     await here.create(WEB, {"a": "".join(f"line {n}\n" for n in range(8000))})
     second = await here.commit(WEB, {"a": "".join(f"line {n}{'!' * (n % 2)}\n" for n in range(8000))})

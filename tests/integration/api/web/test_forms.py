@@ -49,7 +49,7 @@ class Form:
     path: str
     fields: dict[str, str]
     done: Callable[[Any], bool]
-    """Checks the form's effect on the access records. ``all_done`` also checks the branches."""
+    """Checks that the form changed the access records as expected. ``all_done`` also checks the branches."""
     twice: tuple[int, int] = (303, 303)
 
 

@@ -7,7 +7,7 @@ from tests.support.in_process.site import site, words
 from tests.support.values.ssh import public_line
 
 
-async def test_a_key_is_added_after_confirming_the_token_then_listed_and_removed(tmp_path: Path) -> None:
+async def test_an_ssh_key_can_be_added_listed_and_removed(tmp_path: Path) -> None:
     async with site(tmp_path, ssh_port=3021) as made:
         ada = await made.account("ada")
         await made.create("ada/web", {"README": "hello"})

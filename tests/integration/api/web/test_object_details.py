@@ -1,4 +1,4 @@
-"""Pages show what Git knows of submodules, tags, renamed files and authors without an email."""
+"""Tests how pages display submodules, tags, renamed files, and authors without an email address."""
 
 import re
 from collections.abc import AsyncIterator
@@ -54,7 +54,7 @@ async def test_a_submodule_links_to_its_repository(here: WebSite) -> None:
     )
 
 
-async def test_tags_show_their_whole_message_and_objects_without_an_email_show_their_author(here: WebSite) -> None:
+async def test_pages_show_full_tag_messages_and_authors_without_an_email(here: WebSite) -> None:
     first, who = await here.create(WEB, {"a": "1"}), "Old Timer 1000000000 +0000"
     tree = git("rev-parse", f"{first}^{{tree}}", cwd=here.client(WEB)).decode().strip()
     old = write_object(here, "commit", f"tree {tree}\nauthor {who}\ncommitter {who}\n\n{'long ' * 90}end\n", "refs/heads/old")

@@ -1,4 +1,4 @@
-"""The cluster page shows the list of nodes and their moves."""
+"""The cluster page lists the nodes, and the repositories that are moving between nodes."""
 
 from node.protocol.move_reports import Progress
 from node.service.cluster.nodes import NodeUpdate

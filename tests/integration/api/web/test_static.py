@@ -31,7 +31,7 @@ def test_contrast_is_computed_as_in_wcag() -> None:
 
 
 @pytest.mark.parametrize("scheme", [0, 1], ids=["light", "dark"])
-def test_contrast_is_at_least_five_for_text_and_three_for_fields(scheme: int) -> None:
+def test_contrast_ratio_is_at_least_5_for_text_and_3_for_form_fields(scheme: int) -> None:
     colours = dict(re.findall(r"--(\w+): #(\w{6});", re.findall(r":root \{(.*?)\}", STYLE, re.DOTALL)[scheme]))
     assert set(colours) == {*TEXTS, *GROUNDS, "came", "went", "line", "field"}
     least = {**dict.fromkeys(product(TEXTS, GROUNDS), 5), ("ink", "came"): 5, ("ink", "went"): 5, ("field", "paper"): 3}
@@ -49,7 +49,7 @@ def test_the_stylesheet_and_the_script_stay_short(name: str, most: int) -> None:
 
 
 async def test_a_first_visit_loads_three_files_and_the_icon_within_40_kb(tmp_path: Path) -> None:
-    """Measured on a front page with this project's README."""
+    """The size is measured on a front page that shows this project's README."""
     async with site(tmp_path) as here:
         ada = await here.account("ada")
         readme = re.sub(r"!\[.*?\]\(.*?\)|<img.*?>", "", (FOLDER.parents[2] / "README.md").read_text())

@@ -102,7 +102,7 @@ def lines(recorded: Recorded, disk: Path, capsys: Capture, **wanted: Any) -> lis
     return changes
 
 
-def test_every_change_is_shown_with_who_made_it_and_where(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+def test_every_change_is_shown_with_its_author_and_origin(recorded: Recorded, disk: Path, capsys: Capture) -> None:
     assert run(recorded, disk, Json()) == 0
     said = json.loads(capsys.readouterr().out)
     assert [(each["who"], each["node"], each["what"], each["change"]) for each in said["changes"]] == [
@@ -195,7 +195,7 @@ def test_a_duplicated_change_cannot_hide_a_gap_in_history(recorded: Recorded, di
     assert any("1 of its 2 changes are missing" in each["problem"] for each in lines(recorded, disk, capsys, account="bob"))
 
 
-def test_a_change_without_a_certificate_is_proven_by_the_next_one(recorded: Recorded, disk: Path) -> None:
+def test_a_change_without_a_certificate_is_proven_by_the_next_change(recorded: Recorded, disk: Path) -> None:
     first = "repository = 'alice/project' AND version = 1"
     edit(disk, f"UPDATE history SET certificate = NULL WHERE {first}")
     assert run(recorded, disk, Text()) == 0
@@ -203,7 +203,7 @@ def test_a_change_without_a_certificate_is_proven_by_the_next_one(recorded: Reco
     assert run(recorded, disk, Text()) == 1
 
 
-def test_a_voter_set_other_than_the_members_must_be_trusted_explicitly(recorded: Recorded, disk: Path) -> None:
+def test_voters_that_differ_from_the_cluster_members_must_be_trusted_explicitly(recorded: Recorded, disk: Path) -> None:
     """Otherwise the owner of one machine could forge changes that only their own node has signed."""
     fewer = recorded.config.model_copy(update={"members": recorded.config.members[:2]})
     with copied(disk) as db:

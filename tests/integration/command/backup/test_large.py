@@ -1,4 +1,4 @@
-"""A restore can exceed the size limit of one push, and a backup lists the large files that it lacks."""
+"""A restore can exceed the size limit of one push, and a backup lists any large files that are missing from it."""
 
 import random
 from hashlib import sha256
@@ -58,7 +58,7 @@ def test_a_partly_restored_repository_cannot_be_cloned_and_the_restore_can_be_re
 
     monkeypatch.setattr(pieces, "written", interrupted)
     monkeypatch.setattr(restoring, "LARGE_BYTES", LIMIT_BYTES)
-    for protocol in (0, 2):  # the first run stops before any piece, and the second after two pieces
+    for protocol in (0, 2):  # the first run stops before sending any piece, and the second run after two pieces
         with pytest.raises(KeyboardInterrupt):
             restore(node.url, node.backup, Recorder(), only=[BIG], number=1)
         cloned = node.git("-c", f"protocol.version={protocol}", "clone", node.remote(BIG), str(tmp_path / "half"), ok=False)
@@ -92,7 +92,7 @@ def test_only_an_admin_marks_and_unmarks_a_repository_as_incomplete(node):
     assert "refs/heads/main" in node.git("ls-remote", node.remote(BIG)).out
 
 
-def test_a_backup_lists_the_files_that_were_never_uploaded_on_any_ref(node, monkeypatch):
+def test_a_backup_checks_all_refs_and_lists_large_files_that_were_never_uploaded(node, monkeypatch):
     search, searched = backing_up.unlisted_pointers, []
 
     def noting(folder, register, packs):

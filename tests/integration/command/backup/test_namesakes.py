@@ -1,4 +1,4 @@
-"""A restore does not mistake another repository of the same name for the saved one."""
+"""A restore does not confuse the backed-up repository with a different repository of the same name."""
 
 import asyncio
 import json
@@ -12,7 +12,7 @@ from tests.support.in_process.terminal import terminal
 
 LOSSES = {
     "acme/renamed": ("rename {} acme/other", "create {}", "delete acme/other --permanent --yes"),
-    "acme/erased": ("delete {} --permanent --yes", "create {}"),  # the new one has the same ID
+    "acme/erased": ("delete {} --permanent --yes", "create {}"),  # the new repository has the same ID
     "acme/trashed": ("delete {} --yes", "create {}"),
 }
 
@@ -22,7 +22,7 @@ async def tip_of(shell, name, folder):
 
 
 @pytest.mark.slow
-async def test_a_name_clash_fails_the_restore_and_the_printed_command_recovers_the_repository(tmp_path, capsys):
+async def test_a_name_clash_fails_the_restore_and_prints_a_working_recovery_command(tmp_path, capsys):
     folder = tmp_path / "my backups"
     async with site(tmp_path / "old", trash_days=7) as here, terminal(here, capsys) as shell:
         tips = {name: await here.create(name, {"name": name}, about=name) for name in (*LOSSES, "acme/moved", "acme/kept")}

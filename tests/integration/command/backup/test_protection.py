@@ -1,4 +1,4 @@
-"""A restored repository is protected as before, and the restore lists what it leaves out."""
+"""A restored repository keeps its protection rules, and the restore lists everything that it omits."""
 
 import pytest
 
@@ -51,7 +51,7 @@ def test_a_partial_restore_restores_protection_and_lists_omitted_grants(node):
 
 
 @pytest.mark.parametrize("step", ["Sender", "upload_all"])
-def test_an_interrupted_restore_is_protected_and_the_next_run_finishes_it(node, monkeypatch, step):
+def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(node, monkeypatch, step):
     def interrupt(*_, **__):
         raise KeyboardInterrupt
 
@@ -65,7 +65,7 @@ def test_an_interrupted_restore_is_protected_and_the_next_run_finishes_it(node, 
     assert records(node)[WEB] == KEPT
 
 
-def test_on_another_cluster_a_rule_does_not_apply_to_a_user_of_the_same_name(node, tmp_path):
+def test_a_restored_rule_grants_nothing_to_a_same_named_user_of_another_cluster(node, tmp_path):
     with operated(tmp_path) as other:
         other.do("PATCH", "/access", {"ada": {"kind": "user"}, "eve": {"kind": "user"}})
         left_out = "\n".join(restore(other.url, node.backup, Recorder())["left_out"])
@@ -76,7 +76,7 @@ def test_on_another_cluster_a_rule_does_not_apply_to_a_user_of_the_same_name(nod
         assert restore(other.url, node.backup, Recorder(), only=["gitquorum/notes"])["restored"] == ["gitquorum/notes"]
 
 
-def test_a_new_cluster_gets_all_rights_after_a_partial_restore(node, tmp_path):
+def test_a_full_restore_after_a_partial_restore_restores_all_rights(node, tmp_path):
     with operated(tmp_path) as new:
         restore(new.url, node.backup, Recorder(), only=[WEB])
         restore(new.url, node.backup, Recorder())

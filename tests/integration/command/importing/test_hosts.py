@@ -1,4 +1,4 @@
-"""The APIs of GitHub, Gitea and GitLab, as ``repo import --all`` reads them from mocks on loopback."""
+"""Tests how ``repo import --all`` reads the APIs of GitHub, Gitea and GitLab, using mock servers on loopback."""
 
 import threading
 from collections.abc import Iterator
@@ -67,7 +67,7 @@ def test_private_repositories_of_a_github_user_are_listed_through_the_authentica
     assert listed(f"{host.url}/ada", token="") == (GITHUB, ["/ada/open.git"])
 
 
-def test_a_403_for_an_organization_is_an_error_even_if_its_public_repositories_can_be_listed(host: Server) -> None:
+def test_a_403_for_an_organization_does_not_fall_back_to_its_public_repositories(host: Server) -> None:
     host.answer(f"GET /api/v3/orgs/acme/repos?{GITHUB_QUERY}", 403, {"message": "protected by SAML"})
     host.answer(f"GET /api/v3/users/acme/repos?{GITHUB_QUERY}", 200, named("acme/open"))
     with pytest.raises(CommandError, match=r"403 \(protected by SAML\); check the token"):
@@ -155,7 +155,7 @@ def test_a_rate_limit_that_does_not_end_soon_is_an_error(host: Server, after: st
     ("status", "kind", "allowed"),
     [(200, "application/x-git-upload-pack-advertisement", True), (200, "text/html", False), (401, "text/plain", False)],
 )
-def test_anonymous_access_is_assumed_only_if_a_request_without_a_token_gets_a_git_response(
+def test_anonymous_access_is_assumed_only_after_a_successful_anonymous_git_request(
     host: Server, status: int, kind: str, *, allowed: bool
 ) -> None:
     host.answer("GET /acme/a.git/info/refs?service=git-upload-pack", status, b"", **{"Content-Type": kind})
@@ -179,7 +179,7 @@ def test_a_url_without_an_owner_is_refused_and_not_echoed_in_the_error(url: str)
     assert (raised.value.code, "secret" in str(raised.value)) == (Exit.USAGE, False)
 
 
-def test_invalid_and_colliding_names_are_refused_and_subgroups_are_flattened() -> None:
+def test_bad_or_colliding_names_are_refused_and_subgroups_are_flattened() -> None:
     paths = ["acme/tools/lint", "acme/a/b", "acme/A-b", "acme/-x", f"acme/{'x' * 65}", "acme/yarn.lock"]
     projects = [*(Listed(path) for path in paths), Listed("acme/issues", repository_access_level="disabled")]
     moves = plan(Host(GITLAB, "https://h", "https://h/api/v4", "acme"), projects, "team")

@@ -165,9 +165,7 @@ def test_a_repository_is_not_deleted_if_somebody_else_pushed_meanwhile(node: Ser
     assert set(node.refs("team/raced")) == {"refs/heads/develop"}
 
 
-def test_an_unknown_outcome_is_awaited_and_an_aborted_batch_is_retried_in_halves(
-    node: Server, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_import_waits_for_unknown_outcomes_and_splits_aborted_batches(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "patient")
     import_(address(node), str(path), "team/first", Recorder())
     txn = latest(node, "team/first")
@@ -245,7 +243,7 @@ def test_a_truncated_report_is_an_unknown_outcome(node: Server) -> None:
         ("", None),
     ],
 )
-def test_the_default_branch_is_found_though_an_old_server_does_not_name_it(listing: str, found: str | None) -> None:
+def test_the_default_branch_is_inferred_if_an_old_server_does_not_report_it(listing: str, found: str | None) -> None:
     assert branch_in(listing) == found
 
 
@@ -262,7 +260,7 @@ def test_everything_that_is_left_out_or_changed_is_listed(node):
 
 
 @pytest.mark.parametrize(("name", "branch", "reason"), [("latin", b"caf\xe9", "UTF-8"), ("long", b"x" * 251, "250 bytes")])
-def test_an_invalid_ref_name_is_refused_before_the_download_or_skipped(node, name, branch, reason):
+def test_an_invalid_ref_name_is_either_skipped_or_refused_before_the_download(node, name, branch, reason):
     path = node.work(name)
     tip = node.git("rev-parse", "HEAD", cwd=path).out.strip()
     (path / ".git/packed-refs").write_bytes(b"%b refs/heads/%b\n" % (tip.encode(), branch))

@@ -41,7 +41,7 @@ def install_git_lfs(tmp_path, monkeypatch, script):
 
 @pytest.fixture(scope="module")
 def old(node):
-    """The URL of a source whose only large file is on a non-branch ref. Its .lfsconfig names a server that lacks the file."""
+    """Returns the URL of a source whose only large file is on a non-branch ref. Its .lfsconfig names the wrong server."""
     path = node.work("old", commits=1)
     node.git("config", "--file", ".lfsconfig", "lfs.url", f"{node.url('team/gone')}/info/lfs", cwd=path)
     node.commit(path, "configured")
@@ -60,7 +60,7 @@ def test_an_import_fails_and_lists_the_files_that_git_lfs_did_not_fetch(node, ol
     assert get(node.address, "/repos/team/lacking").status == 404
 
 
-def test_all_files_are_imported_despite_odd_settings_and_a_stale_lfsconfig_is_reported(node, old, tmp_path, monkeypatch):
+def test_all_files_are_imported_despite_odd_settings_and_a_stale_lfsconfig(node, old, tmp_path, monkeypatch):
     (tmp_path / "config").write_text(f"[lfs]\nfetchexclude = *\nskipdownloaderrors = true\nstorage = {tmp_path}/elsewhere\n")
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "config"))
     result = import_(node.address, old, "team/new", output := Recorder())
@@ -69,7 +69,7 @@ def test_all_files_are_imported_despite_odd_settings_and_a_stale_lfsconfig_is_re
     assert "git config --file .lfsconfig --unset-all lfs.url" in output.said[-1]
 
 
-def test_a_lost_file_is_listed_by_every_update_and_mirror_and_blocks_nothing_else(node, tmp_path, monkeypatch, capsys):
+def test_updates_and_mirrors_report_a_lost_file_and_copy_everything_else(node, tmp_path, monkeypatch, capsys):
     install_git_lfs(tmp_path, monkeypatch, "exit 127")
     path, target = node.work("lost", commits=1), tmp_path / "mirror.git"
     commit_large(node, path, b"first")

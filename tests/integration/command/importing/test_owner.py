@@ -54,7 +54,7 @@ async def migration(folder, capsys, monkeypatch):
             yield Migration(host, here, shell, sources)
 
 
-async def test_repositories_are_imported_with_settings_and_a_rerun_imports_the_rest(tmp_path, capsys, monkeypatch):
+async def test_an_import_copies_settings_and_a_rerun_imports_the_remaining_repositories(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         move.add("open", anonymous=True, description="long\n" * 50)
         move.add("behind-sign-in", archived=True)
@@ -107,7 +107,7 @@ async def test_other_repositories_of_the_same_name_are_left_alone(tmp_path, caps
         assert (await move.shell.rest("GET", "/repos/acme/open/refs")).body["refs"] == []
 
 
-async def test_the_final_comparison_reports_a_push_to_the_source_during_the_run(tmp_path, capsys, monkeypatch):
+async def test_the_final_comparison_detects_that_the_source_changed_during_the_import(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         work, run = move.add("busy"), Mover.run
         monkeypatch.setattr(Mover, "run", lambda *arguments: (run(*arguments), work.commit("meanwhile")))

@@ -42,7 +42,7 @@ def send(node, path, name):
     return refs
 
 
-def test_a_long_history_a_large_commit_and_a_tag_of_a_large_tree_arrive_whole(node):
+def test_a_long_history_a_large_commit_and_a_large_tagged_tree_are_fully_imported(node):
     path = history(node, "whole", [9000], [9000], [9000] * 4, [9000] * 3)
     node.git("tag", "-a", "-m", "a tree", "tree", "HEAD^{tree}", cwd=path)
     node.git("reset", "--hard", "HEAD~1", cwd=path)
@@ -74,7 +74,7 @@ def test_an_interrupted_transfer_is_marked_incomplete_and_resumes_without_resend
     assert 5 * 9000 < sum(sizes) < 6 * 9000
 
 
-def test_the_error_for_a_file_above_the_push_limit_names_the_setting_to_raise(node):
+def test_the_error_for_an_oversized_file_names_the_limit_to_increase(node):
     node.create("team/file")
     with pytest.raises(CommandError, match="the limit is 20,000 bytes; raise pack_bytes_max"):
         send(node, history(node, "file", [LIMIT + 1]), "team/file")

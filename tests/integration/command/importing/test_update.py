@@ -40,14 +40,14 @@ def node(tmp_path_factory):
         ({}, {"refs/conflicts/eu/1": "1", "refs/recovered/eu/1": "1", "refs/tmp/1": "1"}, Plan(), Plan()),
     ],
 )
-def test_only_prune_overwrites_or_deletes_a_ref(there, here, kept, pruned):
+def test_refs_are_overwritten_or_deleted_only_with_the_prune_option(there, here, kept, pruned):
     checks = {"is_imported": lambda ref: "tmp" not in ref, "is_ancestor": lambda old, new: new.startswith(old)}
     assert plan(there, here, prune=False, **checks) == kept
     assert plan(there, here, prune=True, **checks) == pruned
 
 
 @pytest.mark.slow
-def test_an_update_sends_what_is_new_and_keeps_a_diverged_branch_until_it_is_pruned(node, monkeypatch):
+def test_an_update_sends_new_commits_and_overwrites_diverged_branches_only_with_prune(node, monkeypatch):
     path, counts = node.server.work("source", commits=3), []
 
     def update(**options):
@@ -78,7 +78,7 @@ def test_an_update_sends_what_is_new_and_keeps_a_diverged_branch_until_it_is_pru
 
 
 @pytest.mark.slow
-def test_a_source_that_vanishes_or_is_emptied_deletes_nothing(node, monkeypatch):
+def test_an_update_deletes_nothing_if_the_source_is_missing_or_empty(node, monkeypatch):
     path = node.server.work("vanishing", commits=1)
     job = Job(str(path), "team/vanishing", update=True, prune=True, quiet=True)
     before = import_repository(node.url, job, Recorder()).refs
@@ -99,7 +99,7 @@ def test_a_source_that_vanishes_or_is_emptied_deletes_nothing(node, monkeypatch)
 
 
 @pytest.mark.slow
-def test_an_interrupted_import_continues_from_its_download_even_if_the_source_has_moved_on(node, monkeypatch):
+def test_an_interrupted_import_reuses_its_download_even_if_the_source_has_changed(node, monkeypatch):
     path = node.server.work("moving", commits=1)
     job = Job(str(path), "team/moving", about="The shop", archived=True)
 
@@ -169,7 +169,7 @@ def test_an_import_succeeds_even_if_a_hook_refuses_the_marker_ref_or_all_deletio
             assert sum("is not marked as incomplete" in line for line in output.said) == warnings
 
 
-def test_two_imports_never_share_a_folder_and_prune_needs_update():
+def test_imports_never_share_a_folder_and_the_prune_option_requires_update():
     with (
         workspace("source", "team/web", lasting=True),
         pytest.raises(CommandError, match="another import of team/web is running"),
@@ -181,7 +181,7 @@ def test_two_imports_never_share_a_folder_and_prune_needs_update():
 
 
 @pytest.mark.slow
-def test_a_mirror_follows_a_new_name_and_description_and_never_prunes_a_working_copy(tmp_path):
+def test_a_mirror_tracks_renames_and_descriptions_and_refuses_a_working_copy(tmp_path):
     with operated(tmp_path / "node", replicas=3, trash_days=7) as node:
         path, target = node.server.work(commits=1), tmp_path / "mirror.git"
         import_(node.url, str(path), "alice/project", Recorder())

@@ -75,7 +75,7 @@ def test_a_lost_cluster_file_is_not_mistaken_for_an_unfinished_init(home):
     assert key.exists()
 
 
-def test_an_interrupted_purge_leaves_no_partial_cluster_and_is_finished_by_the_next_run(home):
+def test_an_interrupted_purge_is_finished_by_the_next_run(home):
     def prepare(_):
         for_prometheus(home, init(home, nodes=2, regions={"us": 1, "eu": 1}))
         link.configure(home, 10, None)
@@ -134,7 +134,7 @@ def test_adding_a_node_skips_a_folder_that_contains_data(home):
 @pytest.mark.parametrize(
     ("version", "state", "new"), [(0, "active", True), (2, "joining", True), (3, "active", False), (9, "removed", False)]
 )
-async def test_a_node_is_new_until_its_own_list_shows_that_it_has_joined(home, version, state, new):
+async def test_a_node_counts_as_new_until_its_node_list_shows_it_as_joined(home, version, state, new):
     node = init(home, nodes=2, regions={"us": 1, "eu": 1}).node("2")
     records = {"node-1": NodeRecord("", ()), node.id: NodeRecord("", (), state=state)}
     await DiskFolder.of_data(node.data).save_nodes(NodeList(version, records, ("node-1",)))
@@ -154,7 +154,7 @@ def test_a_node_is_found_although_its_pid_was_never_recorded(home):
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_an_interrupted_first_up_is_finished_by_the_next_run(home):
+def test_an_interrupted_first_start_is_finished_by_the_next_run(home):
     options = UpOptions(nodes=1, base_port=base_port(1), broker="direct", admin="ada")
 
     def run(_=None):
@@ -167,7 +167,7 @@ def test_an_interrupted_first_up_is_finished_by_the_next_run(home):
         assert (home.folder / "rules.yml").exists()
 
 
-def test_down_stops_a_broker_that_an_interrupted_up_did_not_record(home, monkeypatch):
+def test_the_down_command_stops_a_broker_left_by_an_interrupted_start(home, monkeypatch):
     stopped = []
     init(home)
     home.broker_folder.mkdir()
@@ -177,7 +177,7 @@ def test_down_stops_a_broker_that_an_interrupted_up_did_not_record(home, monkeyp
     assert stopped == [home.broker_folder]
 
 
-def test_an_interrupted_node_join_is_finished_by_the_next_run_with_the_same_key(home, monkeypatch):
+def test_an_interrupted_node_join_resumes_with_the_same_key(home, monkeypatch):
     key = Ed25519PrivateKey.generate()
     invitation, joined = InvitationText("node-2", "http://127.0.0.1:1", (public_text(key),)), set()
 

@@ -64,7 +64,7 @@ def test_up_starts_only_the_nodes_that_are_not_running(home: Home, options: UpOp
     assert after["node-2"] not in (None, before["node-2"])
 
 
-def test_up_reports_who_uses_a_taken_port_and_creates_nothing(home: Home, options: UpOptions) -> None:
+def test_up_names_the_process_that_occupies_a_port_and_creates_nothing(home: Home, options: UpOptions) -> None:
     assert options.base_port is not None
     with socket.create_server(("127.0.0.1", options.base_port + 1)), pytest.raises(CommandError) as refused:
         up(home, options, Recorder())
@@ -99,7 +99,7 @@ def test_up_refuses_options_that_differ_from_the_running_cluster(home: Home, opt
         assert refused.value.code is Exit.USAGE
 
 
-def test_a_broker_chosen_by_the_user_is_remembered_after_down(home: Home, options: UpOptions) -> None:
+def test_the_chosen_broker_is_remembered_after_the_cluster_stops(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     down(home, Recorder())
     assert up(home, UpOptions(), Recorder())["broker"]["kind"] == "direct"
@@ -137,7 +137,7 @@ def test_down_without_a_cluster_succeeds_and_creates_no_folder(home: Home) -> No
     assert not home.folder.exists()
 
 
-def test_kill_is_sigkill_and_start_brings_the_node_back(home: Home, options: UpOptions) -> None:
+def test_kill_sends_sigkill_and_start_restarts_the_node(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     process = processes.running(home.load().node("node-3"))
     assert process is not None

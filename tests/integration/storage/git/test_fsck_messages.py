@@ -142,7 +142,7 @@ TABLE = dict(documented())
 KNOWN = known()
 
 
-def test_the_table_lists_every_message_once_and_each_reachable_message_has_a_test_object() -> None:
+def test_the_table_and_the_test_objects_cover_every_relevant_fsck_message() -> None:
     assert len(list(documented())) == len(TABLE)
     assert set(KNOWN) - set(TABLE) == set()
     assert set(TABLE.values()) == {TAKEN, REFUSED, NEVER}
@@ -179,7 +179,7 @@ ALREADY = (
 
 
 def strict_git(folder: Path, pack: bytes) -> str:
-    """Returns git's errors when no check is ignored, to confirm that the object triggers its message."""
+    """Returns git's errors with all checks enabled, to confirm that the test object triggers the expected fsck message."""
     subprocess.run(["git", "init", "--quiet", "--bare", "strict.git"], cwd=folder, env=GIT_ENVIRONMENT, check=True)
     command = ["git", "-c", "core.bigFileThreshold=16m", "index-pack", "--stdin", "--strict=extraHeaderEntry=warn"]
     done = subprocess.run(command, cwd=folder / "strict.git", env=GIT_ENVIRONMENT, input=pack, capture_output=True, check=False)

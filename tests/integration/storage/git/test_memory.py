@@ -1,4 +1,4 @@
-"""A node's git processes share one memory limit. When they exceed it, the largest is killed and the others continue."""
+"""A node's git processes share one memory limit. If they exceed the limit, only the largest process is killed."""
 
 import asyncio
 import os
@@ -37,7 +37,7 @@ def holder(git: Git, mib: int) -> Spawned:
     return spawned
 
 
-def test_the_largest_process_is_killed_at_the_limit_and_the_watcher_stops_when_none_is_left(tmp_path: Path) -> None:
+def test_the_largest_process_is_killed_at_the_memory_limit(tmp_path: Path) -> None:
     threads = Threads(1)
     git = Git(tmp_path, GitLimits(memory_together_bytes_max=150 * MIB), threads)
     before = set(threading.enumerate())

@@ -27,7 +27,7 @@ REPOSITORY = str(NAME)
 
 
 class Joined:
-    """A repository with a multi-pack index, in which one pack has replaced the others."""
+    """A repository that has a multi-pack index, and whose packs have been replaced by a single pack."""
 
     def __init__(self, objects: DiskObjects, before: Register, after: Register) -> None:
         assert objects.obsolete_packs is not None
@@ -57,7 +57,7 @@ async def joined(objects: DiskObjects) -> Joined:
     return Joined(objects, before, after)
 
 
-async def test_each_step_leaves_the_repository_intact_and_raises_no_suspicion(joined: Joined) -> None:
+async def test_the_repository_passes_integrity_checks_after_each_removal_step(joined: Joined) -> None:
     objects = joined.objects
     for step in (lambda: joined.obsolete_packs.leave_out(REPOSITORY, joined.old), joined.hide, joined.delete):
         await step()
@@ -111,14 +111,14 @@ async def test_the_regular_index_rewrite_does_not_list_obsolete_packs_again(join
     assert named_in_index(joined.folder) == set(register.packs)
 
 
-async def test_a_pack_stays_if_it_is_needed_at_the_last_moment_or_its_use_is_unknown(joined: Joined) -> None:
+async def test_a_pack_is_kept_if_it_may_be_needed_at_the_last_moment(joined: Joined) -> None:
     await joined.hide(needed=None)
     assert joined.old <= await joined.shown()
     await joined.hide(needed={joined.first.name})
     assert await joined.shown() == {*joined.after.packs, joined.first.name}
 
 
-async def test_a_pack_stays_if_a_change_has_found_it_in_the_repository(joined: Joined) -> None:
+async def test_a_pack_is_kept_if_a_pending_change_relies_on_it(joined: Joined) -> None:
     change = change_of(joined.after, packs=[joined.first])
     assert await joined.objects.missing(change) == ()
     await joined.hide()
@@ -192,7 +192,7 @@ async def test_no_pack_is_removed_while_fsck_runs(joined: Joined, monkeypatch: p
     assert joined.old <= shown
 
 
-async def test_a_push_finds_an_object_although_a_listed_pack_is_hidden_meanwhile(joined: Joined) -> None:
+async def test_a_push_finds_an_object_even_if_a_pack_is_hidden_during_the_lookup(joined: Joined) -> None:
     packs = joined.folder / "objects" / "pack"
     with ref_targets.ObjectLookup([packs], [packs / joined.first.name]) as lookup:
         await joined.hide()
@@ -200,7 +200,7 @@ async def test_a_push_finds_an_object_although_a_listed_pack_is_hidden_meanwhile
 
 
 @pytest.mark.parametrize("suffix", [".pack", ".idx"])
-async def test_a_replay_drops_a_torn_stray_pack_and_the_index_that_lists_it(joined: Joined, suffix: str) -> None:
+async def test_replay_removes_a_partly_written_pack_and_the_multi_pack_index(joined: Joined, suffix: str) -> None:
     torn = joined.folder / "objects" / "pack" / f"{joined.first.name}{suffix}"
     size = torn.stat().st_size
     torn.unlink()

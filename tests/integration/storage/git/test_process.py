@@ -68,7 +68,7 @@ async def test_git_inherits_nothing_from_the_environment(git: Git, tmp_path: Pat
 
 @pytest.mark.parametrize("name", ["shallow", "info/grafts", "objects/info/commit-graph"])
 async def test_files_left_by_other_programs_cannot_truncate_history(git: Git, objects: DiskObjects, name: str) -> None:
-    """Otherwise one ``git fetch --depth`` in the folder would silently truncate the history of every clone."""
+    """Otherwise running ``git fetch --depth`` in the repository would silently truncate the history of every later clone."""
     value = await filled(objects)
     folder, tip = objects.path(value.name), value.refs[MAIN].oid
     (folder / name).parent.mkdir(exist_ok=True)
@@ -77,7 +77,7 @@ async def test_files_left_by_other_programs_cannot_truncate_history(git: Git, ob
 
 
 async def test_limits_are_set_before_git_receives_input(git: Git, tmp_path: Path) -> None:
-    """git forks nothing before it has read input, so its children inherit the limits."""
+    """git starts no child process before it reads input, so all its children inherit the limits."""
     async with await git.start(lambda: shell(git, "read line", tmp_path)) as process:
         pid = process.spawned.process.pid
         assert resource.prlimit(pid, resource.RLIMIT_DATA) == (300 * MIB, 300 * MIB)
@@ -86,7 +86,7 @@ async def test_limits_are_set_before_git_receives_input(git: Git, tmp_path: Path
 
 
 async def test_ending_git_also_kills_children_that_ignore_sigterm(git: Git, tmp_path: Path) -> None:
-    """Otherwise such a child would outlive git and run for ever."""
+    """Otherwise a child that ignores SIGTERM would outlive git and run forever."""
     deaf = "sh -c 'trap \"\" TERM; echo $$; exec sleep 1000'"
     process = await git.start(lambda: shell(git, f"trap : TERM; echo $$; {deaf} & read x; wait; wait", tmp_path))
     pids: list[int] = []
@@ -139,7 +139,7 @@ def test_git_errors_are_reported_without_paths() -> None:
     assert error_line("") == ""
 
 
-async def test_an_os_error_in_a_thread_becomes_a_refusal() -> None:
+async def test_an_os_error_in_a_thread_is_raised_as_disk_refused() -> None:
     threads = Threads(1)
     with pytest.raises(DiskRefused, match="No such file"):
         await threads.run(os.stat, "/nowhere")

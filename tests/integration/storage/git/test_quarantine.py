@@ -74,7 +74,7 @@ async def test_a_small_pack_is_carried_inline_with_valid_checksums(objects: Disk
     assert left_in_quarantine(objects) == []
 
 
-async def test_a_large_pack_is_staged_by_promote_and_nothing_stays_in_quarantine(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_promoting_a_large_pack_moves_it_from_quarantine_to_the_stage(objects: DiskObjects, tmp_path: Path) -> None:
     things = history(1, os.urandom(INLINE_PACK_BYTES_MAX))
     received = await receive(objects, pack_of(*things))
     assert received.inline == ()
@@ -168,7 +168,7 @@ async def test_hostile_gitmodules_is_refused(objects: DiskObjects) -> None:
 
 
 async def test_links_to_missing_objects_are_refused(objects: DiskObjects) -> None:
-    """Since objects enter a repository only this way, checking direct links proves connectivity (docs/design.md)."""
+    """Every object enters a repository through this check, so valid direct links prove connectivity (docs/design.md)."""
     file, root, tip = history()
     child = commit(root, tip)
     for held, missing in (((root, tip), file), ((file, tip), root), ((file, root, child), tip)):
@@ -300,7 +300,7 @@ async def test_a_cancelled_push_stops_git_and_leaves_no_files(objects: DiskObjec
     assert len(_children()) == len(children) - 1
 
 
-async def test_large_packs_wait_for_a_slot_and_time_out_while_small_ones_pass(
+async def test_large_packs_time_out_waiting_for_a_slot_but_small_packs_do_not_wait(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(quarantine, "TURN_WAIT_S", 0.05)
@@ -406,7 +406,7 @@ async def test_a_warm_process_sees_changes_that_were_applied_after_it_started(tm
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
-    # This push is received by a cold process, so that the warm process is older than the pushed objects.
+    # A newly started git process receives this push, so that the prestarted process is older than the pushed objects.
     ((waiting, timer),) = warm_processes(store).items()
     warm_processes(store).clear()
     more = history(1, b"more\n", things[-1])
@@ -421,7 +421,7 @@ async def test_a_warm_process_sees_changes_that_were_applied_after_it_started(tm
     assert os.listdir(tmp_path / "data" / ".quarantine") == []
 
 
-async def test_a_warm_process_can_serve_any_repository_but_sees_only_the_assigned_repository(tmp_path: Path) -> None:
+async def test_a_warm_process_sees_only_its_assigned_repository(tmp_path: Path) -> None:
     """A link to an object of another repository counts as missing (G1)."""
     store, other = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0)), RepositoryName("alice", "other")
     register = await created(store)

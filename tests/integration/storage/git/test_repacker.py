@@ -76,7 +76,7 @@ async def test_a_pack_with_a_missing_or_an_extra_object_is_refused(
         await objects.repacker.check(REPOSITORY, await offered(objects, tmp_path, *things, extra), replaced)
 
 
-async def test_a_plausible_index_for_wrong_content_is_refused(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_a_pack_with_a_plausible_index_but_wrong_content_is_refused(objects: DiskObjects, tmp_path: Path) -> None:
     """All checksums match and the index lists the right names. Only git detects that a blob's content differs."""
     register, things = await with_pushes(objects, 2)
     _, index = indexed(tmp_path, pack_of(*things, level=zlib.Z_NO_COMPRESSION))
@@ -109,7 +109,7 @@ async def test_a_joined_pack_in_memory_is_checked_too(objects: DiskObjects, tmp_
         await objects.repacker.check(REPOSITORY, replace(pack, index_sha256=pack.sha256), register.needs(0).packs)
 
 
-async def test_a_joined_pack_may_be_identical_to_a_pack_that_it_replaces(objects: DiskObjects) -> None:
+async def test_a_repack_may_produce_a_pack_identical_to_one_of_its_inputs(objects: DiskObjects) -> None:
     register, things = await with_pushes(objects, 3)
     for _ in range(2):
         once = await all_repacked(objects, register)

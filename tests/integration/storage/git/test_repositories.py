@@ -201,10 +201,10 @@ async def test_materialise_creates_a_missing_repository_and_removes_a_deleted_on
     await objects.materialise(register())
 
 
-async def test_a_crash_after_any_step_of_apply_is_healed_by_applying_again(
+async def test_applying_a_change_again_repairs_a_crash_at_any_step(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """Every rename in ``node.storage`` is a step. The test simulates a crash before each step in turn."""
+    """Simulates a crash before each file rename in ``node.storage``, one rename at a time."""
     value, commits = await with_commits(objects)
     value = await apply(objects, value, moved(value, {"refs/heads/gone": commits[0]}, txn="before"))
     folder, kept = objects.path(FOLDER), tmp_path / "kept"
@@ -251,7 +251,7 @@ async def test_bytes_lost_in_a_power_cut_are_written_again(objects: DiskObjects)
     agree(objects, after)
 
 
-async def test_apply_without_objects_is_refused_and_moves_no_ref(objects: DiskObjects) -> None:
+async def test_a_change_with_missing_objects_is_refused_and_moves_no_ref(objects: DiskObjects) -> None:
     value, _ = await with_commits(objects)
     nowhere = PackRef("pack-" + "a" * 40, "b" * 64, 99, "c" * 64, 99)  # type: ignore[arg-type]
     change = moved(value, {MAIN: Oid("d" * 40)}, [nowhere])
@@ -273,9 +273,7 @@ async def test_one_staged_pack_serves_two_repositories(objects: DiskObjects) -> 
         assert await objects.missing(change) == ()
 
 
-async def test_sync_reaches_every_file_and_folder_that_was_touched(
-    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_sync_covers_every_modified_file_and_folder(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     value, _ = await with_commits(objects)
     synced: set[Path] = set()
     real = write_tracker.fsync

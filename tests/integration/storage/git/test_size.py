@@ -56,7 +56,7 @@ async def test_a_file_larger_than_the_memory_limit_is_pushed_served_and_checked(
 
 
 @pytest.mark.slow
-async def test_a_changed_large_file_needs_twice_its_size_in_memory_and_the_refusal_suggests_a_fix(tmp_path: Path) -> None:
+async def test_a_changed_large_file_needs_twice_its_size_in_memory(tmp_path: Path) -> None:
     old = blob(os.urandom(20 * MIB))
     new, delta = changed(old)
     before = committed(old)

@@ -1,4 +1,4 @@
-"""The stage holds the packs of unapplied changes: how they are verified, bounded and released."""
+"""Tests how the stage, which stores the packs of unapplied changes, verifies packs, limits their size and releases them."""
 
 import asyncio
 import os
@@ -259,7 +259,7 @@ async def test_a_full_disk_refuses_a_download(source: DiskObjects, tmp_path: Pat
     await store.close()
 
 
-async def test_the_search_for_missing_packs_covers_memory_stage_and_repo(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_packs_are_looked_up_in_memory_and_both_disk_locations(objects: DiskObjects, source: DiskObjects) -> None:
     value = await created(objects)
     little, inline = await small(source)
     big, holder = await large(source)
@@ -304,9 +304,7 @@ async def test_discard_keeps_packs_that_another_change_needs(
     assert await objects.missing(again) == (pack,)
 
 
-async def test_a_small_pack_is_evicted_from_memory_some_time_after_its_change(
-    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_small_pack_is_eventually_evicted_from_memory(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise small packs would stay in memory until they reached 64 MiB."""
     monkeypatch.setattr(stage_module, "CONDEMNED_S", -1.0)
     monkeypatch.setattr(stage_module, "REAP_S", 0.0)
@@ -319,7 +317,7 @@ async def test_a_small_pack_is_evicted_from_memory_some_time_after_its_change(
     assert not objects.inline(received.packs)
 
 
-async def test_writing_a_whole_register_releases_the_packs_of_all_changes_up_to_its_version(
+async def test_writing_a_whole_register_releases_the_packs_of_older_changes(
     objects: DiskObjects, source: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise, after a rejoin or a snapshot, even replaced or deleted packs would stay staged until the next start."""
@@ -371,7 +369,7 @@ async def test_open_pack_serves_from_the_repository_and_can_be_closed_early(obje
         await anext(chunks)
 
 
-async def test_a_peer_that_hangs_up_while_its_pack_is_opened_leaves_no_open_file(
+async def test_a_peer_disconnect_while_opening_a_pack_leaks_no_file_handle(
     source: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (pack, _), files, real = await large(source), [], source.reader._open

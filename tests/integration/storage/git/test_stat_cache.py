@@ -1,4 +1,4 @@
-"""The stat cache reports every file that another program changes in a repository, but no file that the node writes."""
+"""The stat cache reports files that another program changes in a repository, and ignores the node's own writes."""
 
 import asyncio
 import os
@@ -99,7 +99,7 @@ async def test_every_file_that_another_program_touched_is_reported(
 
 
 @pytest.mark.parametrize("name", FOREIGN)
-async def test_a_file_that_changes_what_git_reads_is_reported_and_removed(objects: DiskObjects, name: str) -> None:
+async def test_a_stray_file_that_affects_git_is_reported_and_removed(objects: DiskObjects, name: str) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
     path = objects.path(value.name) / name

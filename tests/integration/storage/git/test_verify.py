@@ -150,9 +150,7 @@ def ref_of(path: Path, index: Path) -> PackRef:
 
 
 @pytest.mark.parametrize("part", ["pack", "index"])
-async def test_a_pack_or_index_that_was_changed_is_fetched_again_even_if_it_is_staged_too(
-    objects: DiskObjects, part: str
-) -> None:
+async def test_a_modified_pack_or_index_is_downloaded_again_even_if_it_is_staged(objects: DiskObjects, part: str) -> None:
     value = await filled(objects)
     path, index = pack_here(objects, value)
     ref, whole = ref_of(path, index), {False: path.read_bytes(), True: index.read_bytes()}
@@ -217,9 +215,7 @@ async def test_unsynced_files_are_synced_before_they_are_rescued(objects: DiskOb
     assert {folder / name for name in files} <= set(synced[: synced.index(place.parent)]), "before it gets its new name"
 
 
-async def test_the_sync_of_a_repository_includes_a_pack_that_replaced_a_damaged_one(
-    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_syncing_a_repository_also_syncs_a_repaired_pack(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     """If the pack were synced separately and that sync failed, the next check would find the pack intact and trust it."""
     value = await filled(objects)
     path, index = pack_here(objects, value)

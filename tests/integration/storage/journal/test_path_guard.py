@@ -126,7 +126,7 @@ def contents(folder: Path) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_no_promise_is_made_if_the_journal_could_not_be_read_again(tmp_path: Path, strike: Strike) -> None:
+async def test_no_promise_is_made_after_the_journal_files_are_moved_or_replaced(tmp_path: Path, strike: Strike) -> None:
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     with pytest.raises(StorageError, match="while this node was running"):
@@ -183,7 +183,7 @@ async def backed_up(data: Path, old: Path) -> SqliteJournal:
 async def test_an_older_database_paired_with_an_intact_log_is_detected(
     tmp_path: Path, copied: Callable[[Path, Path], Awaitable[SqliteJournal]], idle: bool
 ) -> None:
-    """The log keeps counting writes, so the next start would otherwise trust both files."""
+    """The write count in the log is still current, so the next start would otherwise trust both the log and the database."""
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await copied(data, old)
     await promised(journal, 2)
@@ -203,7 +203,7 @@ async def test_an_older_database_paired_with_an_intact_log_is_detected(
 
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("copied", [closed_copy, backed_up])
-async def test_an_older_database_paired_with_an_intact_log_forces_a_rejoin_at_startup(
+async def test_an_older_database_with_an_intact_log_forces_a_rejoin_at_startup(
     tmp_path: Path, copied: Callable[[Path, Path], Awaitable[SqliteJournal]], killed: bool
 ) -> None:
     """The write count is stored in the log, so the other nodes would not notice the rollback either."""
@@ -223,7 +223,7 @@ async def test_an_older_database_paired_with_an_intact_log_forces_a_rejoin_at_st
 
 
 async def test_a_log_is_not_checkpointed_into_an_older_database(tmp_path: Path) -> None:
-    """The older database would then have the newest stamp, but lack the writes of an earlier log."""
+    """After such a checkpoint, the older database would have the newest stamp but lack the writes of an earlier log."""
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await closed_copy(data, old)
     await promised(journal, 2)
@@ -258,7 +258,7 @@ async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(tmp_path:
 
 
 async def test_an_external_checkpoint_is_not_mistaken_for_an_older_copy(tmp_path: Path) -> None:
-    """A reader blocks the node's checkpoint and then runs its own checkpoint, which gives the database an earlier stamp."""
+    """An external reader blocks the node's checkpoint and then runs its own, so the database ends up with an earlier stamp."""
     journal, data, _ = await lived(tmp_path)
     with closing(sqlite3.connect(data / DATABASE, isolation_level=None)) as reader:
         reader.execute("BEGIN")
@@ -340,7 +340,7 @@ def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("hurry")
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_the_reopened_journal_trusts_nothing_that_it_finds(tmp_path: Path, strike: Strike) -> None:
+async def test_a_reopened_journal_does_not_trust_replacement_files(tmp_path: Path, strike: Strike) -> None:
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     await journal.check_gone()

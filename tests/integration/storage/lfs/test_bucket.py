@@ -41,14 +41,14 @@ async def cluster(server: Bucket, tmp_path: Path) -> AsyncIterator[InProcessClus
         yield made
 
 
-async def test_every_node_serves_a_file_that_only_the_bucket_has(cluster: InProcessCluster, tmp_path: Path) -> None:
+async def test_every_node_serves_a_file_stored_only_in_the_bucket(cluster: InProcessCluster, tmp_path: Path) -> None:
     assert (await upload(cluster, A, LOGO)).kind is OutcomeKind.COMMITTED
     assert [await download(cluster, node, LOGO, offset=at) for node, at in ((B, 0), (C, 9))] == [LOGO, LOGO[9:]]
     assert not list(tmp_path.glob("*/.lfs"))
 
 
 @pytest.mark.parametrize("fault", ["killed", "slow", "full", "damages"])
-async def test_an_upload_that_the_bucket_has_not_stored_is_refused(
+async def test_an_upload_is_refused_if_the_bucket_did_not_store_it(
     cluster: InProcessCluster, server: Bucket, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
     monkeypatch.setattr(s3, "SILENCE_S", 0.5)
@@ -85,7 +85,7 @@ async def test_uploads_are_read_back_from_a_bucket_that_ignores_checksums(server
         assert len((await cluster.read(A)).files) == 2
 
 
-async def test_a_batch_survives_a_503_and_gets_429_only_if_a_retry_may_help(cluster, server, monkeypatch):
+async def test_a_batch_tolerates_a_503_and_returns_429_only_for_retryable_errors(cluster, server, monkeypatch):
     monkeypatch.setattr(s3, "RETRY_PAUSES_S", (0, 0))
     await upload(cluster, A, b"logo")
     service, config = cluster[A].service, cluster.config(A)
@@ -118,7 +118,7 @@ async def test_the_files_of_a_batch_are_looked_up_concurrently():
     assert await in_bucket.missing(SimpleNamespace(has=has), files) == set(files[::2])
 
 
-async def test_a_lost_file_can_be_sent_again_without_the_list_permission(cluster, server):
+async def test_a_lost_file_can_be_uploaded_again_without_permission_to_list_the_bucket(cluster, server):
     server.fault, files = "unlisted", cluster[A].service.files
     await upload(cluster, A, b"logo")
     assert not await files.offer(await cluster.read(A), [file_of(b"logo")])
