@@ -141,9 +141,9 @@ class Runtime:
         show_voucher: ShowVoucher | None = None,
         grace_s: float = 0.0,
     ) -> None:
-        """``epochs`` identifies the sender of every envelope, and adapters read it. Pass ``budget`` if an adapter retries
-        requests itself and must share the node's retry budget. ``certificate`` is only monitored. ``host_keys`` are compared
-        with the peers' keys."""
+        """``epochs`` supplies the sender's identity for every envelope, and is shared with the adapters. Pass ``budget`` if an
+        adapter retries requests itself and must share the node's retry budget. ``certificate`` is used only for monitoring.
+        ``host_keys`` are compared with the peers' keys."""
         self._host_keys = host_keys
         self._bucket = bucket
         self._tasks = tasks = Tasks()

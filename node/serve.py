@@ -86,7 +86,7 @@ PROBE_S = 10.0
 LEARN_ACCESS_S = 3.0
 
 GRACE_HEARTBEATS = 3
-"""How long a node waits for vouchers before it founds a cluster or serves alone."""
+"""How many heartbeat intervals a node waits for proof of earlier membership before it founds a cluster or serves alone."""
 
 M_ARENA_MAX = -8
 """The ``mallopt`` parameter from malloc.h."""
@@ -118,7 +118,7 @@ def serve(config_path: Path, log_file: Path | None = None) -> None:
 
 
 def one_heap() -> None:
-    """Limits glibc to one heap. Per-thread heaps each keep 2 MB unused, and Python's threads run one at a time anyway."""
+    """Limits glibc to one heap. Each per-thread heap wastes 2 MB, and Python's threads run one at a time anyway."""
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
         mallopt(M_ARENA_MAX, 1)
 

@@ -29,7 +29,7 @@ class Write:
 
 @dataclass(frozen=True, slots=True)
 class WriteLater:
-    """Queue a commit that is already in effect (J1). No later write of the repository overtakes it, and no event reports it."""
+    """Queue the journal write of a commit that is already in effect (J1). Writes stay in order, and no result event is sent."""
 
     op: CommitOp
     certificate: Certificate | None
@@ -88,8 +88,8 @@ class CatchUp:
     version: int
     holders: tuple[NodeId, ...]
     known_committed: Position | None = None
-    """A position that a verified message reported as committed. Like a base (V2), it proves all changes up to that position,
-    even if the certificate of the last change was lost with its coordinator (``catch_up.steps``)."""
+    """A position that a verified message reported as committed. Like a base (V2), it proves that all earlier changes are
+    committed, even if the last change's certificate was lost when its coordinator failed (``catch_up.steps``)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +119,7 @@ class Aborted:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """Answer the client that submitted ``submitted``. After ``unknown``, the settled outcome may follow."""
+    """Answer the client that submitted ``submitted``. If the outcome is ``unknown``, the final outcome may follow later."""
 
     submitted: TxnId
     outcome: Outcome
@@ -155,7 +155,7 @@ class KeepAside:
 
 @dataclass(frozen=True, slots=True)
 class Broke:
-    """A voter or coordinator raised this exception, which is a bug. The runtime must answer the requests that are waiting."""
+    """Reports that a voter or coordinator raised an exception, which is a bug. The runtime must answer the waiting requests."""
 
     error: Exception
 

@@ -54,7 +54,7 @@ class Decided:
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """``change`` was committed, by whatever path. Sent once per version, in order; a snapshot skips versions (K9).
+    """Reports that ``change`` was committed. It is sent once per version, in order, except that a snapshot skips versions (K9).
     ``replica.py`` derives it from ``Decided``, and from ``Written`` for changes fetched from peers."""
 
     change: Change
@@ -73,7 +73,7 @@ class ObjectsStaged:
 
 @dataclass(frozen=True, slots=True)
 class Submitted:
-    """A client's request whose objects are checked and staged here, waiting to be part of a change."""
+    """A client's request waiting to be included in a change. Its objects are already checked and staged on this node."""
 
     kind: ChangeKind
     request: Request
@@ -82,16 +82,16 @@ class Submitted:
     name: str = ""
     """The repository's ``owner/name``, if this is a creation."""
     inline_bytes: int = 0
-    """The number of bytes that its small packs add to a prepare message."""
+    """The number of bytes that the request's small packs add to a prepare message."""
     patient_until: float = 0.0
     """The latest time to which the deadline may be extended while other changes of the repository are being decided."""
     after: int | None = None
     """The expected version of the last deletion; the request is rejected if the actual version differs. Without this check, a
     creation would inherit the deleted repository's settings, and a push would link to that repository's objects."""
     judged_head: RefName | None = None
-    """The default branch at the time of the protection check. If it has changed, updates to the new default are refused."""
+    """The default branch when branch protection was checked. If the default has changed, updates to the new one are refused."""
     listed: int | None = None
-    """The version of the repository list that the request was checked against. A newer label rejects the request (N5)."""
+    """The version of the repository list when the request was checked. The request is rejected if a label is newer (N5)."""
     tries: int = 1
     """The number of the request's next try, which is above 1 if another node has already proposed it (C6)."""
 
@@ -109,12 +109,12 @@ class SettleNow:
     """A majority was queried and no node knows the outcome, so the coordinator must settle the doubt (R1)."""
 
     version: int | None = None
-    """The committed version on which a read found an accepted change (R5). It is ``None`` if the doubt is this node's own."""
+    """The committed version on top of which a read found an undecided change (R5), or ``None`` for this node's own doubt."""
 
 
 @dataclass(frozen=True, slots=True)
 class Enrolled:
-    """This node has persisted a newer incarnation of ``node``. Every machine is notified before ``node`` is answered (R4)."""
+    """This node has persisted a newer incarnation of ``node``. All machines are notified before the reply is sent (R4)."""
 
     node: NodeId
     incarnation: int

@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 
 LOWEST = 1
 HIGHEST = 3
-"""A new level needs a journal format (``storage/journal/levels.py``). Its envelope version follows from its number."""
+"""Adding a level requires a new journal format (``storage/journal/levels.py``). The level determines the envelope version."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -92,7 +92,7 @@ class Promise:
     packs: tuple[InlinePack, ...] = ()
     """The accepted change's small packs."""
     seen: Seen | Unset = UNSET
-    """The newest known epoch of every voter, including the sender. These reveal a voter whose disk was rolled back (R4)."""
+    """The newest known epoch of every voter, including the sender. They are used to detect a rolled-back disk (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,11 +202,11 @@ class Stage:
     replaces: tuple[str, ...] = ()
     """For a repack, the packs that the single new pack replaces. The receiver also verifies the repack (K2)."""
     version: int = 0
-    """A version of the repository that lists the replaced packs."""
+    """A version of the repository at which the replaced packs are still listed."""
     marked: int = 0
     """For a sweep, the version of the mark. The new pack contains only the objects that the mark retains (K3)."""
     parent: str = ""
-    """For a fork, the repository that the packs come from. The receiver links any that are in its copy of the parent."""
+    """For a fork, the source repository of the packs. The receiver links the packs that it already has in that repository."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -229,7 +229,7 @@ class StageFile:
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """Data that the sender lacks and could not fetch from any node. The receiver's copy counts as complete without it."""
+    """Data that the sender lacks and could not fetch from any node. The receiver can complete its copy without this data."""
 
     versions: tuple[int, int] = (0, 0)
     """A range of skipped history."""
@@ -298,7 +298,7 @@ class Delegate:
 
 @dataclass(frozen=True, slots=True)
 class Delegated:
-    """The reply to ``Delegate``. If there is no outcome, nothing was submitted, and the sender may try another voter."""
+    """The reply to ``Delegate``. If it has no outcome, nothing was submitted, and the sender may try another voter."""
 
     outcome: Outcome | None
     refusal: str = ""
@@ -360,7 +360,7 @@ class Ping:
     nodes: bytes = b""
     """The node list itself, unless the receiver is known to have it."""
     unreached: tuple[NodeId, ...] | Unset = UNSET
-    """Peers that a starting sender cannot reach. The receiver first asks them which epoch of the sender they have seen (R4)."""
+    """Peers that the sender cannot reach at startup. Before replying, the receiver asks them for the sender's epoch (R4)."""
     about: NodeId | Unset = UNSET
     """The starting node on whose behalf the sender is asking."""
     since: int | Unset = UNSET
@@ -379,7 +379,7 @@ class Pong:
     life: JournalEpoch | None = None
     """The answering node's journal epoch."""
     seen: JournalEpoch | None = None
-    """The asking node's newest epoch, as seen by the answering node."""
+    """The newest epoch of the asking node that the answering node has seen."""
     member_record: MemberRecord | None = None
     """The membership state of the answering node's journal (``epochs.py``)."""
     root: str = ""
@@ -409,12 +409,12 @@ class Pong:
     progress: Progress | None = None
     """The progress of the sender's repository moves, once the cluster has a node list."""
     others: Seen | Unset = UNSET
-    """The newest known epochs of ``unheard`` and ``Ping.about``. The asking node relays them to expose rollbacks (R4)."""
+    """The newest known epochs of the nodes in ``unheard`` and ``Ping.about``. They are relayed to detect rollbacks (R4)."""
     outposts: tuple[OutpostReport, ...] | Unset = UNSET
     changes: SummaryPage | Unset = UNSET
     """The summaries after ``Ping.since``, if there are any and they could be read immediately."""
     voucher: bytes | Unset = UNSET
-    """Proof of the asking node's membership, which it presents later if the answering node has forgotten that member (I6)."""
+    """Proof that the asking node is a member. The asking node presents it later if the answering node has forgotten it (I6)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -453,7 +453,7 @@ class AcceptorRecords:
 
 @dataclass(frozen=True, slots=True)
 class HeldRecord:
-    """One repository's acceptor record on the answering node, even if it has only a promise (version 0)."""
+    """One repository's acceptor record on the answering node. The record may contain only a promise (version 0)."""
 
     repository: RepoId
     voters: VoterSet
@@ -478,10 +478,10 @@ class AcceptorPage:
     life: JournalEpoch | None = None
     """The answering node's journal epoch."""
     seen: Seen = ()
-    """For each other node, the newest epoch that the answering node has seen. A node that answers from an older epoch cannot be
-    a source, and the asking node must remember this."""
+    """For each other node, the newest epoch that the answering node has seen. The asking node must remember these epochs, and
+    must not restore from a node that answers with an older epoch."""
     unrestored: tuple[RepoId, ...] | Unset = UNSET
-    """Repositories that the answering node has not restored yet, and for which it cannot be a source (P6)."""
+    """Repositories that the answering node has not restored yet. The asking node must not restore them from this page (P6)."""
     by_repository: bool | Unset = UNSET
     """Whether the cluster keeps a list of its repositories, in which case they are restored one by one."""
 
@@ -514,7 +514,7 @@ class Status:
     set_aside: str = ""
     """Why this replica neither votes nor serves reads. If set, the reply is for display only, and does not count (R3)."""
     in_force: VoterSet | Unset = UNSET
-    """After a handover, the voter set whose digest is ``voters``. It tells a node that is behind which nodes to query (P1)."""
+    """After a handover, the voter set whose digest is ``voters``. A lagging node learns from it which nodes to query (P1)."""
     old_version: int | Unset = UNSET
     """If the voter has not restored this repository yet, the version that it found on its rolled-back disk (P6)."""
 
@@ -558,7 +558,7 @@ class HistoryPage:
     packs: tuple[InlinePack, ...] = ()
     """Small packs of these changes, up to ``INLINE_TOTAL_BYTES_MAX``; the others are downloaded one by one."""
     snapshot_is_shorter: bool = False
-    """If set, a snapshot is shorter, and the page has only the first change, to show that both nodes share one history."""
+    """Whether a snapshot would be cheaper. If so, the page has only the first change, to prove that the histories match."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -578,7 +578,7 @@ class SnapshotWanted:
 
 @dataclass(frozen=True, slots=True)
 class Outline:
-    """A register without its tables, and the change that has led to it."""
+    """A register without its tables, together with the last change that was applied to it."""
 
     entry: HistoryEntry
     voters: VoterSet
@@ -629,7 +629,7 @@ class TreePage:
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
-    """Asks what the receiver knows of this transaction."""
+    """Asks for the receiver's record of this transaction."""
 
     txn: TxnId
 
@@ -639,7 +639,7 @@ class Transaction:
 
 @dataclass(frozen=True, slots=True)
 class TransactionReport:
-    """``record`` is the JSON of ``ports.TransactionRecord``, or empty if this node knows nothing."""
+    """``record`` is a ``ports.TransactionRecord`` as JSON. It is empty if the answering node has no record."""
 
     txn: TxnId
     record: str = ""
@@ -708,7 +708,7 @@ class UploadPage:
 
 @dataclass(frozen=True, slots=True)
 class HookMarks:
-    """Asks for the webhook delivery marks that have advanced since the last page. ``run`` and ``since`` come from that page."""
+    """Asks for the webhook delivery marks that changed since the previous reply, which supplied ``run`` and ``since``."""
 
     run: str = ""
     since: int = 0
@@ -722,9 +722,9 @@ class HookMark:
     hook: str
     repository: RepoId
     taken: int
-    """The highest version covered by an event that the receiver has accepted, or 0 if it has accepted no event."""
+    """The highest version in any event that the webhook's receiver has accepted, or 0 if it has accepted none."""
     seen: int
-    """The version up to which nothing is left to deliver."""
+    """No event remains to be delivered for this version or any earlier one."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -732,7 +732,7 @@ class HookMark:
 
 @dataclass(frozen=True, slots=True)
 class HookPause:
-    """A pause that a webhook's receiver requested with ``Retry-After`` or 410. If a hook has two, the later pause applies."""
+    """A pause that a webhook's receiver requested with ``Retry-After`` or status 410. A newer pause replaces an older one."""
 
     hook: str
     at_ms: int = 0

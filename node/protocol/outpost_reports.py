@@ -24,6 +24,6 @@ class OutpostReport:
     problem: str = ""
     """Why the last attempt to reconcile failed."""
     failing_since_ms: int = 0
-    """When the current run of failures began. Older nodes drop this field and the next; both are only informational (U2)."""
+    """When the consecutive failures began. Older nodes drop this field and the next, which are only informational (U2)."""
     pack_bytes_needed: int = 0
-    """A ``pack_bytes_max`` that should be large enough. It is set if the new objects of one ref exceed the current limit."""
+    """A suggested value for ``pack_bytes_max``. It is set if the new objects of one ref exceed the current limit."""

@@ -37,7 +37,7 @@ class Machine(Protocol):
 
 
 class Replica:
-    """Routes events to a voter and a coordinator. ``register`` is the committed value; ``aside`` is why the replica stopped."""
+    """Routes events to a voter and a coordinator. ``register`` is the committed value. ``aside`` is why it is set aside."""
 
     def __init__(
         self,
@@ -47,14 +47,14 @@ class Replica:
         aside: SetAside | None = None,
         applied: Callable[[Register, Change], Register] = Register.applied,
     ) -> None:
-        """``applied`` may cache its results."""
+        """The ``applied`` function is allowed to cache its results."""
         self.register = register
         self.aside = aside
         self._halves = (_Half(voter), _Half(coordinator))
         self._applied = applied
         self._out: list[Effect] = []
         self._decisions: list[Decided] = []
-        """Changes that the voter has found to be decided. They take effect after both halves have handled the event."""
+        """Decided changes that the voter has reported. They take effect after the coordinator has also handled the event."""
         self._wakes_at = -math.inf
         """The time of the last wake-up requested from the host. The host sends the first tick without being asked."""
 
@@ -109,7 +109,7 @@ class Replica:
 
     def _commit(self, change: Change, certificate: Certificate | None, now: float) -> None:
         self.register = self._applied(self.register, change)
-        if change.value and change.value != self.register.value and self.aside is None:  # a quorum computed another value (K6)
+        if change.value and change.value != self.register.value and self.aside is None:  # this node differs from a quorum (K6)
             self._alarm(SetAside(Cause.INTERNAL_ERROR, f"its value is not that of version {change.position.version}"), now)
         self._out.append(Apply(change, self.register, certificate))
         self._deliver_to_both(Committed(change, self.register, certificate), now)
@@ -162,7 +162,7 @@ class _Half:
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
         self.wakes_at = -math.inf
-        """When the half needs its next tick. Both halves receive the first tick, at startup."""
+        """When this machine needs its next tick. The voter and the coordinator both receive a first tick at startup."""
         self.broken = False
 
 

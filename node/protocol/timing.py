@@ -12,24 +12,24 @@ class Timing:
     prepare_s: float = 2.0
     """The time allowed for a request to reach a quorum, from its submission to its decision."""
     abort_s: float = 0.6
-    """How much longer a client waits for its change to be aborted before it is told that the outcome is ``unknown``."""
+    """The extra time allowed for aborting a change. After that, the client receives the outcome ``unknown``."""
     hold_s: float = 0.3
-    """For how long after accepting a change a voter may delay another node's claim (C7)."""
+    """How long a voter that has just accepted a change may delay another node's claim (C7)."""
     turn_s: float = 0.3
-    """The extra pause for a rival that has claimed a round but not yet proposed a change (C7). 0 disables taking turns."""
+    """The extra time given to a rival that has claimed a round but not yet proposed a change (C7). 0 disables this pause."""
     doubt_jitter_s: float = 0.4
-    """Staggers the nodes that settle a doubt, so that they do not preempt each other (R1)."""
+    """The maximum jitter before a node settles a doubt, so that nodes do not preempt each other (R1)."""
     backoff_s: float = 0.03
     """The first pause after a failed claim. It doubles up to ``backoff_max_s``."""
     backoff_max_s: float = 1.0
     resend_s: float = 0.5
-    """The interval between identical resends of a message that must not be abandoned."""
+    """The interval between resends of a message that must be delivered."""
     grace_s: float = 0.1
-    """After a decision, how long the reply to the client is delayed so that it can list the other live voters' votes."""
+    """How long the reply to the client is delayed after a decision, so that the reply can include the remaining live votes."""
     ready_s: float = 0.5
     """How long a handover may delay other requests while the new voters catch up (P3)."""
     updates_in_time: int = 2_500
-    """The largest number of ref updates in a change for which these times are not scaled up."""
+    """Timeouts are scaled up for a change that has more ref updates than this."""
 
     def of(self, work: Change | Request | None) -> "Timing":
         """Scale the times to the size of a large change, since every voter reads, checks and stores each update (C1)."""

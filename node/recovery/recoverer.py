@@ -57,7 +57,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class _Job:
-    """One request, after its checks."""
+    """A recovery request that has passed validation."""
 
     actor: str
     accept_loss: bool
@@ -67,7 +67,7 @@ class _Job:
     """The copy to keep. If no copy is left, this is an empty register whose ``exists`` is false."""
     missing: frozenset[LargeFile]
     report: RecoveryReport
-    """The report to start from. It describes a recovery that keeps nothing."""
+    """The initial report, which describes a recovery that keeps no data."""
 
 
 class RecoveryService:
@@ -99,7 +99,7 @@ class RecoveryService:
         self.stranded, self.stored = self._survey.stranded, self._survey.stored
 
     async def recover(self, actor: str, name: RepositoryName, *, accept_loss: bool, by_id: bool = False) -> RecoveryReport:
-        """Runs the next recovery steps on this node's copy. Repeat until done. Without ``accept_loss``, only plans them.
+        """Runs the next recovery steps on this node's copy. Call it until done. Without ``accept_loss``, this is a dry run.
 
         Raises:
             RecoveryRefused, RepositoryAbsent, ReadUnavailable.
@@ -151,7 +151,7 @@ class RecoveryService:
         return repository, listing
 
     def _check_drained(self, stored: Stored) -> None:
-        """Refuses the recovery while an unresponsive voter is not drained: it may just be restarting, with the last copy."""
+        """Refuses the recovery if an unresponsive voter is not drained. That voter may have the last copy and be restarting."""
         silent = self._cluster.peers.heartbeats.unanswering.intersection(stored.voters)
         if active := ", ".join(sorted(node for node in silent if self._cluster.nodes.state(node) == "active")):
             raise RecoveryRefused(f"no copy is reachable: start {active}, or run 'gitquorum node drain' for each first")
@@ -266,7 +266,7 @@ class RecoveryService:
         return None
 
     async def _finish(self, job: _Job, report: RecoveryReport, edit: Callable[[Lists], Tags]) -> RecoveryReport:
-        """Updates the list of repositories, if the operator has accepted the loss. Also abandons other attempts' copies."""
+        """Updates the repository list if the operator has accepted the loss, and abandons the copies made by other attempts."""
         if not job.accept_loss:
             return report
         old_id = job.stored.id

@@ -36,7 +36,7 @@ class Stored:
     """How messages refer to the repository."""
     voters: tuple[NodeId, ...]
     answering: tuple[NodeId, ...]
-    """The voters that count towards its majority."""
+    """The voters that count towards the repository's majority."""
     unrestored: tuple[NodeId, ...]
     """The voters that are running, but have lost their data and have not yet restored this repository (P6)."""
     has_majority: bool
@@ -50,7 +50,7 @@ class Stored:
     """The ID of the home repository. Like ``region``, it is set only for an outpost."""
     region: str = ""
     rolled_back: NodeId | None = None
-    """The unrestored voter with the newest old copy, if that copy is newer than all usable ones. It should rejoin first."""
+    """The rolled-back voter with the newest copy, if that copy is newer than all usable ones. It should rejoin first."""
     commands: tuple[str, ...] = ()
     """The recovery commands, in order, if there is no majority. They discard any data that only unreachable nodes have."""
 

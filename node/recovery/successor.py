@@ -63,7 +63,7 @@ class Successors:
         return len((await self._locator.find(new_id)).voters.nodes) >= len(self._catalog.wanted(new_id))
 
     async def _fill(self, actor: str, old: Register, new_id: RepoId, missing: Collection[LargeFile]) -> None:
-        """Copies everything except the hidden refs. An outpost learns of its home's recovery when its receipt ref is gone."""
+        """Copies everything except the hidden refs. The missing receipt ref tells an outpost that its home was recovered."""
 
         async def submit(kind: ChangeKind, **parts: Any) -> None:
             txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()

@@ -42,8 +42,8 @@ class Survey:
         self._registry = registry
 
     async def stranded(self, after: str = "", *, voter: NodeId | None = None) -> StoredPage:
-        """Returns the repositories that have no majority now or that ``voter`` votes on, starting after the ID ``after``. This
-        call needs no majority, and changes nothing."""
+        """Returns the repositories that have no majority or that have ``voter`` as a voter, starting after the ID ``after``.
+        This call is read-only, and works without a majority."""
         catalog = self._catalog
         await self._load(refresh=not after)
         if not catalog.complete:
@@ -76,7 +76,7 @@ class Survey:
     # ------------------------------------------------------------ screening
 
     async def _screen(self, repositories: Sequence[RepoId], voter: NodeId | None) -> list[RepoId]:
-        """Filters out each repository whose voter set is confirmed by a majority, unless ``voter`` is in that set."""
+        """Filters out the repositories whose voter set a majority confirms, but keeps those that have ``voter`` as a voter."""
         found = await self._cluster.locator.find_all(repositories)
         asked = defaultdict[NodeId, list[RepoId]](list)
         for repository, location in found.items():
@@ -179,7 +179,7 @@ class Survey:
     # ------------------------------------------------------------ advice
 
     def rejoin_command(self, node: NodeId) -> str:
-        """Returns the command with which a rolled-back voter continues from its old copies."""
+        """Returns the command that makes a rolled-back voter rejoin with its old copies."""
         others = {*self._cluster.nodes.members} - self._cluster.peers.heartbeats.unanswering - {node}
         return f"gitquorum rejoin --node {node} --from {','.join(sorted(others)) or 'none'} --accept-loss --yes"
 

@@ -54,7 +54,7 @@ Writing = asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
 
 
 def unwritten(commit: Writing) -> str:
-    """Return why the finished journal write of a commit failed, or "" if it succeeded."""
+    """Return why a commit's journal write failed, or "" if it succeeded. The write must have finished."""
     if (error := commit.exception()) is not None:
         return str(error) or type(error).__name__
     verdict, _ = commit.result()
@@ -80,7 +80,7 @@ class Applier:
         self.register = self.disk_register = loaded.register
         """The value that reads see, and the value of the repository on disk."""
         self.applied = self._disk_version = loaded.synced
-        """The versions of ``register`` and ``disk_register``. They are lower while there is a gap."""
+        """The versions of ``register`` and ``disk_register``. During a gap, these numbers lag behind the two registers."""
         self._gap = loaded.synced < loaded.register.position.version and not loaded.aside
         """Whether part of the loaded value may not be on stable storage. A replica that is set aside is repaired instead."""
         self.deleted_at_version = 0
@@ -98,9 +98,9 @@ class Applier:
         self._wanted = 0
         """The version up to which changes must be written out without further delay."""
         self._objects = 0
-        """The packs of all waiting changes up to this version are already written out."""
+        """The version up to which the packs of waiting changes are already written out."""
         self._pending_commits: deque[tuple[int, Writing]] = deque()
-        """The version and journal write of each waiting change that took effect before its commit was written (J1)."""
+        """The version and pending journal write of each change that took effect before its commit was written (J1)."""
         self._changed: asyncio.Event | None = None
         self._disk = asyncio.Lock()
         """Held while the repository on disk is changed, or compared with ``disk_register``."""
@@ -132,7 +132,7 @@ class Applier:
         return None if self._gap else {*self.disk_register.packs, *waiting}
 
     def unwritten(self, version: int, commit: Writing) -> None:
-        """Record that the commit of the next change passed to ``add`` is not in the journal yet."""
+        """Record the pending journal write of a commit. Call this before passing the commit's change to ``add``."""
         self._pending_commits.append((version, commit))
 
     def add(self, change: Change, after: Register) -> None:
@@ -149,7 +149,7 @@ class Applier:
         self._sync_soon()
 
     def skip_to(self, after: Register) -> None:
-        """Skip to ``after``, which is already in the journal. This opens a gap, as the waiting changes' packs may be gone."""
+        """Skip to ``after``, which is already in the journal. This opens a gap, because the skipped packs may be gone."""
         self._gap, self._loaded = True, after
         self._show()
         self._want(0)
@@ -276,7 +276,7 @@ class Applier:
             self._writing = False
 
     async def _wait_for_journal(self) -> None:
-        """Wait until the next change's commit is in the journal, and if possible the commits of all due changes (F1).
+        """Wait until the journal has the next change's commit (F1). If possible, also wait for the commits of all due changes.
 
         Raises:
             NotReady: the commit is not in the journal yet.
@@ -334,7 +334,7 @@ class Applier:
         return False
 
     def _report_denied(self, error: PermissionDenied) -> None:
-        """Raises an alarm until the next sync. A repair can chmod files that the node owns; other files need an operator."""
+        """Reports an alarm, which the next sync clears. A repair can chmod the node's own files; others need an operator."""
         self._denied = str(error)
         self._alarms.record(self._repository, self._denied)
         self._storage.damage_signs.add(self.disk_register, f"a change cannot be applied: {error}")
@@ -357,7 +357,7 @@ class Applier:
         return bool(deletions)
 
     def _skip_replaced(self) -> None:
-        """After a failure, skip to a waiting change that replaces packs, since the replaced packs may be gone everywhere."""
+        """After a failure, skip ahead to a queued repack or sweep, because the replaced packs may be gone from all nodes."""
         written = min(
             (version for version, commit in self._pending_commits if not commit.done() or unwritten(commit)), default=inf
         )

@@ -1,4 +1,4 @@
-"""Catch-up (R2): learns history that this node lacks from its peers, page by page, objects first.
+"""Catch-up (R2): downloads missing history from peers page by page, fetching each change's objects before committing it.
 
 The chain and certificates prove history (``recovery/catch_up.py``), so any peer may supply it. Small packs come with the page;
 others are downloaded, a few at once. Many changes are committed together and share the journal's fsyncs, so a node that was
@@ -45,7 +45,7 @@ LEARN_BYTES_MAX = 64 * 1024**2
 """The maximum total size of the packs that are staged before their changes are committed. Larger pages are split."""
 
 APPLY_BEHIND_MAX = 256
-"""The maximum number of changes that are committed but not written out. Each stays in memory, with its resulting value."""
+"""How many committed changes may wait to be written out. Each stays in memory, together with its resulting value."""
 
 APPLY_WAIT_S = 60.0
 DIGEST_TIMEOUT_S = 5.0
@@ -76,7 +76,7 @@ class SnapshotNeeded(CatchUpFailed):
 
 @dataclass(frozen=True, slots=True)
 class Learned:
-    """Proven changes, in order, whose objects are staged. The caller commits them before it asks for more."""
+    """Verified changes whose objects are staged, in order. The caller commits them before requesting more."""
 
     steps: Sequence[Step]
     deleted_at_version: int
@@ -124,7 +124,7 @@ class CatchingUp:
         self._running = False
 
     def to(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
-        """Learn history up to ``version`` in the background. A verified message reported ``known_committed`` as committed."""
+        """Catch up to ``version`` in the background. ``known_committed`` is a committed position from a verified message."""
         if version <= self._here:
             return
         if known_committed is not None and len(self._known_committed) < KNOWN_COMMITTED_MAX:
@@ -163,7 +163,7 @@ class CatchingUp:
             self._known_committed.clear()
 
     async def _once(self, *, anywhere: bool) -> None:
-        """Makes one attempt. With ``anywhere``, all members are queried, as the known holders may no longer have a copy."""
+        """Makes one attempt. With ``anywhere``, queries all members, since the known holders may have deleted their copies."""
         replica, suspected = self._replica, self._cluster.peers.suspected
         members = self._cluster.peers.others
         peers = (*replica.peers, *(sorted(members) if anywhere else ()))
@@ -189,8 +189,8 @@ class CatchingUp:
             log.info("catch-up moves to another peer", repository=replica.register.repository, error=str(error))
 
     async def _majority_agrees(self) -> bool:
-        """Whether a majority shares this node's history. If so, this replica is not set aside when a peer's history differs,
-        as happens when a disk returns after an operator has accepted its loss."""
+        """Whether a majority has the same history as this node. If so, one peer's differing history does not set this replica
+        aside. A peer's history can differ if its disk comes back after an operator has accepted the loss of that disk."""
         here, peers = self._replica.register, self._cluster.peers
         asked = peers.others.intersection(here.voters.nodes)
         digests = await asyncio.gather(*(digest_at(peers, node, here.repository, here.position.version) for node in asked))
@@ -229,7 +229,7 @@ async def staged_history(
     *,
     lossy: bool = False,
 ) -> AsyncGenerator[Learned, None]:
-    """Yields one page of history after ``here`` from the first holder that has it, up to the first unavailable pack.
+    """Yields one page of history after ``here``, from the first holder that has any. Stops at the first unavailable pack.
 
     ``lossy`` means that an operator has accepted the loss of objects that no node has.
 

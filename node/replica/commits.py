@@ -49,7 +49,7 @@ class Commits:
         self._answers = answers
         self._tasks = tasks
         self.certified: Position | None = None
-        """The position of the last commit that came with a certificate. A duplicate can be checked without reading history."""
+        """The position of the last commit that had a certificate. It lets duplicates be checked without reading history."""
 
     def apply(self, effect: Apply) -> None:
         me, change, certificate = self._env.config.me, effect.change, effect.certificate
@@ -101,7 +101,7 @@ class Commits:
             await self._storage.journal.add_certificate(certificate)
 
     async def check_handover(self, certificate: Certificate) -> None:
-        """Store the certificate of a handover that this node has inferred from the new voters' first claim (P12)."""
+        """Store a handover's certificate, if this node first learned of the handover from a new voter's claim (P12)."""
         with suppress(NodeError):
             for entry in await self._storage.journal.history(self._host.repository, certificate.position.version - 1, 1):
                 handover = entry.change.handover if entry.certificate is None else None
@@ -122,7 +122,7 @@ class Commits:
             self._tasks.spawn(self._wake_reconciler())
 
     async def _wake_reconciler(self) -> None:
-        """Wake the large file reconciler. It reads the journal, so first flush the commit, which may still be queued (J1)."""
+        """Wake the large file reconciler. Flush the journal first, because the reconciler must see the queued commit (J1)."""
         with suppress(NodeError):
             await self._storage.journal.flush()
         self._activity.files.activity.set()

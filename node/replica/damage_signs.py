@@ -8,7 +8,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 
 SIGNS_MAX = 1024
-"""The maximum number of queued signs. When the queue is full, the oldest is dropped; a later access or scrub finds it again."""
+"""The maximum number of queued signs. A full queue drops its oldest sign; a later access or scrub finds that damage again."""
 
 
 class DamageSigns:

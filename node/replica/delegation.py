@@ -30,7 +30,7 @@ STAGE_S = 60.0
 async def delegate(
     config: Config, store: ObjectStore, cluster: ClusterView, register: Register, submitted: Submitted, refusal: Outcome
 ) -> Outcome:
-    """Pass the request to a voter. ``refusal`` is the local coordinator's outcome, whose transaction ID was never proposed."""
+    """Pass the request to a voter. ``refusal`` is the local coordinator's outcome. Its transaction ID is still unused."""
     repository, request = register.repository, submitted.request
     small = store.inline(request.packs) if sum(map(size_of, request.packs)) <= INLINE_TOTAL_BYTES_MAX else ()
     message = Delegate(

@@ -8,7 +8,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 
 MOVES_MAX = 4096
-"""The maximum number of entries; each is kept for a second. Further repositories wait for their next change or scrub."""
+"""The maximum number of entries, each kept for a second. Repositories that do not fit wait for their next change or scrub."""
 
 
 @dataclass(slots=True)
@@ -21,13 +21,13 @@ class DirtyEntry:
     walked: bool = False
     """Whether git has verified, during a scrub, that every object is present."""
     marked: bool | None = None
-    """Whether this node was the one that decided the mark, or ``None`` if there was no mark."""
+    """Whether this node coordinated the mark that began a sweep, or ``None`` if there was no mark."""
     swept: bool = False
     """A sweep may have ended."""
     replaced: bool = False
     """Packs may have been removed from the repository's list."""
     mine: bool = False
-    """This node decided the last change, so it owns the round."""
+    """Whether this node coordinated the last change, and therefore owns the current round."""
     filled: bool | None = None
     """Whether this node decided the change that raised the pack count to ``packs_full``. ``None`` if the count is lower."""
 
@@ -56,7 +56,7 @@ class DirtySet:
             move.filled = mine
 
     def checked(self, register: Register) -> None:
-        """Request a check for obsolete packs, after the scrub, a rejoin or the repository's first git process since startup."""
+        """Request a check for obsolete packs. Called after a scrub, after a rejoin, and when git first runs after startup."""
         (self._moves.get(register.repository) or self._new(register)).checked = True
 
     def walked(self, register: Register) -> None:

@@ -126,10 +126,10 @@ class ReplicaHost:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
         self._next: deque[Event] = deque()
-        """Results that were available immediately. They are fed to the machine once the current effects have been performed."""
+        """Results that were available immediately. They are fed to the machine after the current effects are performed."""
         self._tasks = Tasks(repository=repository)
         self._alarms = Tasks(repository=repository)
-        """Writes of alarms to the journal. Closing this object waits for them instead of cancelling them."""
+        """The tasks that write alarms to the journal. ``close`` waits for these tasks instead of cancelling them."""
         self._closed: SetAside | None = None
         self._settling = False
         self.packs = Packs(env.config, storage, cluster, activity.transfers, repository, lambda: self.peers)
@@ -156,7 +156,7 @@ class ReplicaHost:
 
     @property
     def votes(self) -> bool:
-        """Whether this node is a voter, as far as it knows."""
+        """Whether this node is in the latest voter set that it knows of."""
         return self.voter.abstains is None
 
     @property
@@ -179,7 +179,7 @@ class ReplicaHost:
 
     @property
     def busy(self) -> bool:
-        """Whether this object must stay in memory. An alarm, for example, may not be in the journal yet."""
+        """Whether this object must stay in memory, for example because an alarm is not in the journal yet."""
         waiting = self._messaging.owed or self._answers or self._writer.pending or self._tasks or self.readers or self.aside
         return bool(waiting) or self._applier.busy or self.coordinator.busy or self.voter.record.in_doubt is not None
 
@@ -254,7 +254,7 @@ class ReplicaHost:
         return await answer
 
     def set_aside(self, aside: SetAside) -> None:
-        """Stop voting and serving reads. Nothing is persisted: the caller does that, or the next start replays the journal."""
+        """Stop voting and serving reads. The reason is not persisted: the caller persists it, or relies on the next replay."""
         self._report_alarm(str(aside), set_aside=True)
         self.feed(aside)
         self._applier.set_aside()
@@ -265,14 +265,14 @@ class ReplicaHost:
         self._keep_aside(aside)
 
     def alarm(self, reason: str, *, set_aside: bool) -> None:
-        """Reports a violated invariant. With ``set_aside``, the replica is also set aside, and no repair brings it back."""
+        """Reports a violated invariant. If ``set_aside`` is true, also sets the replica aside, which no repair can undo."""
         if set_aside:
             self.set_aside_durably(SetAside(Cause.HISTORY, reason))
         else:
             self._report_alarm(reason, set_aside=False)
 
     def _keep_aside(self, aside: SetAside) -> None:
-        """Persists the reason even if the replica is already set aside, as a repair clears only the reason that it read."""
+        """Persists the reason even if the replica is already set aside, so a running repair cannot clear the new reason."""
         self._report_alarm(str(aside), set_aside=True)
         self._alarms.spawn(self._storage.journal.set_aside(self.repository, aside))
         self._applier.set_aside()
@@ -294,7 +294,7 @@ class ReplicaHost:
         self.feed(Enrolled(node, incarnation))
 
     def settle(self, version: int) -> None:
-        """Settles a change that a reader found still in doubt on this committed version (R5)."""
+        """Settles a change that a read found in doubt. ``version`` is the change's committed base version (R5)."""
         self.feed(SettleNow(version))
 
     def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
@@ -336,7 +336,7 @@ class ReplicaHost:
         return self._applier.synced
 
     def packs_needed(self) -> set[str] | None:
-        """Returns the packs of committed values, waiting changes and the accepted change, or ``None`` if unknown (K4)."""
+        """Returns the packs that committed, waiting or accepted changes still need, or ``None`` if that is unknown (K4)."""
         if (needed := self._applier.packs_needed()) is None:
             return None
         accepted = self.voter.record.in_doubt
@@ -350,7 +350,7 @@ class ReplicaHost:
         self._applier.write_out_soon()
 
     async def write_out(self, version: int | None = None, timeout_s: float = WRITE_OUT_S, *, patient: bool = False) -> bool:
-        """Waits until ``version``, by default the last committed one, is on disk for git (F2). See ``Applier.write_out``."""
+        """Waits until git can read ``version`` (default: the last committed one) from disk (F2). See ``Applier.write_out``."""
         return await self._applier.write_out(
             self.register.position.version if version is None else version, timeout_s, patient=patient
         )

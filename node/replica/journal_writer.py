@@ -92,7 +92,7 @@ class JournalWriter:
             self._tasks.spawn(self._accept_large(op, change))
 
     def write_later(self, op: CommitOp, certificate: Certificate | None) -> None:
-        """Queue a commit (J1), whose packs were stored with the acceptance. The replica is busy until the write ends (J3)."""
+        """Queue a commit (J1). Its packs were already stored on acceptance. The replica is busy until the write ends (J3)."""
         writing = self._storage.journal.write(op, at_ms=self._env.clock.wall_ms(), certificate=certificate, later=True)
         writing.add_done_callback(partial(self._written_later, op.change.position))
         self.pending += 1
@@ -139,7 +139,7 @@ class JournalWriter:
             self._write_with(op, None, store.inline(change.packs))
 
     async def _accept_files(self, op: Op, change: Change) -> None:
-        """Accept an upload. Its files are protected from deletion from the check until the journal lists them (L1)."""
+        """Accept an upload. Its files cannot be deleted between being checked and being listed in the journal (L1)."""
         files = self._storage.store.files
         with ExitStack() as stack:
             stack.enter_context(files.kept(change.files))
@@ -194,7 +194,7 @@ class JournalWriter:
         self._host.feed(Written(op, WriteVerdict.REFUSED, self._host.voter.record))
 
     def _written_later(self, position: Position, writing: Writing) -> None:
-        """A failed commit leaves memory ahead of the journal, so set the replica aside (J2). A failed journal stops voting."""
+        """Set the replica aside if the write failed, as memory is ahead of the journal (J2). A failed journal ends voting."""
         self.pending -= 1
         if problem := unwritten(writing):
             log.error("journal refused a write", repository=self._host.repository, op="CommitOp", error=problem)

@@ -46,7 +46,7 @@ class _PeerRequest:
     number: str
     message: Claim | Prepare | Abort
     disk_s: float = 0.0
-    """How long the journal took to write the acceptance of this request."""
+    """How long the journal write took when this request was accepted."""
 
 
 class Messaging:
@@ -105,7 +105,7 @@ class Messaging:
         self._prepare = (None, None)
 
     def _repeats(self, to: NodeId, message: Claim | Prepare | Abort) -> bool:
-        """Whether this request is a resend of the last request of its kind to this peer, which went unanswered."""
+        """Whether this request repeats the last unanswered request of the same kind to this peer."""
         again = self._last_sent.get((to, type(message))) == message.ballot
         self._last_sent[to, type(message)] = message.ballot
         return again

@@ -40,7 +40,7 @@ class Environment:
 
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """This node's data, whether it may be served, and which repositories maintenance must examine."""
+    """This node's stored data, the state that controls whether it may be served, and the repositories due for maintenance."""
 
     journal: Journal
     store: ObjectStore
@@ -48,7 +48,7 @@ class Storage:
     damage_signs: DamageSigns
     dirty: DirtySet
     skipped: asyncio.Event
-    """Set when a snapshot has skipped history, for ``maintenance/repair/backfill.py``."""
+    """Set when a snapshot has skipped history, to wake ``maintenance/repair/backfill.py``."""
 
 
 @dataclass(frozen=True, slots=True)

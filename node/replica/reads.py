@@ -36,7 +36,7 @@ BUDGET_PAUSE_S = 2.0
 """The pause while the retry budget is exhausted."""
 
 CATCH_UP_S = 60.0
-"""How long a read replica may spend downloading for a read. Forwarding the read would send the same bytes over the link."""
+"""How long a read replica may download changes to serve a read. Forwarding the read instead would transfer the same data."""
 
 
 class Reader:
@@ -53,7 +53,7 @@ class Reader:
         """How long a read waits for the coordinator to resolve a change in doubt."""
 
     async def linearizable(self, replica: ReplicaHost, at_least: int = 0) -> Register:
-        """Return the applied value, once it includes all changes acknowledged before this call and version ``at_least``.
+        """Return the applied value, once it has reached ``at_least`` and includes all changes acknowledged before this call.
 
         Raises:
             ReadUnavailable: no majority answered, the version cannot be reached in time, or this replica is set aside.
@@ -101,7 +101,7 @@ class Reader:
 
 
 class _Read:
-    """One read in progress, limited in its duration and in how often it queries peers."""
+    """One read in progress. Both its duration and its rate of queries to peers are limited."""
 
     def __init__(self, reader: Reader, replica: ReplicaHost, at_least: int) -> None:
         self._reader = reader
@@ -140,7 +140,7 @@ class _Read:
             raise changed
 
     def _beyond(self, wall: Barrier) -> bool:
-        """Whether the wanted version cannot exist. If the change in doubt is a handover, the new voters may be ahead (P4)."""
+        """Whether the requested version is known not to exist. During an undecided handover, new voters may be ahead (P4)."""
         return wall.applied < self._at_least and not (wall.doubtful and self._reader._nodes.listed)
 
     def _unknown(self, wall: Barrier) -> VersionNotReached:

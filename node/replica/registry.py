@@ -22,7 +22,7 @@ from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.replay import replay
 
 REPLICAS_MAX = 1024
-"""How many replicas are kept in memory, at 10 KB each plus refs. Above this limit, idle replicas are dropped until needed."""
+"""How many replicas are kept in memory. Each takes 10 KB plus its refs. Above this limit, idle replicas are evicted."""
 
 log = structlog.get_logger()
 
@@ -98,7 +98,7 @@ class Registry:
         self._tasks.spawn(self._name_set_aside())
 
     async def _name_set_aside(self) -> None:
-        """Report alarms from before the restart, for /health. The scrub reports damaged repositories itself."""
+        """Report the alarms that were raised before the restart to /health. Damaged repositories are left to the scrub."""
         for repository in await self._journal.integrity.aside():
             with suppress(StorageError):
                 aside = (await self._journal.load(repository, self._members)).aside
@@ -144,7 +144,7 @@ class Registry:
         return await asyncio.shield(self._load_by(repository, work))
 
     async def drop(self, repository: RepoId, moved: Moved) -> bool:
-        """Delete this node's copy, unless the node knows a later voter set than ``moved`` (P7, P13). Raises like ``get``."""
+        """Delete this node's copy, unless it has seen a later voter set than ``moved`` (P7, P13). Raises like ``get``."""
         old = self._replicas.get(repository)
         if old is None or old.voters != moved.voters or self._env.config.me in moved.voters.nodes:
             return False
@@ -185,7 +185,7 @@ class Registry:
             await replica.close()
 
     def _load_by(self, repository: RepoId, work: Coroutine[None, None, ReplicaHost]) -> asyncio.Task[ReplicaHost]:
-        """From now on, callers that ask for this repository wait for ``work``."""
+        """Make all later requests for this repository wait until ``work`` has finished."""
         loading = self._loading[repository] = asyncio.create_task(work)
 
         def done(_: asyncio.Task[ReplicaHost]) -> None:
@@ -226,7 +226,7 @@ class Registry:
         return replica
 
     async def _without_copy(self, loaded: Loaded) -> Loaded:
-        """Read the first voters from the list (N2). Also delete a dropped copy's folder, which a crash may have left behind."""
+        """Read the initial voters from the repository list (N2). If a crash left a dropped copy's folder behind, delete it."""
         repository, catalog, store = loaded.register.repository, self._cluster.catalog, self._storage.store
         if loaded.departure:
             for name in await store.cleanup.namesakes(repository):

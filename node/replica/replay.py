@@ -54,7 +54,7 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
 
 
 def orphaned(name: str, register: Register) -> bool:
-    """Whether the folder ``name`` is unused: its repository was never created, is deleted, or is spelled in another case."""
+    """Whether the folder ``name`` is unused: its repository never existed, is deleted, or has a name that differs in case."""
     return not register.exists or register.name != name
 
 
@@ -143,7 +143,7 @@ async def replay_one(config: Config, journal: Journal, store: ObjectStore, repos
         names = [pack.name for pack in error.packs]
         log.error("objects are missing, not applied", repository=repository, version=error.version, packs=names)
         return False
-    if register.name:  # a deletion is synced too
+    if register.name:  # a deleted repository must be synced too
         await store.sync(register.name)
     await journal.mark_synced(repository, register.position.version)
     return True

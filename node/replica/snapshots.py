@@ -1,4 +1,4 @@
-"""Fetches a snapshot from a peer, objects first, when fetching history would cost more or its packs are gone (K9).
+"""Fetches a snapshot and its objects from a peer. Used when history would cost more to fetch, or needs deleted packs (K9).
 
 Packs may be replaced meanwhile. The next attempt then gets the newer list, and reuses the packs that are already staged.
 """

@@ -66,7 +66,7 @@ class WaitingClients:
             self._tasks.spawn(self._transactions.end_again(txn, outcome))
 
     async def give_up(self, reason: str, voters: VoterSet) -> None:
-        """Answer the current waiters with ``unknown`` after their deadlines, as the machine may have lost track of them."""
+        """Answer each waiting client with ``unknown`` after its deadline, because the machine may have lost its request."""
         txns, config = list(self._waiting), self._config
         await asyncio.sleep(config.prepare_timeout_s + config.abort_timeout_s)
         for txn in txns:

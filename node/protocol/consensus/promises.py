@@ -45,7 +45,7 @@ class Promises:
         return max((promise.committed for promise in self._of.values()), key=lambda position: position.version)
 
     def clash(self, here: Position) -> Position | None:
-        """A committed position with the same version as ``here`` but another digest, if a promise has one."""
+        """Return a reported committed position with the same version as ``here`` but a different digest, or ``None``."""
         committed = (promise.committed for promise in self._of.values())
         return next((position for position in committed if position.version == here.version and position != here), None)
 

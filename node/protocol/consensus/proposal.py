@@ -26,7 +26,7 @@ class ProposalKind(Enum):
     FOUND = "found"
     """A change found by a claim. It is never aborted, and never replaced by "no change" (C3)."""
     NONE = "none"
-    """"No change", proposed to abort one of this node's changes or to settle a doubt."""
+    """A "no change" proposal, which aborts one of this node's changes or settles a change whose outcome is in doubt."""
 
 
 @dataclass(slots=True)

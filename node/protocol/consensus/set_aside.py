@@ -20,7 +20,7 @@ class Cause(IntEnum):
     INTERNAL_ERROR = 4
     """The program raised an unexpected exception. An operator can clear this by requesting a repair."""
     HISTORY = 5
-    """One ballot or one version has two values, or a promise was lowered. No repair clears this."""
+    """Two different values were seen for one ballot or version, or a promise was lowered. A repair cannot clear this cause."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -81,8 +81,8 @@ class Voter:
         self._spread = spread
         self._sessions: dict[int, VoterSession] = {}
         self._staged: dict[Digest, tuple[Change, Ballot]] = {}
-        """Changes whose objects are staged here and that are neither committed nor abandoned, each with the highest ballot at
-        which it was prepared. An abort abandons only lower ballots (V4), as a pending write may still accept a higher one."""
+        """Staged changes that are neither committed nor abandoned, each with the highest ballot at which it was prepared.
+        An abort abandons only changes at lower ballots (V4), because a pending write may still accept a higher ballot."""
         self._suspected: frozenset[NodeId] = frozenset()
         self._held: dict[tuple[int, NodeId], float] = {}
         """When each round's held claim is released. The time is set on first arrival, so duplicates wait too (C7)."""
@@ -116,7 +116,7 @@ class Voter:
         return out
 
     def status(self, applied: int, set_aside: str = "") -> Status:
-        """Return the reply to a read's query (R5). A reply for a voter set that this node has left does not count (P7)."""
+        """Return the reply to a read's query (R5). The reply does not count if this node has left its voter set (P7)."""
         record, voters = self.record, self.register.voters
         if self.abstains is Abstention.SUPERSEDED:
             set_aside = set_aside or self.abstains.value
@@ -231,7 +231,7 @@ class Voter:
         return self.record.in_doubt is None or dead or now >= session.held_until
 
     def _check_prepare(self, session: VoterSession, message: Prepare | Abort) -> None:
-        """Run all checks of a prepare or abort before the write, which repeats them (V2, V4)."""
+        """Validate a prepare or abort before writing it to the journal. The write repeats the checks (V2, V4)."""
         record, ballot = self.record, message.ballot
         change = message.change if isinstance(message, Prepare) else None
         base = change.base if change else message.base if isinstance(message, Abort) else record.committed
@@ -304,7 +304,7 @@ class Voter:
             self._lag(session, commit.position)
 
     def _lag(self, session: VoterSession, committed: Position) -> None:
-        """Catch up to ``committed``, unless this voter is merely slow and is still accepting the change that leads there."""
+        """Catch up to ``committed``, unless this voter is already in the middle of accepting the change that leads to it."""
         session.move(VoterTrigger.LAG)
         for other in self._in_phase(Phase.ACCEPTING):
             if isinstance(other.message, Prepare) and other.message.change.position == committed:
@@ -354,7 +354,7 @@ class Voter:
                 case WriteVerdict.MOVED if self.register.position == event.record.committed:
                     self._again(session, now)
                 case WriteVerdict.MOVED:
-                    # History grew, and the event that reports it is about to arrive. Wait for it instead of retrying at once.
+                    # A newer change was committed, and its event is about to arrive. Wait for the event before retrying.
                     session.move(VoterTrigger.LAG)
         for session in lagging:
             self._again(session, now)
@@ -386,7 +386,7 @@ class Voter:
                     self._again(session, now)
 
     def _on_time(self, now: float) -> None:
-        """Handle deadlines: answer overdue requests with ``lagging``, release held claims, and settle a lasting doubt (R1)."""
+        """Handle deadlines: answer overdue requests with ``lagging``, release held claims, and settle an overdue doubt (R1)."""
         doubts = not self.aside and self.record.in_doubt is not None
         if not doubts and not self._sessions:
             return

@@ -26,7 +26,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.unset import UNSET, Unset
 
 PACKS_PER_REQUEST_MAX = 2048
-"""The limit is high because a fork must name all its packs in one request, since their objects refer to each other."""
+"""The limit is high because a fork must list all its packs in one request: objects in one pack refer to objects in others."""
 UPDATES_PER_REQUEST_MAX = 25_000
 REQUESTS_PER_CHANGE_MAX = 64
 REPLACED_MAX = 2048
@@ -44,9 +44,9 @@ class ChangeKind(Enum):
     PACK = "pack"
     """Replaces packs with new ones, without moving a ref (K1)."""
     MARK = "mark"
-    """Begins a sweep. From the packs that are listed now, the sweep will keep only the reachable objects (K3)."""
+    """Begins a sweep, which will remove the unreachable objects from the packs that are currently listed (K3)."""
     SWEEP = "sweep"
-    """Replaces all marked packs with one that holds the kept objects (K3)."""
+    """Replaces all marked packs with a single pack that contains the objects to keep (K3)."""
     UPLOAD = "upload"
     """Adds large files (L1)."""
     DROP = "drop"
@@ -144,7 +144,7 @@ class Request:
     marked: int = 0
     """The value of ``Register.marked`` when the request's objects were checked (K3)."""
     keeps_from: int = 0
-    """For a mark, the oldest version to preserve. Every object that a ref reached at this version or later is kept."""
+    """For a mark, the oldest version to preserve. Objects that were reachable at this version or later are kept."""
     dropped: int = 0
     """The value of ``Register.dropped`` when the request's LFS pointers were checked (L5)."""
     lfs: LfsUpdate | None = None
@@ -153,7 +153,7 @@ class Request:
     handover: Handover | Unset = UNSET
     label: Label | Unset = UNSET
     access_version: int | Unset = UNSET
-    """The version of the access records in which to look up ``actor``. Pushes to an outpost set it from level 3 on (H6)."""
+    """The version of the access records in which to look up ``actor``. From level 3 on, it is set for outpost pushes (H6)."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -240,7 +240,7 @@ class Change(_Remembered):
         return self.requests[0].handover or None
 
     def voters_before(self, after: VoterSet) -> VoterSet:
-        """Returns the voters that decided this change, given those in force after it (P12)."""
+        """Returns the voter set that decided this change. ``after`` is the voter set in force after the change (P12)."""
         return handover.old if (handover := self.handover) else after
 
     def voters_after(self, before: VoterSet) -> VoterSet:

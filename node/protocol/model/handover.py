@@ -19,7 +19,7 @@ class Handover:
     new: VoterSet
 
     def objection(self, in_force: VoterSet) -> str | None:
-        """Return why the voters ``in_force`` cannot decide this handover, or ``None`` if they can."""
+        """Return why the current voters, ``in_force``, cannot decide this handover, or ``None`` if they can."""
         if self.old != in_force or self.new.number != in_force.number + 1:
             return "the voters have changed meanwhile"
         if self.new.listed < in_force.listed:
@@ -33,7 +33,7 @@ class Handover:
 
 @dataclass(slots=True)
 class Readiness:
-    """Tracks which new voters have confirmed the base of the handover that is next in the queue (P3)."""
+    """Tracks which new voters have caught up to the base of the next queued handover (P3)."""
 
     txn: TxnId
     base: Position
@@ -58,8 +58,8 @@ class Abstention(Enum):
 
 
 def abstention(me: NodeId, voters: VoterSet, departed: int) -> Abstention | None:
-    """Return why this node must abstain, or ``None``. ``departed`` is the number of a voter set that excludes this node, saved
-    when the node dropped or lost its record. A new copy passes through earlier sets, whose promises it has forgotten (P7)."""
+    """Return why this node must abstain, or ``None``. If the node dropped or lost its record, ``departed`` is the number of a
+    voter set that excluded the node. The node must not vote in earlier sets, because it has forgotten its promises (P7)."""
     if me not in voters.nodes:
         return Abstention.NO_VOTER
     return Abstention.SUPERSEDED if voters.number < departed else None

@@ -33,7 +33,7 @@ ZERO_OID = Oid("0" * 40)
 """Git's value for "no object". It is the old value when a ref is created, and the new value when a ref is deleted."""
 
 ROUNDS_PER_SET = 10**12
-"""Voter set n starts at round ``n * ROUNDS_PER_SET``, so a ballot identifies its set, and later sets use higher ones (P11)."""
+"""Voter set n starts at round ``n * ROUNDS_PER_SET``. Ballots thus identify their set, and grow from set to set (P11)."""
 
 
 @dataclass(frozen=True, slots=True, order=True)

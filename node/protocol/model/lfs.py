@@ -25,7 +25,7 @@ class LargeFile:
     sha256: Digest
     size_bytes: int
     upload: str = ""
-    """If the file is in the bucket, the ID of the upload that put it there. In that case no voter needs a copy."""
+    """The ID of the upload that stored the file in the bucket, if any. Voters need no copy of a file that is in the bucket."""
 
     def __post_init__(self) -> None:
         check_digest(self.sha256)

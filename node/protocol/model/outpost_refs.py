@@ -5,8 +5,8 @@ and so that a sweep keeps its objects (K3).
     refs/home/receipts/1a2b3c4d                 at both ends: what home last accepted from that outpost
     refs/conflicts/eu/heads/main/1a2b3c4d5e     at home, and so at every outpost: a value that lost a conflict
 
-The number is the depth of the ref. It lets the common values of both ``a`` and ``a/b`` be stored while one ref replaces the
-other. Clients never see ``refs/home/``.
+The number is the depth of the ref. It prevents a directory/file conflict between the entries for ``a`` and ``a/b`` while one
+ref replaces the other. Clients never see ``refs/home/``.
 """
 
 from bisect import bisect_left
@@ -33,7 +33,7 @@ def common_ref(ref: str) -> RefName:
 
 
 def receipt_ref(outpost: str) -> RefName:
-    """Returns the receipt ref of an outpost, which is named after the random suffix of its ID."""
+    """Returns an outpost's receipt ref. The ref is named after the random suffix of the outpost's ID."""
     return RefName(_RECEIPTS + outpost.rpartition("-")[2])
 
 
@@ -42,7 +42,7 @@ def is_receipt(ref: str) -> bool:
 
 
 def subject_of(ref: RefName) -> RefName:
-    """If ``ref`` stores another ref's common value, returns that other ref. Otherwise returns ``ref`` itself."""
+    """The inverse of ``common_ref``. Any ref that ``common_ref`` did not produce is returned unchanged."""
     return RefName(f"refs/{ref.split('/', 3)[3]}") if ref.startswith(HIDDEN_PREFIX) else ref
 
 
@@ -58,19 +58,19 @@ def conflict_refs(region: str, ref: str, oid: Oid) -> Iterator[RefName]:
 
 
 def conflict_of(name: str) -> tuple[str, RefName | None]:
-    """Returns the region of a conflict ref, and the ref that was in conflict if the name includes it."""
+    """Returns the region of a conflict ref, and the original ref's name if the conflict ref's name includes it."""
     region, _, rest = name.removeprefix(CONFLICTS_PREFIX).partition("/")
     ref = rest.rpartition("/")[0]
     return region, None if ref.partition("/")[0] == _UNNAMED else RefName(f"refs/{ref}")
 
 
 def recovered_ref(ref: str) -> RefName:
-    """The name for a copy of a conflict ref. Any other ref keeps its name."""
+    """Returns the name under which a conflict ref is copied. Any other ref is returned unchanged."""
     return RefName(RECOVERED_PREFIX + ref.removeprefix(CONFLICTS_PREFIX) if ref.startswith(CONFLICTS_PREFIX) else ref)
 
 
 def is_kept_ref(ref: str, oid: Oid) -> bool:
-    """Whether this is a conflict ref or a copy of one. Unlike a user's ref, it has its object ID at the end of its name."""
+    """Whether ``ref`` is a conflict ref or a copy of one. Such a ref's name ends in its object ID, unlike a user's ref."""
     return ref.startswith(KEPT_PREFIXES) and ref.rpartition("/")[2] in (oid[:10], oid)
 
 

@@ -58,7 +58,7 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
         return VoterSet(tuple(sorted(set(nodes))), self.number + 1, listed)
 
     def may_follow(self, earlier: "VoterSet") -> bool:
-        """Whether a repository that had the ``earlier`` voter set can have this set at a later version (P12)."""
+        """Whether this voter set can come after ``earlier`` in one repository's history (P12)."""
         return self == earlier or self.number > earlier.number
 
     @property

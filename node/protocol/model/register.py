@@ -42,7 +42,7 @@ class Register:
 
     repository: RepoId
     voters: VoterSet
-    """The voters named by the last handover or the creation. Before the creation, these are the first voters."""
+    """The voters set by the last handover or by the creation. If the repository was never created, its initial voters."""
     position: Position = ORIGIN
     exists: bool = False
     name: str = ""
@@ -53,7 +53,7 @@ class Register:
     packs: Table[str, Listed] = field(default_factory=lambda: NO_PACKS)
     """The packs, by name. They hold every object that is reachable from the refs."""
     marked: int = 0
-    """The version of the last mark. Packs added before it are waiting for the sweep (K3)."""
+    """The version of the last mark. Packs that were added before the mark are waiting to be swept (K3)."""
     files: FileTable = field(default_factory=lambda: NO_FILES)
     """The repository's large files, by name (L3)."""
     dropped: int = 0

@@ -13,7 +13,7 @@ Key = TypeVar("Key", bound=str)
 Value = TypeVar("Value")
 
 SMALL_MAX = 1000
-"""The two layers are merged once the changes exceed this number. A table with no more entries than this has only one layer."""
+"""The two layers are merged once there are more changes than this. A table with at most this many entries has one layer."""
 
 _MODULUS = 2**512
 

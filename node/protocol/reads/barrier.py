@@ -28,7 +28,7 @@ class Barrier:
 
 
 def moved(asked: VoterSet, answer: Status) -> Moved | None:
-    """Returns the later voter set that an answer names, if any. The querying node catches up and queries that set (P1)."""
+    """Returns the newer voter set reported in ``answer``, if any. The caller catches up and queries the new voters (P1)."""
     return Moved(answer.committed, answer.in_force) if answer.in_force and answer.in_force.number > asked.number else None
 
 
@@ -42,7 +42,7 @@ def fresh(answers: Mapping[NodeId, Status], known: Incarnations) -> dict[NodeId,
 
 
 def barrier(answers: Collection[Status]) -> Barrier:
-    """``answers`` come from a majority of the voters, including this node unless it is rejoining or set aside."""
+    """``answers`` must come from a majority of the voters. This node's answer counts unless it is rejoining or set aside."""
     committed = max(answer.committed.version for answer in answers)
     on_it = (answer for answer in answers if answer.accepted_base.version == committed)  # older bases are settled (P5)
     top = max(on_it, key=lambda answer: answer.accepted_ballot, default=None)

@@ -26,7 +26,7 @@ class HistoryRefused(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One change to learn. ``needs_objects`` is false if a later deletion removed its objects."""
+    """One change to catch up on. ``needs_objects`` is false if a later deletion removed the change's objects."""
 
     change: Change
     certificate: Certificate | None
@@ -70,7 +70,7 @@ def steps(
 
 
 def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, VoterSet]:
-    """Returns the voters in force at the base of each change after ``here`` (P12). The first change names its own voters."""
+    """Maps the base of each change after ``here`` to its voters (P12). For version 0, the creation supplies the voters."""
     found: dict[Position, VoterSet] = {}
     voters = here.voters
     for change in (entry.change for entry in entries if entry.change.base.version >= here.position.version):

@@ -34,8 +34,8 @@ class JournalEpoch:
     writes_at_boot: int = 0
     """The value of ``writes`` when this process started. If an earlier process reported more, the disk was rolled back."""
     lost: bool = False
-    """Whether the epochs of two starts of the node contradict each other (``merge_epochs``). If so, no reply from this
-    incarnation counts any more. Only peers set this flag, never the node itself."""
+    """Whether the node reported contradictory epochs in two runs (``merge_epochs``). If so, all further replies from this
+    incarnation are ignored. Only peers set this flag, never the node itself."""
 
     def behind(self, seen: "JournalEpoch") -> str:
         """Return why this epoch is older than ``seen``, a previously seen epoch of the same node, or "" if it is not."""
@@ -79,7 +79,7 @@ class JournalEpoch:
 
 
 def merge_epochs(known: JournalEpoch | None, heard: JournalEpoch) -> tuple[bool, JournalEpoch]:
-    """Return whether replies from the epoch ``heard`` count, and the epoch to remember for that node.
+    """Return whether to accept replies from the epoch ``heard``, and which epoch to remember for the sender.
 
     A late message from an earlier process does not count, but may prove that the disk was rolled back before the restart.
     The node then remains ``lost``, however much it writes, until it has a newer incarnation.
@@ -111,7 +111,7 @@ def _both(known: JournalEpoch, heard: JournalEpoch) -> JournalEpoch:
 
 
 def outdated(answered: Mapping[NodeId, JournalEpoch], seen: Iterable[tuple[NodeId, JournalEpoch]]) -> frozenset[NodeId]:
-    """Return the nodes that answered from an epoch older than one that other nodes have already ``seen``."""
+    """Return the nodes whose answers carry an older epoch than other nodes have already ``seen``."""
     known = {node: [epoch] for node, epoch in answered.items()}
     for node, epoch in seen:
         if node in known:

@@ -48,7 +48,7 @@ def has_been_member(epoch: JournalEpoch, record: MemberRecord) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """The cluster is founded, and this journal now belongs to a member."""
+    """The cluster is founded, and this node is a member."""
 
     founders: Founders
 

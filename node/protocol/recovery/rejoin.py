@@ -95,7 +95,7 @@ class Keep:
 
 @dataclass(frozen=True, slots=True)
 class Restore:
-    """Restore one repository from what the members have recorded about it."""
+    """Restore one repository from the members' acceptor records."""
 
     repository: RepoId
     voters: VoterSet
@@ -106,14 +106,14 @@ class Restore:
     committed: Position
     """The highest committed position."""
     holders: tuple[NodeId, ...]
-    """The nodes at that committed position come first, then the nodes with that accepted record, then all others."""
+    """The nodes to download from: first those at ``committed``, then those with the ``accepted`` record, then all others."""
 
 
 @dataclass(frozen=True, slots=True)
 class Clear:
     incarnation: int
     incarnations: Incarnations
-    """The other nodes' incarnations, as known to the sources. This node may have granted some of them before its data loss."""
+    """The other nodes' incarnations, as reported by the sources. This node may have granted some before it lost its data."""
     by_repository: bool = False
     """If set, nothing is restored yet, and the host must first fence each listed repository (``rejoin_repository.py``)."""
 
@@ -123,7 +123,7 @@ RejoinEffect = Ask | Keep | Restore | Clear | Wake | Note
 
 
 class Rejoin:
-    """Rejoins one node. ``spread``, in [0, 1), makes its pauses differ from those of another process of the same node."""
+    """Rejoins one node. ``spread``, in [0, 1), adds jitter so that two processes of one node do not retry in lockstep."""
 
     def __init__(
         self,
@@ -135,8 +135,8 @@ class Rejoin:
         spread: float = 0.0,
         sources: frozenset[NodeId] | None = None,
     ) -> None:
-        """``incarnation`` is the journal's current incarnation, and ``tried`` is the highest one ever requested. If ``sources``
-        is set, an operator has decided that these members, however few, have all the remaining data (``--accept-loss``)."""
+        """``incarnation`` is the journal's current incarnation, and ``tried`` is the highest one ever requested. ``sources`` is
+        set by ``--accept-loss``: the node then restores from those members, even if they are not a majority."""
         self.me = me
         self.step = RejoinStep.WAITING
         self.incarnation = 0
@@ -150,11 +150,11 @@ class Rejoin:
         self._wanted: frozenset[NodeId] = frozenset()
         """Voters whose answers are needed to reach a majority for some repository. The next attempt waits for them."""
         self._answered: set[NodeId] = set()
-        """The members that have answered (ASKING) or stored the incarnation (ENROLLING). Later steps query only the latter."""
+        """Members that answered (ASKING) or stored the incarnation (ENROLLING). Later steps query only those that stored it."""
         self._pages: dict[NodeId, AcceptorPage] = {}
         self._held: dict[NodeId, dict[RepoId, HeldRecord]] = {}
         self._cursor: dict[NodeId, str] = {}
-        """For each member that has more pages, the repository after which its next page begins."""
+        """For each member that has more pages to send, the last repository received so far."""
         self._to_restore: list[Restore] = []
         self._restoring: dict[RepoId, Restore] = {}
         self._tries: dict[RepoId, int] = {}
@@ -335,7 +335,7 @@ class Rejoin:
         return combined(repository, held)
 
     def _uncovered(self, restores: Iterable[Restore]) -> frozenset[NodeId]:
-        """For each repository whose sources are not a majority, return the voters that are not among the sources."""
+        """Return the voters that are missing from the sources, for all repositories whose sources are not a majority."""
         if self._sources is not None:
             return frozenset()
         sources = set(self._held)
@@ -438,7 +438,7 @@ def combined(repository: RepoId, held: Mapping[NodeId, HeldRecord]) -> Restore:
         default=None,
     )
     promised = max((record.promised for record in held.values()), default=NO_BALLOT)
-    # A register lists its voters only once the repository is created. Until then, each node reports the members that it knows.
+    # A register lists its voters only after the repository is created. Until then, each node reports its own member list.
     voters = max(giving.values(), key=lambda record: record.committed.version).voters
     first = [node for node, record in giving.items() if record.committed == committed]
     second = [node for node, record in held.items() if record.accepted == accepted]
@@ -447,7 +447,7 @@ def combined(repository: RepoId, held: Mapping[NodeId, HeldRecord]) -> Restore:
 
 
 def superseded_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId]:
-    """Return the sources that answered in an incarnation which another source knows to be outdated."""
+    """Return the sources whose incarnation is outdated, according to another source."""
     table = merged(*(page.incarnations for page in pages.values()))
     return older(((node, page.incarnation) for node, page in pages.items()), table)
 

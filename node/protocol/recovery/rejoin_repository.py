@@ -1,4 +1,4 @@
-"""Decides when a node that has lost its journal knows enough about one repository to answer for it again (P14).
+"""Decides when a node that lost its journal has recovered enough of one repository's state to serve it again (P14).
 
 The sources are a majority of the current voters, not counting this node. Each source stored the new incarnation before it
 answered, and its own record is intact (P6). Like a read (P4), the node waits while a handover is in doubt. Every later voter
@@ -25,8 +25,8 @@ class Wait:
 def decide(
     me: NodeId, repository: RepoId, first_voters: VoterSet, pages: Mapping[NodeId, AcceptorPage], *, accept_loss: bool = False
 ) -> Restore | Wait:
-    """Return what to restore, given other nodes' answers. If this node is not among the resulting voters, it needs no copy, but
-    must never again act as a voter of an earlier set (P7). ``accept_loss`` means that an operator requires no majority."""
+    """Return what to restore, given other nodes' answers. If this node is no longer a voter, it needs no copy, but must never
+    again vote in an earlier set (P7). With ``accept_loss``, an operator has waived the need for a majority."""
     pages = {node: page for node, page in pages.items() if page.granted and repository not in (page.unrestored or ())}
     held = {node: record for node, page in pages.items() for record in page.records if record.repository == repository}
     found = combined(repository, held) if held else Restore(repository, first_voters, NO_BALLOT, None, ORIGIN, ())
@@ -59,7 +59,7 @@ def _missing(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage])
 
 
 def _overtaken(found: Restore) -> bool:
-    """Whether a source knows of a later voter set (P11) or version, but lacks the history that leads to it."""
+    """Whether a source reports a later voter set (P11) or version, but cannot supply the history up to that point."""
     later_version = found.accepted is not None and found.accepted.base.version > found.committed.version
     return later_version or found.promised.set_number > found.voters.number
 

@@ -27,7 +27,7 @@ FAR = 256
 REFS_PER_CHANGE = 50
 """Fetching one change costs about as much as copying this many refs."""
 PACKS_MAX = 2048
-"""With more packs than this, history is preferred: it delivers packs page by page, whereas a snapshot needs all at once."""
+"""Above this many packs, history is preferred to a snapshot, because history delivers the packs one page at a time."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,7 +28,7 @@ _FORGOTTEN: Mapping[str, Any] = {
     "outcome": OutcomeKind.UNKNOWN,
     "reason": "its node stopped before it was decided; if it reached a voter it will be settled, otherwise it was never sent",
 }
-"""Field overrides for a transaction left undecided at shutdown. Its outcome is unknown: a peer may have accepted it (C6)."""
+"""Field overrides for a transaction undecided at shutdown. A peer may have accepted it, so its outcome is unknown (C6)."""
 
 
 async def _any(record: TransactionRecord) -> bool:
@@ -74,7 +74,7 @@ class Records:
         """Whether the transaction came after the deletion at version ``deleted_at``, or is that deletion."""
         if not deleted_at:
             return True
-        if record.position is None:  # it has no version, so compare times: its refs may belong to an earlier repository
+        if record.position is None:  # no version, so compare times: the record may belong to a deleted repository
             (deletion,) = await self._journal.history(record.repository, deleted_at - 1, 1)
             return record.submitted_at_ms > deletion.committed_at_ms
         return record.position.version >= deleted_at

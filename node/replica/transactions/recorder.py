@@ -24,7 +24,7 @@ from node.replica.transactions.times import BallotTimes, Stopwatch, with_times
 
 RUNNING_MAX = 100_000
 BALLOTS_MAX = 1024
-"""Votes are timed for this many of the node's most recent ballots."""
+"""The number of recent ballots for which vote timings are kept."""
 ANSWERED_MAX = 200
 
 _MAINTENANCE = frozenset(kind.value for kind in MAINTENANCE)
@@ -49,7 +49,7 @@ class Transactions:
     def __init__(
         self, journal: Journal, clock: Clock, report: Report, on_end: Callable[[TransactionRecord], None] | None
     ) -> None:
-        """``on_end`` receives each record when its client is answered."""
+        """``on_end`` is called with each transaction's record when the client receives its answer."""
         self._on_end = on_end
         self.recent_commits: deque[tuple[TxnId, int, Mapping[str, float]]] = deque(maxlen=ANSWERED_MAX)
         """The ID, submission time and phase durations of the latest committed transactions, for the status page."""
@@ -75,7 +75,7 @@ class Transactions:
     # ------------------------------------------------------------ while it runs, in this order
 
     def begin(self, repository: RepoId, kind: ChangeKind, request: Request, watch: Stopwatch | None = None) -> None:
-        """Start recording a client's request that is about to be submitted. ``watch`` has timed its phases so far."""
+        """Start recording a request that is about to be submitted. ``watch`` holds the timings of the earlier phases."""
         record = _record(repository, kind, request)
         self._journal.keep_transaction(record)
         if len(self._running) < RUNNING_MAX:
@@ -166,7 +166,7 @@ class Transactions:
     def _end(
         self, record: TransactionRecord, phases_ms: Mapping[str, float], heard: Mapping[NodeId, VoterReport], outcome: Outcome
     ) -> TransactionRecord:
-        """Store the finished record, and return it under the ID that the client receives."""
+        """Store the finished record, and return it with the transaction ID that is reported to the client."""
         submitted = record.txn
         was_unknown = record.outcome is OutcomeKind.UNKNOWN
         told = record = replace(
@@ -189,7 +189,7 @@ class Transactions:
         return told
 
     async def settle(self, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None = None) -> None:
-        """Record the outcome of transactions whose clients have stopped waiting. It comes from history or a settled doubt.
+        """Record an outcome, taken from history or from a settled doubt, for transactions whose clients have stopped waiting.
 
         A definite abort is also recorded for other nodes' transactions, because history does not contain it, and the node that
         received the request may be gone or may never learn of the abort.
@@ -250,12 +250,12 @@ def _record(repository: RepoId, kind: ChangeKind, request: Request) -> Transacti
 
 
 def first_try(txn: TxnId) -> TxnId:
-    """Return the original ID of a retry, such as ``20261123-ab12`` for ``20261123-ab12.3`` (docs/rules.md, C6)."""
+    """Strip the retry suffix from a transaction ID: ``20261123-ab12.3`` becomes ``20261123-ab12`` (docs/rules.md, C6)."""
     return TxnId(txn.partition(".")[0])
 
 
 def from_history(txn: TxnId, repository: RepoId, entry: HistoryEntry) -> TransactionRecord:
-    """Build a committed transaction's record from its history entry, which any node can do."""
+    """Build a committed transaction's record from its history entry. This works on any node."""
     request = next(request for request in entry.change.requests if request.txn == txn)
     certificate = entry.certificate
     return TransactionRecord(

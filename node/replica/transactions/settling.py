@@ -27,7 +27,7 @@ from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.transactions.recorder import first_try
 
 SETTLE_EVERY_S = 0.5
-"""Queries trigger at most one "no change" proposal per repository in this interval. Each costs every voter an fsync."""
+"""The minimum interval between "no change" proposals that queries trigger for one repository. Each costs an fsync per voter."""
 REPOSITORIES_MAX = 4096
 PAUSE_S = 0.1
 """The pause between two queries of the voters."""

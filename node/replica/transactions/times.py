@@ -41,7 +41,7 @@ class BallotTimes:
     watches: list[Stopwatch]
     """The stopwatches of the change's requests."""
     asked_at: float
-    """When the prepare was first sent to the peers. Before it is sent, this holds the time when the local write began."""
+    """When the prepare was first sent to the peers. Until then, this is the start time of the local write."""
     open: bool = True
     """Whether votes still count, because the change has been neither decided nor abandoned."""
     heard: dict[NodeId, VoterReport] = field(default_factory=dict)

@@ -24,7 +24,7 @@ from node.replica.transfer.moves import Transfers
 VOTE_S = 0.5
 """How long a vote waits for a file. A voter that still lacks it votes no, and is asked again if its vote is needed (C3)."""
 STAGED_S = 600.0
-"""How long a file that was copied during its upload is kept, waiting for the change that lists it."""
+"""How long a copy of an uploaded file is kept while the change that adds the file is not yet committed."""
 FETCHES_MAX = 16
 WANTED_MAX = 50_000
 WRITE_BYTES, WRITE_S = 1024**2, 0.5
@@ -42,7 +42,7 @@ class FileCopies:
         self.lost: set[LargeFile] = set()
         """The wanted files that no node supplied at the last attempt."""
         self.came, self.activity = asyncio.Event(), asyncio.Event()
-        """Both wake the reconciler: ``came`` if a file is wanted or has arrived, ``activity`` if any file may have changed."""
+        """Events that wake the reconciler: ``came`` if a file is wanted or has arrived, ``activity`` on any possible change."""
         self._config = config
         self._peers = peers
         self._store = store
@@ -59,7 +59,7 @@ class FileCopies:
     # ------------------------------------------------------------ for changes
 
     async def follow(self, holder: NodeId, message: StageFile) -> str:
-        """Copy an upload as it arrives, even if the holder stops waiting (L2). Return "" once it is durable, or an error."""
+        """Copy an upload as it arrives, even if the holder stops waiting (L2). Return "" when durable, or an error message."""
         if (task := self._following.get(message.upload)) is None:
             if message.upload not in self._keeping:
                 keeping = self._keeping[message.upload] = self._tasks.spawn(self._keep(message))
@@ -102,14 +102,14 @@ class FileCopies:
         self.want(change.files)
 
     def _rely_on_uploads(self, change: Change) -> None:
-        """Let fetches reuse the transfers of this change's uploads, which are complete and valid. Other uploads may be slow."""
+        """Let fetches reuse this change's upload transfers, whose source is complete and valid. Other uploads may be slow."""
         for request in change.requests:
             task = self._following.get(_upload_of(request))
             if task is not None and request.lfs and (file := request.lfs.adds[0]) not in self._fetches:
                 self._share(file, task)
 
     def want(self, files: Collection[LargeFile]) -> int:
-        """Queue files for fetching, and return how many did not fit in the queue. The reconciler finds those later."""
+        """Queue files for fetching, and return how many did not fit. The reconciler picks up the remaining files later."""
         new = [file for file in files if file not in self.wanted]
         room = max(0, WANTED_MAX - len(self.wanted))
         self.wanted |= dict.fromkeys(new[:room])
@@ -134,7 +134,7 @@ class FileCopies:
     async def _from_any_peer(
         self, file: LargeFile, uploader: NodeId | None = None, upload: str = "", first: tuple[NodeId, ...] = ()
     ) -> str:
-        """Download a file. If a peer fails, resume from the next one. If the result is corrupt, retry that peer from byte 0."""
+        """Download a file. If a peer fails, resume from another. If the file is corrupt, retry the last peer from byte 0."""
         first += incoming.holders if (incoming := self._transfers.bringing(file)) else ()
         others = sorted(self._holders, key=lambda node: node not in first)
         holders, failures = list(dict.fromkeys(filter(None, (uploader, *others)))), dict[NodeId, str]()

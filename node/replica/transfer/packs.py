@@ -40,7 +40,7 @@ class Packs:
         """The version of the latest mark whose packs are known to have been removed from the folder."""
 
     async def is_swept(self, on_disk: Register, committed: Callable[[], Register]) -> bool:
-        """Whether all objects that a sweep removes would be invisible to a new git process (K3). Raises ``StorageError``."""
+        """Whether a new git process can no longer see any object that a sweep removes (K3). Raises ``StorageError``."""
         marked, obsolete_packs = on_disk.marked, self._storage.store.obsolete_packs
         if marked not in (0, self._swept) and obsolete_packs is not None and not on_disk.marked_packs:
             shown = (await obsolete_packs.survey(on_disk.name)).shown
@@ -49,7 +49,7 @@ class Packs:
         return committed().marked == marked and marked in (0, self._swept)
 
     async def link(self, packs: tuple[PackRef, ...], parent: RepoId) -> tuple[PackRef, ...]:
-        """Stage a fork's packs by linking those that ``parent`` has on this disk. Return the rest. Raises ``StorageError``."""
+        """Stage a fork's packs by linking to the files of ``parent``. Return the packs not linked. Raises ``StorageError``."""
         store = self._storage.store
         for name in await store.cleanup.namesakes(parent):
             packs = tuple([pack for pack in packs if not await store.stage_linked(name, pack)])
@@ -102,7 +102,7 @@ class Packs:
         return family if family != self._repository else ""
 
     async def hold(self, changes: Iterable[Change], inline: tuple[InlinePack, ...]) -> None:
-        """Verify the packs in ``inline`` that ``changes`` name, and hold them in memory until the journal has them.
+        """Verify the ``inline`` packs that ``changes`` refer to, and keep them in memory until they are in the journal.
 
         Raises:
             PackRefused: a pack does not match its change.

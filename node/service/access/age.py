@@ -39,11 +39,11 @@ class AccessAge:
             await self._file.save(Stamp(version, asked_at.wall_s))
 
     async def stored(self) -> Stamp | None:
-        """Return the stamp that an earlier process saved, unless this process already has a confirmation of its own."""
+        """Return the confirmation stamp saved before the restart, or ``None`` if this process already has a confirmation."""
         return await self._file.load() if self._file and self._confirmation.asked_at is None else None
 
     def resume(self, stamp: Stamp) -> None:
-        """Resume from a saved stamp. This node must have the stamp's version. Only wall-clock time survives a restart, so the
+        """Resume from a saved stamp, whose version this node must have applied. Only wall-clock time survives a restart, so the
         peers' clocks are consulted too, and a stamp from the future is treated as expired."""
         clock = self._clock
         now, median_s = clock.instant(), self._peers.heartbeats.wall_ms() / 1000

@@ -58,7 +58,7 @@ RECORDS_INLINE_MAX = 1000
 """Larger batches of records, as at startup, are parsed in a thread."""
 
 SHARED_MAX, SHARED_BYTES_MAX = 4096, 512
-"""Limits of the cache of small list entries. Most new repositories share one blob, which is then read without running git."""
+"""Size limits of the cache of small list entries. Most new repositories share one blob, so caching it avoids running git."""
 
 EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
 
@@ -81,7 +81,7 @@ class Access:
         self.stored = self.snapshot
         """Like ``snapshot``, but includes the rights that an open cluster ignores, because a rename must still move them."""
         self.refs = EMPTY
-        """The tags of these records."""
+        """The Git tags in which the loaded access records are stored."""
         self.changed = asyncio.Event()
         """Set when ``snapshot`` has changed. The webhooks wait for it, and clear it."""
         self._env, self._storage, self._cluster = env, storage, cluster
@@ -103,7 +103,7 @@ class Access:
         self._logged: set[str] = set()
         self._failure = ""
         self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
-        """Cached blobs, each with a tag that has pointed to it."""
+        """Cached blobs by object ID. Each entry also has the name of a tag that pointed to the blob."""
         self._catalog = cluster.catalog
 
     async def close(self) -> None:
@@ -151,11 +151,11 @@ class Access:
         return sessions.credential(cookie, self._env.config.cluster, self._wall_ms // 1000, self._env.signer.verify)
 
     async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
-        """Resolves a client's name to the repository's current name, with its id as ``key``. Every entry point calls this
-        first, because the services treat any other name as an id. It refuses nothing; pass the result to ``require``.
+        """Resolves a requested name to the repository's current name, with its ID as ``key``. Every entry point must call this
+        first, because the services treat an unresolved name as an ID. It checks no rights: pass the result to ``require``.
 
-        A name that is in use rarely needs a majority query, because the label guards it (N5). A name that looks unused may just
-        have been taken. Only a caller with read access to the name triggers the query, so the delay reveals nothing.
+        A name in use rarely needs a majority query, because a label detects changes to it (N5). An unused name may just have
+        been taken. Only a caller with read access to the name triggers the query, so the delay reveals nothing.
         """
         catalog = self._catalog
         if not catalog.loaded:
@@ -187,7 +187,7 @@ class Access:
         return lost(newest) and not lost(self.voters or self._catalog.founders)
 
     def nearest(self, name: RepositoryName) -> RepositoryName:
-        """Returns the outpost that currently serves this repository to this node's clients. Without one, returns ``name``."""
+        """Returns the outpost that serves this repository to this node's clients, or ``name`` if there is no such outpost."""
         if not (isinstance(name, Resolved) and name.has_outposts):
             return name
         listing, request = self._catalog.get(name.key), current()
@@ -255,7 +255,7 @@ class Access:
 
     @property
     def now(self) -> datetime:
-        """The current time, cached for ``NOW_S`` because a push needs it seven times."""
+        """The current time. It is cached for ``NOW_S``, because each push reads it seven times."""
         now = self._env.clock.now()
         if now >= self._now[0]:
             self._now = now + NOW_S, datetime.fromtimestamp(self._wall_ms / 1000, UTC)
@@ -270,7 +270,7 @@ class Access:
 
     @property
     def _version(self) -> int:
-        """The version of the records. A rejoin may replace a divergent history, so versions from before it do not count."""
+        """The version of the loaded records. Versions loaded before a rejoin are ignored, as a rejoin may replace history."""
         incarnation, version = self._loaded
         return version if incarnation == self._storage.journal.identity.incarnation else 0
 
@@ -304,7 +304,7 @@ class Access:
                     self._age.resume(stamp)
 
     async def try_refresh(self) -> bool:
-        """Refreshes the records from a majority, as of this call and with a short timeout. Returns whether it succeeded."""
+        """Refreshes the records from a majority, with a new query and a short timeout. Returns whether it succeeded."""
         return self.open or await self._refresh_briefly()
 
     async def refresh(self) -> None:
@@ -351,7 +351,7 @@ class Access:
             return True
 
     def _is_new(self, trouble: str) -> bool:
-        """Whether to log this problem. Each is logged once until a majority has answered again."""
+        """Whether to log this problem. A problem is not logged again until a majority has answered."""
         known = trouble in self._logged
         self._logged.add(trouble)
         return not known
@@ -388,7 +388,7 @@ class Access:
             self._catalog.advance(self.stored.lists, version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])
 
     async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
-        """Builds the next snapshot. Unreadable rights are denied. Raises on an unreadable list entry, to prevent name reuse."""
+        """Builds the next snapshot. Unreadable records deny access. Unreadable list entries raise, to prevent name reuse."""
         if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
             self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
             raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")

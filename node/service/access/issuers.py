@@ -23,7 +23,7 @@ REFRESH_S = 600.0
 KEPT_S = 24 * 3600.0
 """How long keys stay valid while the issuer does not answer."""
 AGAIN_S = 60.0
-"""The minimum interval between two requests to an issuer, whatever credentials clients present."""
+"""The minimum interval between two requests to an issuer. Clients cannot trigger requests more often."""
 ANSWER_S = 5.0
 """The timeout for fetching both the discovery document and the key set."""
 ANSWER_BYTES_MAX = 64 * 1024
@@ -92,7 +92,7 @@ class IssuerKeys:
         self._loading: asyncio.Task[None] | None = None
 
     async def find(self, key_id: str) -> PyJWK | None:
-        """Return the key, or ``None`` if a fetch that began after this call did not find it. Raises ``KeysUnknown``."""
+        """Return the key, or ``None`` if even a fresh download of the key set lacks it. Raises ``KeysUnknown``."""
         asked_at = self._clock.now()
         if key_id not in self._keys or asked_at - self._loaded_at > REFRESH_S:
             await self._load()

@@ -47,7 +47,7 @@ from node.service.write.writes import Writes
 TRIES = 20
 """Edits on one node are serialized, so only an edit on another node can cause a retry."""
 WAITING_MAX = 16
-"""How many edits one client may have queued on this node. An edit that locks the client out has to wait behind them."""
+"""How many edits one client may queue on this node. The limit keeps a client from delaying an edit that revokes its access."""
 FORGET_S = 2.0
 """How long the reply to a deletion waits for the repository's access record to be removed."""
 
@@ -81,7 +81,7 @@ class TokenRequest:
 
 @dataclass(frozen=True, slots=True)
 class NewToken:
-    """Show ``secret`` only if the outcome is committed, and only once."""
+    """A newly created token. Show ``secret`` only once, and only if the change was committed."""
 
     secret: str = field(repr=False)
     name: str
@@ -166,19 +166,19 @@ class AccessEdits:
     async def create(
         self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, parent: str = ""
     ) -> Outcome:
-        """Create a repository while the lists are not enabled. It inherits nothing from an earlier one of the same name."""
+        """Create a repository in a cluster without lists. It inherits no settings from a deleted repository of that name."""
         await self._access.require(by, Right.ADMIN, name.owner_id)
         create = partial(self._writes.create, name, by=by, head=head, key=key, parent=parent)
         if self._access.open:
             return await create()
-        if not await self._writes.deleted_at(name):  # most names are new, which the coordinator verifies: skip the quorum read
+        if not await self._writes.deleted_at(name):  # skip the quorum read; the coordinator verifies that the name is new
             outcome = await create(after=0)
             if outcome.kind is not OutcomeKind.REJECTED or not await self._writes.deleted_at(name):
                 return outcome
         return await create(after=await self._forget(by, name))
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
-        """Delete a repository, then its tokens and grants, while the lists are not enabled. ``create`` removes leftovers."""
+        """Delete a repository and then its tokens and grants, in a cluster without lists. ``create`` removes any leftovers."""
         outcome = await self._writes.delete(name, by=by, key=key)
         if outcome.kind is OutcomeKind.COMMITTED and not self._access.open:
             try:

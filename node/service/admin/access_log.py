@@ -14,7 +14,7 @@ from node.replica.registry import Registry
 from node.service.read.reads import ReadConsistency, Reads
 
 UPDATES_PER_PAGE = 100
-"""A page ends with the change at which it reaches this many updates. Each update reads two records of up to 48 KiB."""
+"""A page ends after the change that brings it to this many updates. Each update reads two records of up to 48 KiB."""
 INLINE_BYTES_MAX = 256 * 1024
 """If a page's records are larger than this in total, they are decoded in a thread."""
 

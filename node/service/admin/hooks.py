@@ -27,7 +27,7 @@ TESTS_MAX = 8
 
 @dataclass(frozen=True, slots=True)
 class NewHook:
-    """The result of adding a hook. Show ``secret`` only if the outcome is committed, and only once."""
+    """The result of adding a hook. Show ``secret`` only once, and only if the change was committed."""
 
     secret: str = field(repr=False)
     hook: Hook
@@ -36,7 +36,7 @@ class NewHook:
 
 @dataclass(frozen=True, slots=True)
 class HookState:
-    """A hook's delivery status, as far as one node knows."""
+    """A hook's delivery status, as seen by one node."""
 
     name: str
     hook: Hook

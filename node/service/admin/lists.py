@@ -45,7 +45,7 @@ TRIES = 20
 PAGE = 1000
 """How many journal rows are added to the list in one write."""
 ENABLE_S = 20.0
-"""How long a client waits for the lists. Enabling continues after the client has stopped waiting."""
+"""How long a client waits for the lists to be enabled. The work continues after this timeout."""
 POLL_S, RETRY_S = 0.05, 0.5
 
 log = structlog.get_logger()
@@ -105,7 +105,7 @@ class ListWriter:
         )
 
     def _is_stored(self, oid: Oid, refs: Mapping[RefName, Ref]) -> bool:
-        """Whether the blob is known to be stored. ``gitquorum/access`` is never swept, so it keeps every blob ever tagged."""
+        """Whether the blob is known to be stored. ``gitquorum/access`` is never swept, so tagged blobs are never removed."""
         known = self._access.shared.get(oid)
         return known is not None and refs.get(known[0]) == Ref(oid)
 
@@ -157,7 +157,7 @@ class ListWriter:
 
     @contextmanager
     def unlisted(self) -> Iterator[None]:
-        """Count a creation or deletion without a list entry as in progress, for the duration of the context."""
+        """Track an in-progress creation or deletion that has no list entry, for the duration of the context."""
         self._unlisted += 1
         try:
             yield

@@ -17,7 +17,7 @@ from node.service.disk import Disk
 
 REMEMBERED_MAX = 1024
 REMEMBERED_S = 2 * STAGE_S
-"""How long an answer is kept in case the message is repeated. A sender repeats it only right after a connection breaks."""
+"""How long an answer is cached for duplicate messages. A sender resends a message only right after a connection breaks."""
 
 
 class DelegatedWrites:

@@ -36,7 +36,7 @@ PAGE = 1000
 
 Edit = Callable[[NodeList], NodeList]
 Probe = Callable[[NodeId, NodeRecord], Awaitable[Pong]]
-"""Sends one empty heartbeat to an address and key that are not listed yet. Raises ``TransportError``."""
+"""Sends one empty heartbeat to a node whose address and key are not in the node list yet. Raises ``TransportError``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,7 +165,7 @@ class NodeService:
         edits.check_known(self._nodes.current, region, "; to create a new one, add --new-region")
 
     async def add(self, actor: str, node: NodeId, record: NodeRecord) -> None:
-        """Adds a running node to the list as joining. The node becomes active by itself."""
+        """Adds a running node to the list in the ``joining`` state. The node later becomes active automatically."""
         await self._begin()
         record = self._checked(node, record)
         edit = partial(edits.add, node=node, record=record)
@@ -304,7 +304,7 @@ class NodeService:
         await self._change(actor, edit)
 
     async def _check_empty(self, node: NodeId) -> None:
-        """Checks that no repository names the node as a voter, and that it has deleted its copies if it is up (P8, P13)."""
+        """Checks that the node votes on no repository. If the node is up, it must also have deleted its copies (P8, P13)."""
         advice = "follow the moves with: gitquorum node list --watch, and if they stop, run: gitquorum doctor"
         if (pong := (await self._keeper.survey()).get(node)) is not None and pong.progress and pong.progress.copies:
             raise NodeChangeRefused(f"{node} still stores repositories ({pong.progress.copies:,}); {advice}")

@@ -34,7 +34,7 @@ MINUTE_MS = 60_000
 
 PAUSE_S_MIN, PAUSE_S_MAX = 2, 30
 REFRESHES_PER_S = 10
-"""The target rate of page refreshes. With more viewers, each waits longer between refreshes."""
+"""The target number of page refreshes per second, across all viewers. The refresh interval grows with the number of viewers."""
 UPDATES_KEPT = 3
 
 
@@ -57,7 +57,7 @@ class Push:
     head: RefName | None = None
     reason: str = ""
     took_ms: float | None = None
-    """The duration, which only the node that received the request knows."""
+    """How long the request took. It is known only on the node that received the request."""
     label: str = ""
     """For a label, a description of what it records."""
 
@@ -134,7 +134,7 @@ class NodeOverview:
         return None if sizes is None else sizes.largest
 
     def pause_s(self) -> int:
-        """Returns the refresh interval. Each viewer refreshes once per interval, so recent requests show how many there are."""
+        """Returns the refresh interval. The number of viewers is estimated from the requests in the last interval."""
         self._refreshes.append(now := self._env.clock.now())
         viewers = sum(now - at < self._pause_s for at in self._refreshes)
         self._pause_s = max(PAUSE_S_MIN, -(-viewers // REFRESHES_PER_S))
@@ -152,7 +152,7 @@ class NodeOverview:
         return certificate.flaw(voters, self._env.signer.verify_history)
 
     async def _deciders(self, change: Change, digest: Digest) -> VoterSet | None:
-        """Returns the voters that decided a change: the current ones, or those that the next handover replaced (P12)."""
+        """Returns the voter set that decided a change. If a handover followed, this is the set that it replaced (P12)."""
         present, since = (await self._registry.get(change.repository)).voters, change.base.version
         if present.digest == digest or not present.number:
             return present
@@ -165,7 +165,7 @@ class NodeOverview:
         return None
 
     async def activity(self, shown: Callable[[RepoId], bool], count: int, *, earlier: bool) -> Activity:
-        """Returns at most ``count`` entries from the latest changes and the pushes that this node refused. ``earlier`` is as in
+        """Returns at most ``count`` entries, covering recent changes and pushes that this node refused. ``earlier`` is as in
         ``Inspector.history``. Raises ``NodeError``."""
         self._registry.check()
         changes = await self._journal.recent(CHANGES_MAX)

@@ -34,7 +34,7 @@ from node.replica.parts import ClusterView, Storage
 from node.replica.registry import Registry
 
 CATCH_UP_S = 0.5
-"""How long a query waits for a handover that this node has missed."""
+"""How long a query waits for this node to catch up on a missed handover."""
 SNAPSHOTS_MAX = 64
 """How many multi-page snapshots are kept while peers read them. They share their tables with the replicas."""
 
@@ -90,7 +90,7 @@ class PeerHistory:
         return HistoryPage(repository, entries, register.position, register.deleted_at_version, packs, far)
 
     async def _has_proof(self, register: Register) -> bool:
-        """Whether the last change can prove a snapshot. Changes from release c5eb477 cannot, because they have no ``value``."""
+        """Whether a snapshot can be verified against the last change. Changes from release c5eb477 have no ``value``."""
         entries = await self._storage.journal.history(register.repository, register.position.version - 1, 1)
         return bool(entries and entries[0].change.value)
 
@@ -116,7 +116,7 @@ class PeerHistory:
         return Snapshot(register, entries[0]) if entries and entries[0].change.value else None
 
     async def _inline_packs(self, register: Register, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
-        """Return the small packs, which are sent inline to save two requests each. The peer downloads any that are left out."""
+        """Return the small packs to send inline, which saves two requests per pack. The peer downloads the remaining packs."""
         chosen: list[PackRef] = []
         left = INLINE_TOTAL_BYTES_MAX
         for pack in packs:

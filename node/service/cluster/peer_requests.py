@@ -72,7 +72,7 @@ from node.service.lfs import in_bucket
 from node.service.read.directory import Directory
 
 CHANGES_MAX, CHANGES_WAIT_S = 64, 0.05
-"""Limits on the summaries in a heartbeat reply, so that a slow disk cannot delay it. The peer requests the rest separately."""
+"""Limits on reading summaries for a heartbeat reply, so that a slow disk cannot delay the reply. The peer fetches the rest."""
 
 log = structlog.get_logger()
 
@@ -150,17 +150,17 @@ class PeerService:
             self._pass_on(replica, sender, number, message)
 
     def _pass_on(self, replica: ReplicaHost, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """Pass a request to its replica. Only the first commit may start a read replica, because later copies are throttled."""
+        """Pass a request to its replica. Only a repository's first commit starts a read replica; later copying is throttled."""
         if not (type(message) is Commit and message.position.version > 1 and self._read_replicas.defers(replica)):
             replica.request(sender, number, message, self._obstacle(message))
 
     def on_reply(self, sender: NodeId, message: TransportReply) -> None:
-        """Pass a reply to the replica that sent the request, which stays in memory as long as it needs the reply."""
+        """Pass a reply to the replica that sent the request. A replica stays in memory while it is waiting for replies."""
         if (replica := self._registry.peek(message.repository)) is not None:
             replica.reply(sender, message)
 
     def _obstacle(self, message: TransportRequest) -> str:
-        """Return why the disk refuses this request, or "". The text is brief, because all the coordinator's clients see it."""
+        """Return why the disk state forbids this request, or "". The text is brief, because it is shown to clients."""
         refuses = isinstance(message, Prepare) and self._disk.refuses(message.repository, message.change.kind)
         return self._disk.failed or ("disk full" if refuses else "")
 
@@ -258,7 +258,7 @@ class PeerService:
         )
 
     def _pong_to_stranger(self, sender: NodeId) -> Pong:
-        """Build a reply for a node of another cluster. It identifies this cluster, and contains nothing else to act on (I1)."""
+        """Build a heartbeat reply for a node of another cluster. The reply only identifies this cluster (I1)."""
         mine, identity = self._peers.heartbeats.ping(sender), self._journal.identity
         return Pong(identity.journal, identity.incarnation, 0, False, mine.life, member_record=mine.member_record)
 
@@ -266,7 +266,7 @@ class PeerService:
         return await self._membership.vouchers.check(voucher)
 
     async def _with_changes(self, pong: Pong, sender: NodeId, since: int | Unset) -> Pong:
-        """Add summaries to a heartbeat reply. Skip them if it carries a node list, as the message could get too large."""
+        """Add summaries to a heartbeat reply. A reply that carries a node list gets none, because it could become too large."""
         if since is UNSET or since >= pong.sequence or pong.nodes or sender in self._reading:
             return pong
 

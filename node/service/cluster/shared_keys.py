@@ -1,4 +1,4 @@
-"""Shows and changes this node's shared keys when a command on another member's machine asks (``crypto/key_exchange.py``)."""
+"""Shows and changes this node's shared keys for commands run on another member's machine (``crypto/key_exchange.py``)."""
 
 import asyncio
 
@@ -20,7 +20,7 @@ log = structlog.get_logger()
 
 
 class SharedKeyService:
-    """Answers key requests from members. ``keeper`` first brings ``nodes`` up to date with a majority."""
+    """Answers key requests from members. Before each answer, ``keeper`` refreshes ``nodes`` from a majority."""
 
     def __init__(self, config: Config, nodes: Nodes, signer: Signer, keeper: NodeListKeeper) -> None:
         self._config = config

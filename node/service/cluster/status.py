@@ -44,7 +44,7 @@ class NodeState:
     problem: str = ""
     """Why the node is not ready, in one line."""
     failed: bool = False
-    """The disk has failed: this node neither votes nor learns until it is restarted."""
+    """Whether the disk has failed. If so, this node neither votes nor catches up until it is restarted."""
     standing: Literal["member", "new", "starting", "rejoining", "stopped"] = "member"
     """The node's membership state (R4)."""
     standing_reason: str = ""
@@ -65,7 +65,7 @@ class NodeState:
     """The public SSH host keys, in the format of ``known_hosts``."""
     clock_skew_s: float = 0.0
     history_whole: bool = True
-    """Whether all history that snapshots have skipped is now on this node's disk (K10)."""
+    """Whether this node has downloaded all the history that it skipped by using snapshots (K10)."""
     repositories: int | None = None
     """The number of repositories that this node votes on, or ``None`` if they are not counted."""
     without_quorum: int = 0
@@ -149,7 +149,7 @@ class NodeStatus:
         return self.ready(role) and self._access.known
 
     def passes_probe(self, role: str) -> bool:
-        """The result for /readyz. Rolling disk replacements wait for it, so every repository must also be restored."""
+        """The result for /readyz. It also requires all repositories to be restored, because rolling replacements rely on it."""
         return self.accepts_clients(role) and not self._storage.fence.restoring and not self.stopping
 
     @property

@@ -22,7 +22,7 @@ _GZIP_WINDOW_BITS = 31
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """The start of a file, folder or link. The pieces of its content follow."""
+    """The header of a file, folder or link in an archive. The content follows in separate chunks."""
 
     info: TarInfo
     headers: bytes
@@ -104,12 +104,12 @@ class ZipWriter:
             self._content = None
 
     def __del__(self) -> None:
-        """An abandoned download leaves a member open, and ``ZipFile`` would raise an error when it is collected."""
+        """Prevents ``ZipFile`` from raising during garbage collection if an abandoned download left a member open."""
         self._end_member()
 
 
 class _ZipMember(zipfile.ZipInfo):
-    """Keeps a name that is not valid UTF-8 as it is, like git."""
+    """A zip member that preserves names that are not valid UTF-8, as git does."""
 
     __slots__ = ()
 

@@ -70,7 +70,7 @@ class LargeFileService:
         )
 
     async def offer(self, register: Register, files: Collection[LargeFile]) -> Mapping[LargeFile, NodeError | None]:
-        """Map each new or lost file to why its upload is refused, or to ``None``. Other repositories are not searched (L3)."""
+        """Map each new or lost file to the error that prevents its upload, or ``None``. Other repositories are ignored (L3)."""
         refusals: dict[LargeFile, NodeError | None] = {}
         lost = await self._lost({register.files[file.sha256].file for file in files if file.sha256 in register.files})
         coming = 0
@@ -86,9 +86,9 @@ class LargeFileService:
         return refusals
 
     async def adopt(self, register: Register, names: Collection[Digest], *, by: Credential) -> Register:
-        """Adds the named files from relatives that ``by`` may read, so that no pointer depends on a relative (L3). Only the
-        names are added, as in a fork. Returns ``register`` with the added files. If a limit or a failure keeps a file from
-        being added, the client must upload that file, and the upload reports the problem."""
+        """Adds the named files from relatives that ``by`` may read, so that no pointer depends on a relative (L3). As in a
+        fork, no content is copied. Returns ``register`` with the added files. If a file cannot be added because of a limit or
+        a failure, the client must upload that file, and the upload reports the problem."""
         unlisted = [name for name in names if name not in register.files]
         if not unlisted or self._env.config.me not in register.voters.nodes:
             return register

@@ -1,4 +1,4 @@
-"""Which of this node's repositories were forked from which.
+"""Tracks the fork relationships between this node's repositories.
 
 The change that creates a fork names its parent, so the tree is derived from the journal. The tree is updated only when a client
 needs it, from the repositories that have changed since the last update.
@@ -26,7 +26,7 @@ class ForkTree:
         self._parents: dict[RepoId, RepoId] = {}
         self._forks: dict[RepoId, set[RepoId]] = {}
         self._skipped: dict[RepoId, None] = {}
-        """The repositories whose first change this node has yet to download (K10), in the order in which they are retried."""
+        """The repositories whose first change is not downloaded yet (K10), in retry order."""
         self._incarnation = self._sequence = 0
         self._updating = asyncio.Lock()
 
@@ -44,7 +44,7 @@ class ForkTree:
     async def update(self) -> None:
         with suppress(TimeoutError, NodeError):
             async with asyncio.timeout(UPDATE_S), self._updating:
-                if self._incarnation != self._journal.identity.incarnation:  # a rejoin numbers the changes anew
+                if self._incarnation != self._journal.identity.incarnation:  # a rejoin renumbers the journal's changes
                     self._incarnation, self._sequence = self._journal.identity.incarnation, 0
                 for repository in list(islice(self._skipped, PAGE)):
                     await self._read(repository)

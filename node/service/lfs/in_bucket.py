@@ -50,7 +50,7 @@ async def put(bucket: Bucket, file: LargeFile, pieces: AsyncIterator[bytes], con
 
 
 async def _read_back(bucket: Bucket, file: LargeFile) -> None:
-    """Verify a stored file, as some stores (SeaweedFS) ignore checksums. A bad copy is never listed, so pruning removes it."""
+    """Verify an uploaded file, since some stores (SeaweedFS) ignore checksums. A corrupt copy stays unlisted and is pruned."""
     try:
         async with aclosing(bucket.read(file, 0)) as pieces:
             async for _ in _checked(file, pieces):

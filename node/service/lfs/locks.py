@@ -33,7 +33,7 @@ class LockService:
         return outcome, lock
 
     async def unlock(self, name: RepositoryName, lock: Lock, *, by: Credential, force: bool) -> Outcome:
-        """Removes a lock. Another user's lock requires ``force`` and ``ADMIN``. The outcome is REJECTED if the lock is gone."""
+        """Removes a lock. Removing another user's lock needs ``force`` and ``ADMIN``. Returns REJECTED if the lock is gone."""
         who = await self._access.require(by, Right.WRITE, name.key)
         own = lock.holder == holder_of_locks(who)
         if not own and not force:

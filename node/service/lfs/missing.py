@@ -1,4 +1,4 @@
-"""Finds the large files that a repository's pointers name, but that were never uploaded to it (L4).
+"""Finds the large files that a repository's LFS pointers refer to, but that were never uploaded (L4).
 
 The result is derived from the repository's packs and its list of files. It is therefore the same on every node and after a
 restart, and a push does no work for it. All packs are searched when a client first asks; later searches cover only new packs.
@@ -28,7 +28,7 @@ SEARCHES_MAX, SEARCHES_WAITING_MAX = 2, 64
 REPOSITORIES_MAX, NAMES_MAX = 20_000, 500_000
 """How many search results are kept, and how many names of files and packs they may hold together."""
 NAMES_INLINE_MAX = 2000
-"""A larger result is compared with the repository's files in a thread."""
+"""A search result with more names than this is compared with the repository's files in a worker thread."""
 PREFIX_LENGTH = 16
 
 log = structlog.get_logger()
@@ -45,7 +45,7 @@ class Missing:
     accepted: int = 0
     """The number of missing files whose loss an admin has accepted."""
     acceptance: tuple[str, ...] = ()
-    """The value of ``RepositoryRecord.lost_files`` that accepts the loss of all missing files."""
+    """The value to store in ``RepositoryRecord.lost_files`` in order to accept the loss of all missing files."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ class _Search:
 
     packs: frozenset[Digest] = frozenset()
     unlisted: frozenset[Digest] = frozenset()
-    """The files that these packs point to, and that the repository did not list at the time."""
+    """The files that pointers in these packs refer to, but that were not in the repository at the time of the search."""
     since: tuple[int, ...] = ()
     """This value changes when the repository is deleted or swept. Nothing else removes pointers or files."""
 

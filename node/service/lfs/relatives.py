@@ -51,7 +51,7 @@ class Relatives:
         return found
 
     async def all_readable(self, register: Register, by: Credential) -> list[Register]:
-        """Returns the relatives that ``find`` would search, for a caller that learns the names of the files one by one."""
+        """Returns the relatives that ``find`` would search. Use this if the file names are not known in advance."""
         found = list[Register]()
         with suppress(TimeoutError):
             async with asyncio.timeout(SEARCH_S), aclosing(self._readable(register, by)) as relatives:

@@ -26,7 +26,7 @@ from node.replica.registry import Registry
 from node.service.read.contents import RepositoryContents
 
 DEMAND_S = 3600.0
-"""Two clones within this time cause a bundle to be built. A bundle that no clone has requested for this long is dropped."""
+"""A bundle is built after two clones within this time. It is dropped if no clone requests it for this long."""
 WAIT_S = 20.0
 """How long a clone waits for a bundle that is being built."""
 GROWTH = 1.05
@@ -53,7 +53,7 @@ class SpooledBundle:
         self.pack_bytes = register.pack_bytes
         self.era = era
         self.checked_at = register.position
-        """The repository's position when the whole bundle was last found to be reachable from its refs."""
+        """The repository's position at the last check that all objects in the bundle are still reachable."""
         self.checking = asyncio.Lock()
         self.size_bytes = 0
         self.made_at = self.requested_at = now
@@ -115,7 +115,7 @@ class BundleCache:
         self._read_repair = read_repair
         self._tasks = Tasks()
         self._bundles: list[SpooledBundle] = []
-        """All bundles, oldest first. A replaced bundle stays until it expires, for clients and caches that have its URL."""
+        """All bundles, oldest first. A replaced bundle is kept until it expires, since clients and caches may use its URL."""
         self._building: tuple[RepoId, asyncio.Task[None]] | None = None
         self._expiring: asyncio.Task[None] | None = None
         self._cloned_at = BoundedDict[RepoId, float](REMEMBERED_MAX)

@@ -23,7 +23,7 @@ class Folder:
 
     path: Path
     copy: tuple[int, ...]
-    """This value changes when the repository is deleted, repaired or swept, because earlier reads may then be invalid."""
+    """A value that changes when the repository is deleted, repaired or swept. A change may invalidate earlier reads."""
 
 
 class RepositoryContents:
@@ -50,7 +50,7 @@ class RepositoryContents:
         return self._peers.without_home_s
 
     async def folder(self, register: Register) -> Folder:
-        """Returns the folder once git can read this version, or a later one, from it. Raises ``ReadRefused``."""
+        """Returns the repository's folder, once it contains this version or a later one. Raises ``ReadRefused``."""
         replica = await self._registry.get(register.repository)
         if not await replica.write_out(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
@@ -64,7 +64,7 @@ class RepositoryContents:
         return register.deleted_at_version, repairs, register.marked, int(await replica.is_swept())
 
     async def check(self, register: Register) -> None:
-        """Raises ``RepositoryAbsent`` if the repository was deleted meanwhile, since git may have read its successor's data."""
+        """Raises ``RepositoryAbsent`` if the repository was deleted meanwhile: git may have read a new one of the same name."""
         if (await self._registry.get(register.repository)).register.deleted_at_version != register.deleted_at_version:
             raise RepositoryAbsent(f"repository {register.name} was deleted meanwhile")
 

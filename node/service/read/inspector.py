@@ -69,7 +69,7 @@ class Inspector:
         return None
 
     async def history(self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False) -> Sequence[HistoryEntry]:
-        """Returns committed changes. ``earlier`` includes deleted repositories of this name, and is for cluster admins only."""
+        """Returns committed changes. Cluster admins may set ``earlier`` to include deleted repositories of the same name."""
         replica = await self._registry.get(name.key)
         if not (replica.has_copy or replica.votes):
             return await self._history_of_voter(name.key, since, limit, earlier)

@@ -87,7 +87,7 @@ class Reads:
     async def _confirmed(
         self, name: RepositoryName, consistency: ReadConsistency, read: Callable[[], Awaitable[Register]], at_least: int = 0
     ) -> Register:
-        """Read, and check that the client's name still refers to this repository (N5). A read by ID also finds trashed ones."""
+        """Read, then check that the requested name still refers to this repository (N5). A read by ID includes the trash."""
         if not isinstance(name, Resolved):
             return await self._patiently(name, read)
         self._registry.check()
@@ -105,7 +105,7 @@ class Reads:
         return register
 
     async def _confirm(self, name: Resolved, label: int = 0) -> None:
-        """Confirm the name. Like every refusal of a read, a failure reports the version that this node has."""
+        """Check that the name is still current. On failure, the error includes this node's version, as for any refused read."""
         try:
             await self._catalog.confirm(name, label)
         except ReadRefused as error:

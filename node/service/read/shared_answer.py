@@ -30,7 +30,7 @@ LEFT_BYTES = 64 * 1024
 """How much of a finished answer is kept in memory for slow readers."""
 
 READ_BYTES = 256 * 1024
-"""The size of one read from the spool. A reader may take 8 s to consume it before falling behind ``PACE_BYTES_PER_S``."""
+"""The size of one read from the spool. At ``PACE_BYTES_PER_S``, a reader has 8 s to consume this much."""
 
 GRACE_S = 2.0
 PACE_BYTES_PER_S = 32 * 1024
@@ -40,7 +40,7 @@ because socket buffers absorb the first piece at once, even if the client does n
 LATELY_S = 30.0
 """A reader's speed is averaged over roughly this period."""
 QUICK_BYTES_PER_S = 512 * 1024
-"""A reader at this speed is never too slow. A new reader is assumed to have this speed."""
+"""A reader at this speed is never dropped as too slow. New readers are assumed to read at this speed."""
 
 POLL_S = 0.25
 """How often an answer checks for slow readers while git waits for them."""
@@ -63,7 +63,7 @@ class SharedAnswer:
     """The output of one git process. ``make`` produces it once, and any number of ``AnswerReader``s read it."""
 
     def __init__(self, key: Hashable, spool: Spool, clock: Clock, before: Callable[["SharedAnswer"], int | None]) -> None:
-        """``key`` identifies the request. ``before`` returns how many answers are queued ahead, or ``None`` if not queued."""
+        """``key`` identifies the request. ``before()`` counts the answers queued ahead, or is ``None`` if not queued."""
         self.key = key
         self.open = True
         """Whether a new reader can still read the whole answer."""
@@ -151,14 +151,14 @@ class SharedAnswer:
         return self._end - self._pieces[0][0] if self._pieces else 0
 
     def _forget(self) -> None:
-        """Discards the pieces that every reader has received. The spool keeps the beginning until the last reader has left."""
+        """Discards the chunks that all readers have received. Data in the spool is kept until the last reader has left."""
         reached = min((reader.at for reader in self.readers), default=self._end)
         while self._pieces and self._pieces[0][0] + len(self._pieces[0][1]) <= reached:
             del self._pieces[0]
 
     @property
     def stalled(self) -> bool:
-        """Whether the answer takes up spool space only for readers that are too slow."""
+        """Whether only readers that are too slow keep this answer in the spool."""
         return bool(self.stored and self.readers) and all(reader.slow for reader in self.readers)
 
     def drop_slow_readers(self, bytes_per_s: float = 0.0) -> bool:
