@@ -49,7 +49,7 @@ def _http_url(value: str) -> str:
 
 
 LONG_ACCESS_AGE_S = 60.0
-"""An ``access_max_age_s`` above this is meant for a region that keeps working while it is cut off."""
+"""An ``access_max_age_s`` above this value indicates that the region is meant to keep working while it is cut off."""
 
 _BOUNDED = r"bounded=[0-9]{1,6}(\.[0-9]{1,3})?"
 CONSISTENCY_SCHEMAS: list[JsonValue] = [
@@ -626,7 +626,7 @@ class Config(BaseSettings):
 
     @property
     def signed_cluster(self) -> str:
-        """The cluster name in envelopes. An open cluster uses another name, so open and secured nodes reject each other."""
+        """The cluster name used in envelopes. It differs if access is open, so open and secured nodes reject each other."""
         return self.cluster if self.access == "tokens" else f"{self.cluster}+open"
 
     @property

@@ -1,4 +1,4 @@
-"""A small synchronous HTTP client for the nodes of a cluster. Each request has one JSON response, and is bounded.
+"""A small synchronous HTTP client for the nodes of a cluster. Each request has a timeout and one JSON response of limited size.
 
 It uses only the standard library, because importing urllib3 would slow down every short command. Long transfers use urllib3
 through ``transfers``. Proxy settings in the environment are ignored.
@@ -112,8 +112,8 @@ def request(
     unknown: bool = False,
     verify: bool = True,
 ) -> NodeAnswer:
-    """Sends one request. If ``unknown`` is set, it sends no credential. ``verify=False`` accepts any certificate and sends no
-    credential either; it is meant for messages that are signed and encrypted.
+    """Sends one request. No credential is sent if ``unknown`` is set or ``verify`` is false. ``verify=False`` accepts any
+    certificate, and is meant for messages that are signed and encrypted.
 
     Raises:
         NodeSilent: there was no answer.
@@ -191,7 +191,7 @@ def at_once(call: Callable[[Item], Result], items: Sequence[Item]) -> list[Resul
 
 
 def first_alive(urls: Iterable[str], timeout_s: float = 2.0, *, local: bool = True) -> str:
-    """Returns the first node that answers. ``local`` is whether these nodes belong to a cluster that ``gitquorum up`` starts.
+    """Returns the first node that answers. ``local`` is true if the nodes belong to a cluster started by ``gitquorum up``.
 
     Raises:
         CommandError: UNAVAILABLE.
@@ -222,5 +222,5 @@ def refuse(answer: NodeAnswer, what: str) -> CommandError:
     if answer.status == 401:
         said = f"{said} {WHERE_TOKENS_ARE}"
     elif answer.status == 404 and answer.body.get("title", said) != said:
-        said = f"{answer.body['title']}. {said}"  # the reason may be only advice, so add the title, which gives the cause
+        said = f"{answer.body['title']}. {said}"  # the title states the cause; the reason may only give advice
     return CommandError(f"{what}: {said}", code)

@@ -41,7 +41,7 @@ class CredentialStore:
         self._peers: dict[str, str | None] = {}
 
     def add_peer(self, url: str, entry: str | None) -> None:
-        """Registers a node that another node has listed. If ``entry`` is a URL, its token is also used for ``url``."""
+        """Registers a node found through another node. If ``entry`` is a URL, the token for ``entry`` is used for ``url``."""
         self._peers[url] = entry
 
     def secret(self, url: str) -> str:
@@ -64,7 +64,7 @@ class CredentialStore:
         return self._sign(operators.PAGE) if signed else ""
 
     def own(self, url: str) -> str:
-        """Returns this user's own token, even if the command can act as operator. It is for requests about the user."""
+        """Returns the user's own token, even if an operator's secret is available. Used for requests about the user."""
         if given := clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE):
             return given
         with self._lock:

@@ -31,12 +31,12 @@ class LazyGroup(TyperGroup):
         TyperGroup.format_help(listing, ctx, formatter)
 
     def section_of(self, name: str) -> str | None:
-        """Returns the heading under which the help lists the command, if not the default one."""
+        """Returns the command's heading in the help, or ``None`` for the default heading."""
         return None
 
 
 def resume_collection() -> None:
-    """Turns garbage collection back on after the imports, and exempts everything loaded so far.
+    """Re-enables garbage collection after the imports, and excludes all objects loaded so far from collection.
 
     Modules live as long as the process. Scanning them takes a tenth of the startup time, and would later stall the event loop.
     """

@@ -52,7 +52,7 @@ class Settings:
 
     @property
     def uses_login(self) -> bool:
-        """Whether to use a saved login. It is never used if a folder is named, so a typo cannot select another cluster."""
+        """Whether to use a saved login. False if a folder is given, so that a mistyped folder cannot select another cluster."""
         return not (self.home_is_named or self.home.exists)
 
 
@@ -125,7 +125,7 @@ Question = Callable[[str], bool]
 
 
 def always_ask(action: str) -> From:
-    """Provides a ``Question`` that even a script must answer, unless it gives ``--yes``."""
+    """Provides a ``Question`` that prompts even when a script runs the command, unless ``--yes`` is given."""
 
     def question(yes: Yes = False) -> Question:
         return lambda text: yes or _prompt(text, action)
@@ -143,7 +143,7 @@ def _confirm_on_terminal(yes: Yes = False) -> Callable[[str], None]:
 
 
 Confirm = Annotated[Callable[[str], None], From(_confirm_on_terminal)]
-"""Confirms a destructive step, unless a script runs the command. It raises ``CommandError`` if the user declines."""
+"""Asks the user to confirm a destructive step, except in scripts. Raises ``CommandError`` if the user declines."""
 
 
 def _prompt(question: str, action: str) -> bool:
@@ -155,7 +155,7 @@ def _prompt(question: str, action: str) -> bool:
 
 
 def _run_by_script() -> bool:
-    """Whether make or a shell script started this command. Both pass on their terminal, but do not expect a prompt.
+    """Whether ``make`` or a shell script started this command. The command then has a terminal, but should not prompt.
 
     An interactive shell puts each command into a process group of its own; a script does not.
     """

@@ -37,7 +37,7 @@ class Exit(IntEnum):
 
 
 class CommandError(Exception):
-    """Ends a command with one clear line that says what to do."""
+    """Ends a command with a one-line error message that tells the user what to do."""
 
     def __init__(self, message: str, code: Exit = Exit.FAILED) -> None:
         super().__init__(message)

@@ -1,5 +1,5 @@
-"""Concurrency limiters bound how much of one kind of work this node does at once, in total and per repository, and queue the
-rest.
+"""Concurrency limiters restrict how many requests of one kind this node runs at once, in total and per repository. Further
+requests wait in a queue.
 
 A bounded number of requests run, and a bounded number wait for a bounded time. The rest get ``Busy`` at once and may retry. One
 repository may use only its share of both limits, so a burst on one repository leaves room for the others. Requests whose
@@ -141,7 +141,7 @@ class ConcurrencyLimiter:
         _decrement(self._by_client, client)  # do this last, so that this client loses a tie with other clients
 
     def _next(self) -> _Waiter | None:
-        """The next waiter among those whose repository has room."""
+        """Returns the next waiter whose repository is below its limit."""
         fewest = min((self._by_client[client] for client in self._waiting_by_client), default=0)
         found, least = None, math.inf
         for waiter in self._waiters:

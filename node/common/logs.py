@@ -69,7 +69,7 @@ def configure(level: str = "info", file: Path | None = None) -> None:
 
 
 def _render(logger: object, method: str, line: EventDict) -> str:
-    """Writes a renamed event under both names. Where several events were merged into one, the caller passes ``alias``."""
+    """Renders a log line. A renamed event is logged under both names. ``alias`` gives the old name of a merged event."""
     alias = line.pop("alias", None) or former_name(str(line["event"]))
     lines = [line, {**line, "event": alias, "alias_of": line["event"]}] if alias else [line]
     return "\n".join(str(_json(logger, method, each)) for each in lines)

@@ -1,4 +1,4 @@
-"""Explains where a transaction's time went: a chart of its phases and voters, and sentences on what made it slow.
+"""Shows how a transaction spent its time, with a chart of its phases and voters and a description of what made it slow.
 
 ``tx show`` and the web UI pass in the response to ``GET /transactions/{id}``. Older nodes omit the times of votes.
 """
@@ -23,7 +23,7 @@ Row = tuple[str, str, str, str]
 
 
 class Step(NamedTuple):
-    """A phase, or one voter's share of ``prepare`` if ``vote`` is set. ``at_ms`` is when the step began."""
+    """A phase of a transaction. If ``vote`` is set, it is one voter's part of ``prepare``. ``at_ms`` is the start time."""
 
     name: str
     at_ms: float
@@ -77,14 +77,14 @@ def _remark(vote: Body, body: Body) -> str:
 
 
 def _late(vote: Body, body: Body) -> str:
-    """Describes a vote that came after the decision. After the decision, the client's answer is held briefly for late votes."""
+    """Describes a vote that arrived after the decision. The response to the client waits briefly for such late votes."""
     if body["outcome"] != "committed":
         return "too late"
     return "delayed only the answer" if vote in _waited_for(body) else "decided without it"
 
 
 def _waited_for(body: Body) -> list[Body]:
-    """Returns the peer that delayed the client most: either it completed the quorum, or its late vote held up the answer."""
+    """Returns the peer that delayed the client most, either by completing the quorum or by voting after the decision."""
     _, peers = _own_and_peers(body)
     in_time = [vote for vote in peers if not vote["after_decision"]]
     return in_time[-1:] if in_time and in_time[-1]["after_ms"] >= body["phases_ms"].get("answer", 0.0) else peers[-1:]
@@ -116,7 +116,7 @@ def _slow_phases(body: Body) -> Iterator[tuple[float, str]]:
 
 
 def _slow_voters(body: Body) -> Iterator[tuple[float, str]]:
-    """The client waits for the coordinator's own write, and then for its peers."""
+    """Yields the delays caused by voters. The client waits first for the coordinator's own write, then for the peers."""
     own, peers = _own_and_peers(body)
     left_ms = sum(body["phases_ms"].get(phase, 0.0) for phase in ("prepare", "decide", "answer"))
     for vote in (*own, *_waited_for(body)):

@@ -1,4 +1,4 @@
-"""``gitquorum repo job``: CI jobs that access a repository without a token, identified by their issuer's claims."""
+"""``gitquorum repo job``: manages CI jobs, which access a repository with OIDC claims instead of a token."""
 
 from collections.abc import Sequence
 from typing import Annotated, Any
@@ -51,7 +51,7 @@ def admit(
     wanted = dict(claim.partition("=")[::2] for claim in claims)
     if not all(wanted.values()):
         raise CommandError("--claim needs a name and a value: --claim repository_id=456", Exit.USAGE)
-    old = dict.fromkeys(_jobs(url, name).get(job, {}).get("claims", {}))  # a merge patch would keep the old claims
+    old = dict.fromkeys(_jobs(url, name).get(job, {}).get("claims", {}))  # a merge patch keeps old claims unless they are null
     _set(url, name, job, {"issuer": issuer, "sub": subject, "claims": {**old, **wanted}, "may": may}, output)
 
 

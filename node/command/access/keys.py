@@ -25,7 +25,7 @@ File = Annotated[Path, typer.Argument(help="The public key, as ~/.ssh/id_ed25519
 
 
 def read(file: File) -> str:
-    """Returns the public key in the file. Raises ``CommandError`` (USAGE), so a private key is never sent to a node."""
+    """Returns the public key in the file. Any other content, such as a private key, raises ``CommandError`` (USAGE)."""
     try:
         with nullcontext(sys.stdin.buffer) if str(file) == "-" else file.open("rb") as opened:
             return public_key(decode(read_limited(opened, "the file"), file, errors="replace"))

@@ -23,7 +23,7 @@ Record = dict[str, Any]
 
 
 def owner_name(text: str) -> OwnerId:
-    """The name of an account or a group. Raises ``CommandError`` (USAGE)."""
+    """Parses the name of an account or a group. Raises ``CommandError`` (USAGE)."""
     try:
         return check_owner(text)
     except BadRepositoryName as error:
@@ -31,7 +31,7 @@ def owner_name(text: str) -> OwnerId:
 
 
 def repository_key(text: str) -> RepoId:
-    """The name of a repository's record. Raises ``CommandError`` (USAGE)."""
+    """Parses a repository name, and returns the key of its access record. Raises ``CommandError`` (USAGE)."""
     return repository_name(text).key
 
 
@@ -67,8 +67,8 @@ def record(url: str, name: str) -> Record:
 
 
 def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:
-    """Splits a patch, in order, into requests within a node's limits: a body of 64 KiB, 500 records, and 256 KiB of changed
-    records. Each request is atomic."""
+    """Splits a patch into consecutive requests, each of which is atomic. Every request stays within a node's limits: a body of
+    64 KiB, 500 records, and 256 KiB of changed records."""
     portion: Record = {}
     asked = touched = 0
     for name, each in patch.items():
@@ -85,9 +85,9 @@ def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:
 
 
 def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
-    """Returns the valid tokens, keys and CI jobs that an account or one of its tokens created, and lines that describe them.
+    """Returns the valid tokens, keys and CI jobs created by an account or by one of its tokens, plus a text description.
 
-    An account's own tokens are omitted. A failed lookup is reported, not raised, because the caller's task is urgent."""
+    The account's own tokens are omitted. If the lookup fails, the text reports the error, so an urgent revocation goes on."""
     try:
         everything = records(url)
     except (CommandError, NodeSilent) as error:
@@ -126,7 +126,7 @@ def change(url: str, patch: dict[str, Any], failed: str, *, check_with: str) -> 
 
 
 def check_kind(url: str, name: str, kind: str) -> None:
-    """Raises ``CommandError`` if a user is mistaken for a group, or vice versa. A name that the node does not list passes,
+    """Raises ``CommandError`` if a user is mistaken for a group, or vice versa. Names that the node does not list are accepted,
     so that an unreadable record can still be removed."""
     found = records(url).get(name, {}).get("kind", kind)
     if found not in (kind, "removed"):

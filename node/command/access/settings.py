@@ -136,7 +136,7 @@ def protect(
     ] = None,
     off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
 ) -> None:
-    """Restrict who may push to a branch. All rules that match it must allow a push."""
+    """Restrict who may push to a branch. A push must satisfy every rule that matches the branch."""
     if pattern is None:
         show_protected(url, name, output)
         return
@@ -169,7 +169,7 @@ def show_protected(url: str, name: str, output: Output) -> None:
 
 
 def _shown(url: str, name: str, part: str = "") -> dict[str, Any]:
-    """Fetches details for a warning after a change. Returns nothing on failure, because the change itself has succeeded."""
+    """Fetches details for a warning after a change. Returns ``{}`` on failure, because the change itself has succeeded."""
     try:
         answer = get(url, path_of(repository_name(name)) + part)
     except NodeSilent:

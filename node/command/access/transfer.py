@@ -49,7 +49,7 @@ def import_(
     *,
     yes: Apply = False,
 ) -> dict[str, Any]:
-    """Replace all access records with those in a file, removing any others. A dry run without --yes."""
+    """Replace all access records with the records in a file, and remove all others. Without --yes, this is a dry run."""
     wanted = _read(file)
     _check_admin(url)
     before = records(url)
@@ -117,7 +117,7 @@ def _without(record: Record, removed: AbstractSet[str]) -> Record:
 
 
 def steps_of(patch: Record, before: dict[str, Record]) -> list[Record]:
-    """Splits a patch into requests. If several are needed, revocations go first, and accounts precede references to them."""
+    """Splits a patch into requests. Revocations are sent first, and accounts are sent before the records that refer to them."""
     steps = list(portions(dict(sorted(patch.items(), key=lambda item: _order(*item))), before))
     if len(steps) == 1:
         return steps
@@ -168,7 +168,7 @@ def _read(file: Path) -> dict[str, Record]:
 
 
 def _check_admin(url: str) -> None:
-    """Requires a cluster admin. Other callers see only some records, and that subset would be mistaken for the full set."""
+    """Requires a cluster admin. Other callers see only some records, so their export or import would be incomplete."""
     answer = get(url, "/whoami")
     if not answer.ok:
         raise refuse(answer, "access records cannot be read")

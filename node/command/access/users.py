@@ -55,7 +55,7 @@ def add(
 
 
 def _is_blank(url: str, account: str, admin: bool) -> bool:
-    """Whether the account is indistinguishable from a new account. If so, it is safe to treat it as new."""
+    """Whether the account still looks newly created, so that it is safe to treat it as new."""
     everything = records(url)
     if everything.pop(account, None) not in ({"kind": "user"}, {"kind": "user", "admin": admin}):
         return False

@@ -1,5 +1,5 @@
-"""``gitquorum audit``: shows who wrote what, when and from which node; each change of rights; the current rights; and whether
-the audited disk is encrypted.
+"""``gitquorum audit``: shows who wrote what, when and from which node. It also shows all changes of rights, the current rights,
+and whether the audited disk is encrypted.
 
 It reads a node's disk, so it needs neither the cluster nor a majority, and no running node can falsify the answer.
 """
@@ -53,7 +53,7 @@ class AuditFilter:
     since_ms: float = float("-inf")
     until_ms: float = float("inf")
     account: str = ""
-    """Selects the changes made by or to this account."""
+    """Selects the changes that this account made, and the changes to this account."""
     repository: str = ""
     """Selects the changes of this repository and of its rights."""
     ids: frozenset[str] = frozenset()
@@ -113,7 +113,7 @@ def audit(
 
 
 def proofs_for(config: Config, nodes: NodeList | None, earlier: Sequence[Sequence[str]] = ()) -> Proofs:
-    """``nodes`` comes from the audited disk, so it is trusted only if the ``members`` setting cannot identify the founders."""
+    """Builds the verifier. ``nodes`` may be forged, so it is used only if ``members`` does not identify the founders."""
     if nodes and config.existing_cluster:
         Output().warning(f"{config.me} has existing_cluster set, so the founders and keys in its nodes.json are trusted too")
         (proofs := Proofs(config, earlier)).trust(nodes)
@@ -161,7 +161,7 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
 
 
 def _changes_rights(change: Change) -> bool:
-    """Ignores changes without a ``value``. They are from release c5eb477, where anyone could create ``gitquorum/access``."""
+    """Skips changes without a ``value``: they date from release c5eb477, in which anyone could create ``gitquorum/access``."""
     return change.repository == REGISTER.key and change.kind is ChangeKind.UPDATE and bool(change.value)
 
 
@@ -212,10 +212,10 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
 
 
 def _of_record(change: RecordChange) -> Line:
-    """Describes a record change in words, and also includes the records in machine-readable form. Secrets are omitted."""
+    """Describes a change to a record, both in words and in machine-readable form. Secrets are omitted."""
     before, after = (None if record is None else for_logs(record, hashes=True) for record in (change.before, change.after))
     common = _line(change.at_ms, change.actor, change.node, REGISTER.key, change.version)
-    said = "" if change.problem else "; ".join(words(before, after))  # comparing hashes detects a token's new secret
+    said = "" if change.problem else "; ".join(words(before, after))  # hashes are compared to detect a replaced secret
     before, after = (None if record is None else for_logs(record) for record in (change.before, change.after))
     return {**common, "what": change.name, "change": said, "problem": change.problem, "before": before, "after": after}
 
@@ -241,7 +241,7 @@ def _audited_node(home: Home, node: str | None) -> ClusterNode:
 
 @contextmanager
 def records_of(data: Path) -> Iterator[ReadBlobs]:
-    """Reads access records from the node's copy of their repository."""
+    """Reads access records from the node's copy of ``gitquorum/access``."""
     threads = Threads(1)
     with tempfile.TemporaryDirectory(prefix="gitquorum-git-") as nowhere:
         git = Git(Path(nowhere), GitLimits(), threads)

@@ -1,4 +1,4 @@
-"""The cluster-wide part of an audit: changes of nodes and settings, and the repositories that only other nodes store."""
+"""The cluster-wide part of an audit: lists changes to nodes and settings, and repositories stored only on other nodes."""
 
 import sqlite3
 from collections.abc import Iterator, Mapping

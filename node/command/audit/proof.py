@@ -66,7 +66,7 @@ class Proofs:
             known += [key for key in map(read_public, (*record.public_keys, *record.retired_keys)) if key not in known]
 
     def read_lists(self, db: sqlite3.Connection, read: ReadBlobs) -> None:
-        """Call this before ``changes``, because a node may learn of a repository before it learns of its list entry."""
+        """Reads the repository lists. Call it before ``changes``: the journal may record a repository before its list entry."""
         _unpack(db)
         oids = {}
         for row in self._checked(db, db.execute(_VERSIONS, (REGISTER.key,))):
@@ -78,7 +78,7 @@ class Proofs:
         self.lists = Lists().updated({tag: blobs[oid] for tag, oid in oids.items() if oid in blobs})
 
     def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
-        """Yields the changes in the order this node learned of them, but never before their base. Memory use is constant."""
+        """Yields the changes in the order this node learned of them, but each one after its base. Memory use is constant."""
         _unpack(db)
         return self._checked(db, db.execute(_ORDER))
 

@@ -1,7 +1,7 @@
 """``gitquorum backup``: saves a snapshot of each repository, along with the packs and large files that the folder lacks.
 
 Each repository is captured at its own point in time. The access records are read before and after the repositories. If a
-repository's record changed in between, the repository is read again. So refs are never saved with a newer repository's rights.
+repository's record changed in between, the repository is read again, so its refs are never saved with a successor's rights.
 
 Repositories are saved by id, with the names that they had in the last read of the access records. The trash is left out.
 An outpost is read before its home, so a push that is forwarded home in the meantime is in at least one of the two snapshots.
@@ -52,7 +52,7 @@ def backup(
     keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Then remove all but the last N backups.")],
     output: Output,
 ) -> dict[str, Any]:
-    """Make a backup while the cluster runs; the word make may be left out. Copies only what the folder lacks."""
+    """Make a backup while the cluster runs. Copies only what the folder lacks. You can omit the word "make"."""
     with closing(Source(url)) as source, writing(path) as folder:
         run = Run(source, folder, _latest(folder, output), output)
         made = run.everything()
@@ -107,9 +107,9 @@ class Run:
     def __init__(self, source: Source, folder: Folder, before: dict[RepoId, Saved], output: Output) -> None:
         self.packs = self.files = self.size_bytes = 0
         self.incomplete: dict[RepoId, Mapping[Digest, str | None]] = {}
-        """The large files that a saved repository lists, but that no node could send. Their paths are not looked up."""
+        """The large files that a saved repository lists, but that no node could send. No paths are recorded for these files."""
         self.never_uploaded: dict[RepoId, Mapping[Digest, str | None]] = {}
-        """The large files that a saved repository points to but does not list, each with one of its paths."""
+        """The large files that a saved repository has pointers to but that were never uploaded, with one path for each file."""
         self.unsearched: set[RepoId] = set()
         """Repositories whose saved packs could not be searched for pointers."""
         self._source = source
@@ -218,7 +218,7 @@ class Run:
         raise CommandError(f"{name}: its packs are replaced faster than they can be copied")
 
     def _search_pointers(self, register: Register, searched: Register | None) -> bool:
-        """Reports files that were never uploaded, and returns ``Saved.pointers_listed``. Skips the packs of ``searched``."""
+        """Reports files that were never uploaded, skipping the packs in ``searched``. Returns ``Saved.pointers_listed``."""
         name = register.repository
         if name == REGISTER.key:
             return False
@@ -270,7 +270,7 @@ class Run:
         return lacking
 
     def _other_cluster(self, name: RepoId) -> CommandError:
-        """Returns the error for a cluster that has lost its disks (an intact cluster would remember deleting the repository).
+        """Returns the error for a cluster that has no record of a saved repository, which suggests that it has lost its disks.
         If such a cluster were backed up to this folder, ``--keep`` could remove the repository's last copy."""
         path = self._folder.path
         return CommandError(

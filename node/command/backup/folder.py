@@ -61,19 +61,19 @@ class Saved:
     snapshot: str
     """The SHA-256 of the snapshot file."""
     pointers_listed: bool = False
-    """True if all pointers in the packs are known to refer to listed large files. The next backup then skips these packs."""
+    """True if every LFS pointer in the packs refers to an uploaded file. The next backup need not search these packs again."""
 
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """What one run has saved."""
+    """The result of one backup run."""
 
     at: str
     signers: Signers
     repositories: dict[RepoId, Saved]
     """The saved repositories by id."""
     missed: dict[RepoId, str]
-    """The reason why each unreadable repository was missed. ``repositories`` keeps its previous snapshot, if there is one."""
+    """Maps each unreadable repository to its error. If it has an earlier snapshot, that snapshot stays in ``repositories``."""
 
     @property
     def contents(self) -> str:
@@ -82,7 +82,7 @@ class Backup:
         return f"{count} repositor{'y' if count == 1 else 'ies'}" + " and the accounts" * (REGISTER.key in self.repositories)
 
     unsure: tuple[RepoId, ...]
-    """Repositories whose access records may be from a different time than their refs. These records are never restored."""
+    """Repositories whose access records and refs may have been saved at different times. Their records are never restored."""
     names: dict[RepoId, str] = field(default_factory=dict)
     """The repository names by id. It is empty if the cluster had no list of repositories, in which case the ids are names."""
     outposts: dict[RepoId, tuple[RepoId, str]] = field(default_factory=dict)
@@ -143,7 +143,7 @@ class Folder:
         raise Damaged(file, "does not match its checksum")
 
     def files(self) -> Iterator[str]:
-        """Yields the files that a backup may have written. Symlinks are not followed, so ``--keep`` deletes no other files."""
+        """Yields the files that a backup may have written. Skips symlinked folders, so ``--keep`` deletes nothing else."""
         found = (file for file in self.path.glob("files/*/*") if not file.parent.is_symlink())
         return filter(_FILE.fullmatch, (str(file.relative_to(self.path)) for file in found))
 

@@ -26,7 +26,7 @@ class Identity:
         self._same_cluster = same_cluster
 
     def continues(self, saved_id: RepoId, present: Register) -> bool:
-        """Whether ``present`` is the saved repository, in any later or earlier state."""
+        """Whether ``present`` is the same repository as the saved one, possibly at an earlier or later version."""
         saved = self._backup.repositories[saved_id].position
         if present.repository != saved_id:
             return self._same_cluster and may_succeed(present.repository, saved_id) and self.state(saved_id) == "abandoned"
@@ -46,7 +46,7 @@ class Identity:
         )
 
     def renamed(self) -> dict[RepoId, RepoId]:
-        """Returns the current names of the saved repositories that were renamed since. Applies only to the original cluster."""
+        """Returns the new names of repositories that were renamed after the backup. Works only on the original cluster."""
         backup, now = self._backup, self._source.names() if self._same_cluster else {}
         found = {}
         for saved_id in backup.repositories:

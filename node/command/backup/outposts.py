@@ -15,8 +15,8 @@ from node.protocol.model.register import Register
 
 
 def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
-    """Adds the unsent refs of ``outposts``, which is keyed by region. If home and an outpost have different receipts, home's
-    snapshot may be the older one, so every outpost ref that differs from home's is added."""
+    """Adds the unsent refs of ``outposts`` (keyed by region) to ``home``. If the receipts of home and an outpost differ, home's
+    snapshot may be outdated. In that case, every ref that differs between the outpost and home is added."""
     refs: dict[RefName, Ref | None] = {ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES)}
     refs |= {recovered_ref(ref): home.refs[ref] for ref in refs if ref.startswith(CONFLICTS_PREFIX)}
     packs, files = home.packs, home.files

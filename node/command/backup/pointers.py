@@ -1,4 +1,4 @@
-"""Finds the large files that a saved repository has pointers to but does not list. A backup cannot include such files.
+"""Finds LFS pointers in a saved repository whose large files were never uploaded. A backup cannot include such files.
 
 A repository has such pointers after ``git push --mirror`` without ``git lfs push --all``. The search needs no git-lfs.
 """
@@ -17,7 +17,7 @@ BLOBS_AT_ONCE = 10_000
 
 
 def unlisted_pointers(folder: Folder, register: Register, packs: Collection[PackRef]) -> dict[str, Digest]:
-    """Returns a map from pointer to large file, for the unlisted files in ``packs``. It includes unreachable pointers.
+    """Maps each pointer in ``packs``, reachable or not, to its large file, if the repository does not list that file.
 
     Raises:
         CommandError: git cannot read the packs.

@@ -17,7 +17,7 @@ _PAGE = msgspec.json.Decoder(SnapshotPage)
 
 
 def value_in(lines: Iterable[bytes], repository: RepoId, signers: Signers) -> Register:
-    """Raises ``HistoryRefused`` unless a quorum of these signers has committed exactly this value."""
+    """Returns the snapshot's register. Raises ``HistoryRefused`` unless a quorum of ``signers`` committed that exact value."""
 
     def verify(node: NodeId, message: bytes, signature: bytes) -> bool:
         return verify_by(map(read_public, signers.keys.get(node, ())), message, signature)

@@ -15,7 +15,7 @@ IN_PROGRESS = "Restore in progress"
 
 
 class Protections:
-    """``saved`` and ``present`` are access records by name. Restored rules may name only roles and ``trusted`` names."""
+    """``saved`` and ``present`` map names to access records. Restored rules may refer only to roles and ``trusted`` names."""
 
     def __init__(self, url: str, saved: Mapping[str, Record], present: Mapping[str, Record], trusted: Collection[str]) -> None:
         self._url = url
@@ -28,7 +28,7 @@ class Protections:
         return bool(self._final.get(name)) and self._present.get(name) in (self._interim(name), self._final[name])
 
     def begin(self, name: str, *, created: bool) -> None:
-        """Call this before the first push. It preserves settings that an admin has made since an earlier run."""
+        """Must be called before the first push. Preserves any settings that an admin has changed since an earlier restore."""
         if created:
             self._present.pop(name, None)
         if self._final.get(name) and name not in self._present:

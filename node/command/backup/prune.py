@@ -7,7 +7,7 @@ from node.storage.files import fsync
 
 
 def prune(folder: Folder, keep: int) -> list[int]:
-    """Returns the numbers of the removed backups. Removes nothing unless it can list all files that the kept backups need."""
+    """Removes old backups and returns their numbers. Removes nothing if it cannot tell which files the other backups need."""
     numbers = folder.numbers()
     named: set[str] = set()
     try:

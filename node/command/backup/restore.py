@@ -2,7 +2,7 @@
 Branch protection is restored after each repository, and accounts come last. The result lists everything that was left out.
 
 Each repository starts a new history. It is created with an ``Idempotency-Key`` that names the snapshot, so a retry recognizes
-it. A retry adds only refs that no change has touched since. It never moves a ref, and never brings back a deleted ref.
+it. A retry adds only refs that have not been modified in the meantime. It never moves a ref or recreates a deleted ref.
 
 A repository that needs several requests has temporary refs until the last one (``repo/importing/pieces.py``). While they exist,
 the nodes refuse to let clients fetch it.
@@ -50,7 +50,7 @@ from node.service.read.incomplete import unfinished_command
 
 SUGGESTED_SUFFIX = "-restored"
 LARGE_BYTES = 16 * 1024**2
-"""A repository of this size takes long to pack and send, so it is marked as incomplete before the first piece is sent."""
+"""A repository of at least this size is slow to pack and send, so it is marked as incomplete before the transfer starts."""
 
 
 def restore(
@@ -72,7 +72,7 @@ def restore(
         ),
     ] = False,
 ) -> dict[str, Any]:
-    """Restore missing repositories from a backup, and on a new cluster also the accounts. Overwrites nothing."""
+    """Restore missing repositories from a backup. On a new cluster, also restore the accounts. Never overwrites anything."""
     only = only or []
     if as_ is not None and len(only) != 1:
         raise CommandError("--as needs exactly one repository: add --only OWNER/REPO", Exit.USAGE)
@@ -142,7 +142,7 @@ def _named(changes: Iterable[Change]) -> set[str]:
 
 
 def _temporary(refs: Iterable[str], saved: Register) -> list[str]:
-    """The temporary refs that this restore has added. Saved refs are excluded, so an incomplete repository stays incomplete."""
+    """Returns the temporary refs that this restore added. Temporary refs that are part of the backup itself are excluded."""
     own = tuple(f"{prefix}restore/" for prefix in INCOMPLETE_PREFIXES)
     return [ref for ref in refs if ref.startswith(own) and ref not in saved.refs]
 

@@ -75,7 +75,7 @@ class Rights:
         return self._same
 
     def stranger(self, repository: str) -> str:
-        """Returns the account or group that would own the repository here, if it might not be the original owner."""
+        """Returns the account or group that would own the repository here, if it might differ from the original owner."""
         owner = repository.partition("/")[0]
         record = self._present.get(owner)
         harmless = self._same or self._is_new or record is None or record.get("admin") or record["kind"] == "removed"
@@ -104,7 +104,7 @@ class Rights:
         return "; ".join(said)
 
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
-        """Yields what was not restored. Call it last. ``accounts`` is whether the whole backup was requested."""
+        """Yields the items that were not restored. Call it last. ``accounts`` is true if the whole backup was requested."""
         if accounts and self._listed and not self._same:
             yield "the trash, redirects from former names, the nodes, and the settings for replicas and trash days"
         if not self._saved:
@@ -116,7 +116,7 @@ class Rights:
                 yield "webhook secrets are not in a backup: signatures change unless every node has the old hook.key"
 
     def _leave_out_taken_keys(self) -> list[str]:
-        """Drops SSH keys that have another holder here. The new cluster's admin may have added an old account's key (S3)."""
+        """Skips SSH keys that already have another owner. The new cluster's admin may have reused an old account's key (S3)."""
         holders = {
             fingerprint_of_line(key["key"]): name
             for name, each in self._present.items()
@@ -154,7 +154,7 @@ def _saved(folder: Folder, backup: Backup) -> dict[str, Record]:
 
 
 def _is_same(source: Source, backup: Backup) -> bool:
-    """Whether the cluster's records descend from the saved ones. Name and keys are no proof, because they survive disk loss."""
+    """Whether the cluster's records descend from the saved records. A matching name and keys prove nothing after disk loss."""
     saved, found = backup.repositories.get(REGISTER.key), source.snapshot(REGISTER.key)
     if saved is None or found is None or found[0].position.version < (version := saved.position.version):
         return False

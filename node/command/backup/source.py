@@ -35,7 +35,7 @@ Got = TypeVar("Got")
 
 
 class Source:
-    """The node to back up or restore to. Methods raise ``CommandError`` if it refuses, and ``NodeSilent`` if it is silent."""
+    """The node to back up or restore to. Methods raise ``CommandError`` on a refusal, and ``NodeSilent`` if no answer comes."""
 
     def __init__(self, url: str, *, local: bool = False) -> None:
         """With ``local``, reads the node's own copies, however stale they are."""
@@ -60,7 +60,7 @@ class Source:
         return int(msgspec.json.decode(self._get("", "cannot read the cluster level", self._all)).get("level", LOWEST))
 
     def repositories(self) -> set[RepoId]:
-        """Returns all ids, even deleted ones. Without a repository list, it asks a majority, as one node may lack an id."""
+        """Returns the ids of all repositories, even deleted ones. If the cluster has no list, queries a majority of nodes."""
         found: set[RepoId] = set()
         needed, refusals = len(self.signers.keys) // 2 + 1, dict[str, str]()
         for member in self.signers.keys:
@@ -93,7 +93,7 @@ class Source:
         return {each.id: RepoId(each.name.lower()) for each in listed if each.state == "live"}
 
     def named(self, name: RepoId) -> Register | None:
-        """The repository that has this name now."""
+        """Returns the repository that currently has this name."""
         listed = copies(self.url, name=name, fresh=True)
         ids = [name] if listed is None else [each.id for each in listed if each.state == "live" and each.name.lower() == name]
         found = self.snapshot(ids[0]) if ids else None

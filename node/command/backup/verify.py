@@ -1,4 +1,4 @@
-"""``gitquorum backup verify``: reads every byte of the folder, and proves every snapshot. It needs no cluster.
+"""``gitquorum backup verify``: reads every byte of the folder, and verifies every snapshot. It needs no cluster.
 
 The public keys also come from the folder, so this detects only accidental damage. To detect forgery, compare ``keys`` with the
 cluster's keys.

@@ -1,4 +1,4 @@
-"""Determines which nodes of a cluster work, and what is blocked by the nodes that do not.
+"""Determines which nodes of a cluster are working, and which operations the failed nodes block.
 
 ``doctor`` builds its advice on this, and a waiting command uses it to detect that waiting will not help.
 """
@@ -27,7 +27,7 @@ class Availability:
         self._statuses = {node.id: state for node, state in statuses.items()}
         self._health = {name: state["health"] or {} for name, state in self._statuses.items()}
         self.working = sorted(self._standing("member"), key=lambda name: not self._health[name].get("write_ready"))
-        """The members that answer. Those that can write come first."""
+        """The members that answer, with the writable members listed first."""
 
     @classmethod
     def of(cls, home: Home) -> "Availability":
@@ -53,7 +53,7 @@ class Availability:
 
     @property
     def silent(self) -> list[str]:
-        """The members that answer neither this command nor their peers."""
+        """The members that neither this command nor the other nodes can reach."""
         return [
             name
             for name, each in self.members.items()
@@ -89,7 +89,7 @@ class Availability:
         return [each for each in found if len(self.intact(each)) < majority(len(each.voters))]
 
     def intact(self, repository: Stored) -> list[str]:
-        """The repository's voters that answer and still have its data. An outdated copy may list voters that were removed."""
+        """The repository's voters that answer and still have its data. The voter list may be stale and name removed nodes."""
         missing = {*self.silent, *self.rejoining, *repository.unrestored}
         return [node for node in repository.voters if node in self.members and node not in missing]
 
@@ -101,8 +101,8 @@ class Availability:
         return all(each.id != REGISTER.key for each in self.stranded)
 
     def cannot_rejoin(self, node: str) -> str:
-        """Returns why the node cannot finish rejoining until other nodes return or an operator accepts a loss. Returns an
-        empty string if nothing blocks it."""
+        """Returns why the node cannot finish rejoining, or an empty string if nothing blocks it. A blocked node has to wait
+        until other nodes return or an operator accepts a loss."""
         if (health := self._health[node]).get("standing") == "stopped":
             return str(health["standing_reason"])
         if not self.working and health.get("standing") in ("new", "rejoining"):

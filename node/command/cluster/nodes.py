@@ -20,7 +20,7 @@ from node.command.rotation.exposure import after_removal
 
 PATH = "/-/nodes"
 TIMEOUT_S = 600.0
-"""The timeout is long because the first change adds every repository to the list, and a removal checks every repository."""
+"""Adding the first node and removing a node can be slow, because both go through every repository."""
 SURVEY_TIMEOUT_S = 30.0
 JOIN_TIMEOUT_S = 120.0
 POLL_S = 0.5
@@ -84,7 +84,7 @@ def drain(
     stop: Annotated[bool, typer.Option("--stop", help="Make the node active again.")] = False,
     watching: Watch = False,
 ) -> None:
-    """Move all repositories off a node, which may be down. It keeps serving clients meanwhile."""
+    """Move all repositories off a node, even if it is down. A running node keeps serving clients during the move."""
     name = resolve(url, name)
     listed = update(url, name, {"draining": not stop})
     if not stop:
@@ -201,7 +201,7 @@ def set_home(
 
 
 def warn_of_small_region(listed: Listed, drained: str, output: Output) -> None:
-    """Warns if a drain leaves a region with fewer nodes than replicas. In the home region, such a drain is refused instead."""
+    """Warns if draining a node leaves its region with fewer nodes than replicas. The home region refuses such a drain."""
     region = next(each["region"] for each in listed["nodes"] if each["node_id"] == drained)
     members = [each for each in listed["nodes"] if each["region"] == region]
     left = len([each for each in members if each["state"] == "active"])

@@ -51,7 +51,7 @@ def status(home: PartialCluster, output: Output) -> dict[str, Any]:
 
 
 def node_statuses(home: Home) -> list[dict[str, Any]]:
-    """A remote user may be unable to reach some members. ``seen_by`` then names a node that can reach them."""
+    """Returns each node's status. If a remote user cannot reach a member, ``seen_by`` names a node that can reach it."""
     nodes = at_once(node_status, home.load().nodes)
     if isinstance(home, RemoteHome):
         links = [(node["id"], peer) for node in nodes for peer in (node["health"] or {}).get("peers", ())]
@@ -117,7 +117,7 @@ def _reported_broker(nodes: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 def _repositories(urls: list[str]) -> tuple[list[dict[str, Any]], bool]:
-    """Returns the repositories with their version on each node, and whether more exist. A lagging node's list may differ."""
+    """Returns the repositories with their version on each node, and whether the list was truncated. The list may be stale."""
     if not urls:
         return [], False
     try:

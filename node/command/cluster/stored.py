@@ -26,7 +26,7 @@ def stored(url: str, repository: str) -> Stored:
 
 
 def stranded(url: str, voter: str = "") -> list[Stored]:
-    """Returns the repositories that have lost their majority, plus those that ``voter`` votes on, in recovery order."""
+    """Returns the repositories that have lost their majority or have ``voter`` as a voter, in the order to recover them."""
     found: list[Stored] = []
     after: str | None = ""
     while after is not None:

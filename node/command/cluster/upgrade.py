@@ -63,7 +63,7 @@ def finalize(urls: Annotated[Sequence[str], From(_urls)], output: Output, confir
 
 
 def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
-    """Prefers a node as new as this program, because in a rolling upgrade older nodes lack the route or the new level."""
+    """Fetches the upgrade state, preferably from a node as new as this program. Older nodes lack the route or the new level."""
     failures, code = [], Exit.UNAVAILABLE
     older = []
     for url in urls:
@@ -89,7 +89,7 @@ def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
 
 
 def _corrected(state: dict[str, Any]) -> dict[str, Any]:
-    """Corrects an old node's report. At its highest level, that node reports "finalized" even if others can go higher."""
+    """Corrects the report of an old node, which reports "finalized" even if other nodes support a higher level than it does."""
     level = max(member["supported_level"] or LOWEST for member in state["members"])
     if state["state"] != "finalized" or level <= state["supported_level"]:
         return state

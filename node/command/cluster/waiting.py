@@ -10,10 +10,10 @@ from node.command.output import CommandError, Exit, Output
 
 POLL_S = 0.1
 NEWS_TIMEOUT_S = 30.0
-"""The wait fails if the node's not-ready reason stays the same this long. A rejoining node's reason shows its progress."""
+"""The wait fails if the node gives the same reason for not being ready for this long. Rejoin progress changes the reason."""
 WAIT_S_MAX = 600.0
 PROGRESS_S = 15.0
-"""How often a long wait prints its reason."""
+"""How often to print the reason for waiting during a long wait."""
 EXAMINE_S = 3.0
 """How often the rest of the cluster is examined."""
 DOCTOR = "for a fix, run: gitquorum doctor"
@@ -28,7 +28,7 @@ def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] 
             ready = get(node.url, "/readyz", timeout_s=3.0)
             if ready.ok or ready.body.get("type") == "/problems/access-unknown":  # the other nodes may start later
                 return
-            if (reason := f": {ready.reason}") not in reasons:  # repeats are not progress: a failing node cycles through them
+            if (reason := f": {ready.reason}") not in reasons:  # a failing node repeats reasons, which is not progress
                 reasons.add(reason)
                 news_at = time.monotonic()
         except NodeSilent:

@@ -180,7 +180,7 @@ class _Project:
                 raise CommandError(f"{path} is a symbolic link; replace it with a regular file or folder")
 
     def _check_env(self) -> None:
-        """Refuses empty or wrong values in ``.env``. Compose's own advice, to rerun this command, would not correct them."""
+        """Rejects empty or wrong values in ``.env``. Compose would advise rerunning this command, which would not fix them."""
         there = self._settings()
         uid, secrets_in = there.get("GITQUORUM_UID"), there.get("GITQUORUM_SECRETS")
         if uid is not None and not re.fullmatch(r"[0-9]{1,10}", uid):

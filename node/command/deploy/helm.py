@@ -54,7 +54,7 @@ class Values(BaseModel):
 def init_helm(
     parent: Path, target: str, pods: int, urls: list[str], cluster: str, output: Output, removed: Sequence[str] = ()
 ) -> dict[str, str]:
-    """``target`` is NAMESPACE/RELEASE, and ``urls`` holds the URL for clients, if any. Raises ``CommandError``."""
+    """``target`` is NAMESPACE/RELEASE. ``urls`` is empty or contains the URL for clients. Raises ``CommandError``."""
     check_name(cluster)
     if not (found := _TARGET.fullmatch(target)):
         raise CommandError("--helm takes NAMESPACE/RELEASE in lower case; a release has at most 28 characters", Exit.USAGE)
@@ -93,7 +93,7 @@ def init_helm(
 
 
 def _begin(folder: Path) -> Path:
-    """Creates the shared keys in a temporary folder, so that an interrupted first run leaves nothing that looks complete."""
+    """Creates the shared keys in a temporary folder, so that an interrupted first run is not mistaken for a complete one."""
     draft = folder.with_name(f"{folder.name}.unfinished")
     if draft.exists():
         shutil.rmtree(draft)
@@ -141,7 +141,7 @@ def _vacated(values: Values, release: str, removed: Sequence[str]) -> list[int]:
 
 
 def _replace_node(values: Values, folder: Path, pod: str, ordinal: int) -> None:
-    """Gives the pod a new key, and archives the old key. It is safe to repeat if a run stops before writing the values."""
+    """Gives the pod a new key and archives the old key. Safe to repeat if an earlier run stopped before saving the values."""
     key, kept = folder / "keys" / f"{pod}.pem", folder / "removed" / f"{values.nodes_of(pod)[-1]}.pem"
     kept.parent.mkdir(exist_ok=True)
     if not kept.exists():

@@ -127,7 +127,7 @@ def make_node_folder(folder: Path, output: Output) -> None:
 
 
 def start_commands(folder: Path) -> list[str]:
-    """Returns the commands with which root starts the node. They copy the unit, as ``systemctl enable PATH`` only links it."""
+    """Returns the root commands that start the node. They copy the unit file, as ``systemctl enable PATH`` would link it."""
     return [f"install -m 644 {shlex.quote(str(folder / UNIT_FILE))} {UNITS}/", "systemctl enable --now gitquorum"]
 
 

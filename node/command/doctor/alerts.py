@@ -13,7 +13,7 @@ from node.config import Config
 
 
 def alerts_delivered(home: Home) -> list[Check]:
-    """A single node's folder usually has no ``alertmanager.yml``. Doctor can then check only that metrics are exposed."""
+    """Checks alert delivery. A single node's folder usually has no ``alertmanager.yml``, so only its metrics are checked."""
     path = home.folder / programs.ALERTMANAGER
     if home.exists or path.exists():
         return [alert_receiver(path, "--observability")]

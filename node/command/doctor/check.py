@@ -19,7 +19,7 @@ class Loss:
     name: str
     """The repository's current name, or ``OWNER/NAME@REGION`` for an outpost."""
     kept_version: int | None = None
-    """All later versions are lost, so 0 means total loss. ``None`` means that an outpost loses its unsent pushes."""
+    """The last version that survives, or 0 if everything is lost. It is ``None`` if an outpost loses its unsent pushes."""
 
     def __str__(self) -> str:
         if self.kept_version is None:

@@ -31,7 +31,7 @@ def one_cluster(statuses: Statuses) -> list[Check]:
 
 
 def data_kept_aside(cluster: Cluster) -> list[Check]:
-    """Reports pushes that a node accepted for the wrong cluster or history. They are kept until an operator deletes them."""
+    """Reports pushes that a node accepted for the wrong cluster or history. They are kept until deleted by hand."""
     fix = f"fetch what you need, and then delete it ({MANUAL}, Data that was kept aside)"
     return [
         Check("kept aside", "note", f"{folder} holds repositories that {node.id} no longer serves", fix)

@@ -15,7 +15,7 @@ REPOSITORIES_SHOWN = 50
 
 
 def repositories_complete(statuses: Statuses) -> list[Check]:
-    """Findings are only notes, as the restore or import may still be running. Other checks report nodes that are not ready."""
+    """Reports incomplete repositories as notes, since the restore or import may still be running. Needs all nodes ready."""
     if not statuses or not all(state["ready"] for state in statuses.values()):
         return []
     url = next(iter(statuses)).url

@@ -1,4 +1,4 @@
-"""Finds intact journals that were moved aside. Release bc91165 moved them aside if SQLite was older than 3.37."""
+"""Finds intact journals that release bc91165 moved aside because SQLite was older than 3.37."""
 
 import sqlite3
 from pathlib import Path

@@ -8,7 +8,7 @@ from node.command.local.home import Home
 
 
 def peers_connected(statuses: Statuses) -> list[Check]:
-    """A node that answers this command may still be unreachable for its peers. Stopped nodes are reported elsewhere."""
+    """Checks that the nodes can reach each other, not just that they answer this command. Other checks report stopped nodes."""
     serving = {node.id: node for node, state in statuses.items() if state["serving"] or state.get("seen_by")}
     links = [(node.id, peer) for node, state in statuses.items() for peer in (state["health"] or {}).get("peers", ())]
     named = {peer["node_id"] for _, peer in links}
@@ -46,7 +46,7 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
 
 
 def identities(statuses: Statuses) -> list[Check]:
-    """Most checks need the full health report, which a node shows only to cluster admins."""
+    """Checks each node's identity and that it sends its full health report, which only cluster admins get."""
     checks = []
     for node, state in statuses.items():
         health = state["health"] or {}

@@ -25,7 +25,7 @@ _check = partial(Check, "outposts")
 
 
 def outposts_reconciled(statuses: Statuses) -> list[Check]:
-    """Queries every node, because a heartbeat reports only some outposts, and a region that is cut off has an older list."""
+    """Queries every node for its outposts. Heartbeats report only some outposts, and a cut-off region has an outdated list."""
     serving = [node for node, state in statuses.items() if state["serving"]]
     regions = {node: (statuses[node]["health"] or {}).get("region") for node in serving}
     views: dict[str, dict[ClusterNode, Shown]] = {}
@@ -34,7 +34,7 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
             views.setdefault(outpost["id"], {})[node] = outpost
     found = []
     for _, seen in sorted(views.items()):
-        # Prefer the reports of the outpost's own nodes, which are the newest. If its region has no nodes, home takes over.
+        # Prefer reports from the outpost's own nodes, which are the newest. If its region has no nodes, use the other reports.
         nodes = [node for node, view in seen.items() if regions[node] == view["region"]] or list(seen)
         outpost = max((seen[node] for node in nodes), key=_weight)
         found += _findings(outpost, max((view["state"] for view in seen.values()), key=_STATES.index), nodes)
@@ -49,7 +49,7 @@ def _listed(node: ClusterNode) -> list[Shown]:
 
 
 def _weight(view: Shown) -> tuple[int, ...]:
-    """Ranks a node's view of an outpost by how much it contains, because an uninformed node's view would hide a problem."""
+    """Ranks a node's report on an outpost. Reports with more findings rank higher, so an uninformed node hides no problem."""
     return view["reachable"], bool(view["problem"]), view["unsent_refs"], view["conflicts"]
 
 

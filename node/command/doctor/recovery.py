@@ -33,7 +33,7 @@ AGAIN = "then run doctor again"
 
 
 def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
-    """If ``blocked`` is set, fixing another finding may bring a node back, so no command that loses data is proposed yet."""
+    """``blocked`` means that fixing another finding may bring a node back. If so, no command that loses data is proposed."""
     if not cluster.members:
         return []
     lost = [name for name in cluster.silent if not _can_start(cluster, name)]
@@ -149,7 +149,7 @@ def _indispensable(cluster: Availability, lost: Sequence[str]) -> list[str]:
 
 
 def _too_few(cluster: Availability, leaving: Sequence[str]) -> list[str]:
-    """Returns those ``leaving`` nodes without which the home region would have fewer nodes than replicas."""
+    """Returns the nodes in ``leaving`` whose removal would leave the home region with fewer nodes than replicas."""
     assert cluster.listed is not None, "it has members"
     home = [name for name in cluster.having("active") if cluster.members[name]["region"] == cluster.listed["home"]]
     needed = ACTIVE_MIN if cluster.listed["replicas"] == "all" else cluster.listed["replicas"]
@@ -157,7 +157,7 @@ def _too_few(cluster: Availability, leaving: Sequence[str]) -> list[str]:
 
 
 def _lost(cluster: Availability, lost: Sequence[str]) -> str:
-    """Explains why the cluster does not replace the copies of the lost nodes by itself."""
+    """Explains why the cluster does not automatically replace the copies that were on the lost nodes."""
     active = [name for name in lost if name in cluster.having("active")]
     regions = [cluster.members[name]["region"] for name in lost if name in cluster.having("active", "gone")]
     if not active:
@@ -177,7 +177,7 @@ def _bring_back(cluster: Availability, names: Sequence[str]) -> str:
 
 
 def _node(cluster: Availability, *arguments: str) -> tuple[str, ...]:
-    """Builds ``gitquorum node`` commands that contact a working node, preferably one that is not being removed."""
+    """Builds ``gitquorum node`` commands. They contact a working node, preferably not a node that is being removed."""
     staying = [name for name in cluster.working if not any(name in each.split() for each in arguments)]
     return tuple(f"gitquorum node {each} --node {(staying or cluster.working)[0]}" for each in arguments)
 
@@ -230,7 +230,7 @@ def _is_archived(url: str, name: str) -> bool:
 
 
 def _losses(cluster: Availability, repositories: Sequence[Stored]) -> tuple[Loss, ...]:
-    """A repository loses nothing if every majority of its voters includes an intact one, e.g. if one of two voters is lost."""
+    """Returns the possible losses. A repository loses nothing if every majority of its voters includes an intact voter."""
     return tuple(
         Loss(each.id, f"{each.name}@{each.region}" if each.region else each.reference, each.version)
         for each in repositories
@@ -239,7 +239,7 @@ def _losses(cluster: Availability, repositories: Sequence[Stored]) -> tuple[Loss
 
 
 def _unlisted_losses(cluster: Availability) -> tuple[Loss, ...]:
-    """Without a list of nodes, every member votes on every repository."""
+    """Returns the possible losses in a cluster that has no list of nodes, where every member votes on every repository."""
     if len(cluster.working) >= blocking(len(cluster.members)):
         return ()
     versions: dict[str, int] = {}

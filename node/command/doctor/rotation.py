@@ -11,7 +11,7 @@ from node.crypto.shared_keys import KINDS
 
 
 def shared_keys(home: Home) -> list[Check]:
-    """Needs a node's private key. Other checks report a node that does not answer, and a configuration that is wrong."""
+    """Compares the shared keys, which requires a node's private key. Other checks report silent or misconfigured nodes."""
     try:
         holders = survey(home).holders
     except (CommandError, ValueError, OSError):
@@ -39,7 +39,7 @@ def _check(progress: Progress) -> Check | None:
 
 
 def _disagreement(progress: Progress, command: str) -> Check:
-    """Proposes the keys that most nodes have, because a node that was down or restored from a backup is in the minority."""
+    """Proposes the keys that most nodes have. Nodes with outdated keys, after downtime or a restore, are usually a minority."""
     detail = f"the nodes disagree about the {TITLES[progress.kind]}: {progress.differences}"
     most, *others = sorted((nodes for keys, nodes in progress.groups.items() if keys), key=len, reverse=True)
     if others and len(others[0]) == len(most):

@@ -134,7 +134,7 @@ def doctor(home: Annotated[Home, From(_cluster_or_folder)], output: Output) -> N
 
 
 def _without_removed(cluster: Cluster) -> tuple[Cluster, list[ClusterNode]]:
-    """Separates the removed nodes from the cluster, because their failure to reach any peer would look like a network fault."""
+    """Separates the removed nodes from the others. A removed node cannot reach its peers, which looks like a network fault."""
     listed = newest_list(cluster.nodes)
     removed = [node for node in cluster.nodes if listed and node.id in listed.having("removed")]
     members = tuple(node for node in cluster.nodes if node not in removed)

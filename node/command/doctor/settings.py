@@ -39,7 +39,7 @@ def node_configuration(node: ClusterNode) -> Check:
 
 
 def copies_of_messages(cluster: Cluster) -> list[Check]:
-    """Notes that the broker keeps recent messages for its management UI, because they contain small pushes."""
+    """Adds a note if the broker keeps recent messages for its management UI, because those messages contain small pushes."""
     for node in cluster.nodes:
         with suppress(ValueError, OSError):  # another check reports this, or the file is on another machine
             config = Config.from_file(node.config)
@@ -51,7 +51,7 @@ def copies_of_messages(cluster: Cluster) -> list[Check]:
 
 
 def cached_rights(cluster: Cluster) -> list[Check]:
-    """Notes a long ``access_max_age_s``, which lets a cut-off region keep serving users whose access was revoked."""
+    """Adds a note if ``access_max_age_s`` is long, because a cut-off region then keeps serving users who have lost access."""
     checks = []
     for node in cluster.nodes:
         with suppress(ValueError, OSError):

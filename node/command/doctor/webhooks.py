@@ -39,7 +39,7 @@ def same_hooks(statuses: Statuses) -> list[Check]:
 
 
 def _resaved(key: bytes) -> dict[str, str]:
-    """Returns the fingerprints that ``key`` would have after an editor re-encoded it, to explain a mismatch on any machine."""
+    """Returns the fingerprints of ``key`` in the encodings that an editor might save it in. They help explain a mismatch."""
     text = decode(key, "hook.key", errors="ignore").strip()
     forms = {"utf-8": "with a byte order mark", "utf-16-le": "as UTF-16", "utf-16-be": "as UTF-16"}
     return {

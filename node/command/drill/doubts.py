@@ -72,7 +72,7 @@ class _Shared:
 
 
 class Doubts(threading.Thread):
-    """Polls ``watchers``, the nodes without a fault. ``forgotten`` names a killed node, which has lost its in-flight pushes."""
+    """Polls ``watchers`` (the healthy nodes). ``forgotten`` names the killed node, which has lost its in-flight pushes."""
 
     def __init__(self, watchers: Iterable[Target], repository: str, forgotten: str = "") -> None:
         super().__init__(name="doubts", daemon=True)

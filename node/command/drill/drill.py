@@ -224,7 +224,7 @@ def _unhealthy(target: Target, nodes: int) -> str:
 
 
 def _possible(targets: Sequence[Target], wanted: tuple[str, ...]) -> tuple[list[str], dict[str, str]]:
-    """Returns the faults that every node supports, and why the others are skipped. A fault requested by name is required."""
+    """Returns the faults that all nodes support, and why others are skipped. Requesting an unsupported fault is an error."""
     kinds, skipped = [], {}
     for kind in wanted or KINDS:
         reason = next((reason for target in targets if (reason := why_not(kind, target))), "")

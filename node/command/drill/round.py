@@ -38,7 +38,7 @@ class DrillLimits:
 
     @property
     def settled_s(self) -> float:
-        """Twice the deadline. It limits the wait for the first push after a fault, and the time that a push stays in doubt."""
+        """The limit (twice the deadline) for how long the first push after a fault may take, and a push may stay in doubt."""
         return 2 * self.deadline_s
 
 
@@ -59,7 +59,7 @@ class Round:
     first_push_s: float | None = None
     """The time from the fault until another node first acknowledges a push that began after the fault."""
     serves_s: float | None = None
-    """The time from the request to end the fault until the fault has ended, or until a killed node serves again."""
+    """The time from asking to end the fault until it has ended. For a killed node, this lasts until the node serves again."""
     current_s: float | None = None
     """The time from the request to end the fault until the node has applied everything that was committed."""
     doubts: list[PushInDoubt] = field(default_factory=list)
@@ -193,7 +193,7 @@ def _judge(seen: Round, limits: DrillLimits, ended_at: float, equal: bool) -> Se
     if not equal:
         problems.append(f"the replicas are not equal {EQUAL_TIMEOUT_S:g} s after the last push")
     for doubt in seen.doubts:
-        # Only the paused or isolated node knows of its in-flight pushes, so their time in doubt starts when the fault ends.
+        # Only the paused or isolated node knows about its in-flight pushes, so count their time in doubt from the fault's end.
         alone = doubt.pushed.node == seen.node and seen.kind != "kill"
         since = max(doubt.pushed.ended_at, ended_at) if alone else doubt.pushed.ended_at
         if doubt.settled_at is None:
@@ -204,7 +204,7 @@ def _judge(seen: Round, limits: DrillLimits, ended_at: float, equal: bool) -> Se
 
 
 def _until_current(hit: Target, others: Sequence[Target], repository: str) -> float | None:
-    """Returns the time when ``hit`` has caught up to a version just read from another node, while pushes continue."""
+    """Reads another node's current version, and returns the time at which ``hit`` reaches that version. Pushes continue."""
     give_up_at = time.monotonic() + CURRENT_TIMEOUT_S
     while time.monotonic() < give_up_at:
         wanted = max((version_of(other, repository) or 0 for other in others), default=0)

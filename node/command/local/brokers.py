@@ -135,7 +135,7 @@ def stop_unrecorded(home: Home, cluster: Cluster) -> None:
 
 
 def wait_connected(cluster: Cluster, output: Output) -> None:
-    """Waits for the nodes to connect. Nodes are ready even without a broker, so a bad password or vhost could go unnoticed."""
+    """Waits for the nodes to connect to the broker. Readiness alone would not reveal a wrong password or vhost."""
     give_up_at = time.monotonic() + CONNECT_TIMEOUT_S
     while True:
         seen = at_once(_broker_health, cluster.nodes)
@@ -172,7 +172,7 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
     from node.command.local.init import set_transport
 
     if choice.kind == "url" and urlsplit(choice.wanted).username in {node.id for node in cluster.nodes}:
-        # A node that logs in under its own name expects user_id to equal each message's sender, and would reject its peers.
+        # A node that logs in under its own name expects each message's user_id to match the sender, so it would reject peers.
         raise CommandError("all nodes share the URL's user: it must not have the name of a node", Exit.USAGE)
     words = passwords(home, cluster) if choice.kind in ("local", "docker") else {}
     for node in cluster.nodes:
@@ -187,7 +187,7 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
 
 
 def check_linkable(wanted: str) -> None:
-    """Raises ``CommandError`` (USAGE) unless this is one AMQP URL without TLS. The link has one target and no certificate."""
+    """Raises ``CommandError`` (USAGE) unless ``wanted`` is a single AMQP URL without TLS, as the link supports nothing else."""
     if wanted not in KINDS and (len(_urls(wanted)) > 1 or urlsplit(wanted).scheme != "amqp"):
         raise CommandError("a cluster with regions takes a single amqp:// URL for --broker, without TLS", Exit.USAGE)
 

@@ -44,15 +44,15 @@ def environment(given: list[tuple[str, str]], environ: Mapping[str, str]) -> dic
 
 
 def store(home: Home, cluster: Cluster, secret: str) -> None:
-    """Stores the token for each node's address, replacing any other, because git uses the first one that it finds."""
+    """Stores the token for each node's address. Replaces existing tokens, because git uses the first token that it finds."""
     for node in cluster.nodes:
         _git(home, "erase", _address(node.url))
         _git(home, "store", {**_address(node.url), "username": cluster.account, "password": secret})
 
 
 def secrets(home: Home) -> list[str]:
-    """Returns the token that git would use for each node, or an empty string if the token is another user's. That can happen
-    because git removes a rejected token, and stores whatever the user types instead."""
+    """Returns the token that git would use for each node, or an empty string if that token belongs to another user. This can
+    happen because git removes a rejected token, and stores whatever the user types instead."""
     if not home.credentials.is_file():
         return [""]
     cluster = home.load()

@@ -79,7 +79,7 @@ def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str)
 
 
 def is_new(node: ClusterNode) -> bool:
-    """Whether the node may still have to join. A version 0 list is ignored, as release 0.3.0 copied it from ``members``."""
+    """Whether the node may still have to join. Ignores a node list of version 0, which release 0.3.0 built from ``members``."""
     try:
         if not read_toml(node.config).get("existing_cluster"):
             return False
@@ -90,7 +90,7 @@ def is_new(node: ClusterNode) -> bool:
 
 
 def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output: Output) -> None:
-    """Adds running nodes to the list, through the node at ``url``. If that is refused, their folders are deleted again."""
+    """Adds running nodes to the list of nodes through ``url``. If the cluster refuses them, deletes their folders."""
     known = {each["node_id"] for each in nodes.survey(url)["nodes"]}
     unlisted = [node for node in new if node.id not in known]
     if unlisted and cluster.regions:

@@ -41,7 +41,7 @@ from node.common.text.files import InvalidFile, read_json, read_toml
 
 FOLDER = ".gitquorum"
 LOCK_WAIT_S = 120.0
-"""Must exceed the longest run of ``up``, so that a concurrent ``up`` finds the cluster running instead of timing out."""
+"""Must exceed the longest run of ``up``, so that a second ``up`` can wait for the first one without timing out."""
 
 METRICS_ABOVE = 1000
 """The offset of a node's metrics port from its main port."""
@@ -205,8 +205,8 @@ class Home:
             return False
 
     def check_found(self) -> None:
-        """Checks that a folder that was found automatically has a private mode. A cloned repository could contain a folder that
-        steals tokens or starts programs, but git cannot give that folder a private mode.
+        """Checks that an automatically discovered folder has private permissions. A cloned repository could contain a malicious
+        folder that steals tokens or starts programs, but git cannot check out a folder with private permissions.
 
         Raises:
             CommandError: it is not certain that this folder is the user's own.
@@ -294,8 +294,8 @@ class Home:
             self.unfinished.replace(self.file)
 
     def mark_unfinished(self) -> None:
-        """Atomically marks the nodes' folders as invalid until the next ``save``. A command that is killed while it creates or
-        deletes them thus leaves no partial cluster that could be started."""
+        """Atomically marks the nodes' folders as invalid until the next ``save``. If a command is killed while it creates or
+        deletes the folders, the mark prevents the partial cluster from being started."""
         if self.exists:
             self.file.replace(self.unfinished)
         else:

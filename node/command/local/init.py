@@ -30,7 +30,7 @@ NEW_CLUSTER = (
     "replicas = 3",
     "trash_days = 7",
 )
-"""These settings are written to ``node.toml`` instead of being defaults, so that an upgraded cluster keeps its behavior."""
+"""Settings for a new cluster's ``node.toml``. They are not defaults, because an upgraded cluster must keep its behavior."""
 
 OTHER_REGION = (
     "",

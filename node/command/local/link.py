@@ -42,7 +42,7 @@ class Selection:
 
 
 def start(home: Home, cluster: Cluster) -> bool:
-    """Starts the link for the cluster's current broker, and restores all directions. Returns whether it was down or cut."""
+    """Starts the link, routes it to the current broker, and restores all directions. Returns whether it was down or cut."""
     if not cluster.regions:
         return False
     place, was_up = files_of(home), is_up(home, cluster)

@@ -1,4 +1,4 @@
-"""Prepares a local cluster of release c5eb477 before any of its nodes starts and migrates its journal."""
+"""Prepares a local cluster from release c5eb477 for the journal migration. This must run before any node starts."""
 
 from pydantic import ValidationError
 
@@ -34,7 +34,7 @@ def prepare_migration(cluster: Cluster, output: Output) -> None:
 
 
 def missing_in_compose(cluster: Cluster) -> list[str]:
-    """Returns advice for Compose settings of the old release. The data is in volumes, so its format is not known here."""
+    """Returns advice if the Compose settings are from the old release. The data's format is unknown, as it is in volumes."""
     needed = {"access", "plaintext", "tls_certificate"}
     old = [str(node.config) for node in cluster.nodes if needed.isdisjoint(read_toml(node.config))]
     if not old:

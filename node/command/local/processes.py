@@ -70,7 +70,7 @@ def running(node: ClusterNode) -> psutil.Process | None:
 
 
 def _find(command: list[str]) -> psutil.Process | None:
-    """Finds the oldest process with this command line, because a child has its parent's command line until it calls exec."""
+    """Finds the oldest process with this command line. Newer matches may be its children that have not called exec yet."""
     found = (each for each in psutil.process_iter(["cmdline"]) if each.info["cmdline"] == command)
     return min(found, key=psutil.Process.create_time, default=None)
 

@@ -39,7 +39,7 @@ _SCRIPTS = (
     "/usr/local/opt/rabbitmq/sbin/rabbitmq-server",
 )
 _PROGRAMS = ("beam.smp", "epmd", "erl_child_setup", "inet_gethost", "erlexec", "erl")
-"""The names of Erlang's processes. Only those with this folder as HOME are touched."""
+"""The names of Erlang's processes. A process is signalled only if its HOME is the broker's folder."""
 _PROTOCOL_HEADER = b"AMQP\x00\x00\x09\x01"
 
 _children: list[subprocess.Popen[bytes]] = []
@@ -254,7 +254,7 @@ class PrivateRabbitmq:
             return False
 
     def _end(self, how: signal.Signals) -> None:
-        """Ends the broker before its other processes, because a broker that loses its epmd starts a new one."""
+        """Stops the broker before its helper processes, because the broker would restart epmd if epmd stopped first."""
         broker = self._running("broker.pid")
         if broker is not None:
             _signal(broker, how)

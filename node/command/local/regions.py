@@ -68,6 +68,6 @@ def url_from(cluster: Cluster, source: str, node: ClusterNode) -> str:
 
 
 def broker_address(cluster: Cluster, source: str) -> tuple[str, int]:
-    """Returns the broker's address as seen from another region. It reuses node-1's SSH port, since the link carries no SSH."""
+    """Returns the broker's address as seen from another region. It uses node-1's SSH port number, which is free on the link."""
     first = cluster.nodes[0]
     return link_host(cluster, source), first.port - int(first.id.removeprefix("node-")) + 1 + SSH_ABOVE

@@ -1,4 +1,4 @@
-"""``gitquorum node replace``: starts a lost node of a local cluster again, under its name, with a new key and no data.
+"""``gitquorum node replace``: restarts a lost node of a local cluster under the same name, with a new key and no data.
 
 It needs no majority, because the keys in ``members`` take precedence over those in the list of nodes. The new key is recorded
 in ``members`` on every node, and the old key is retired. The node then rejoins as if it had lost its disk.
@@ -36,7 +36,7 @@ def replace_nodes(
     output: Output,
     confirm: Confirm,
 ) -> None:
-    """In a local cluster: start nodes whose folders are lost again, with new keys and no data. Needs no majority."""
+    """Restart nodes of a local cluster that have lost their folders, with new keys and no data. Needs no majority."""
     confirm("The old keys stop working, and the other nodes restart. Continue?")
     with home.locked():
         cluster = home.load()
@@ -75,7 +75,7 @@ def _is_replacement(node: ClusterNode) -> bool:
 
 
 def _members(cluster: Cluster, others: Sequence[ClusterNode]) -> dict[str, Member]:
-    """Merges the keys from every configuration and the list of nodes, because some of those may lack an earlier replacement."""
+    """Merges the keys from all configurations and the list of nodes, because any of them may have missed a key replacement."""
     listed = newest_list(others)
     entries = [each for node in others for each in read_toml(node.config)["members"]]
     entries += (

@@ -1,4 +1,4 @@
-"""``gitquorum node reset``: takes nodes out of the cluster that their data belongs to. No data is deleted.
+"""``gitquorum node reset``: detaches nodes from their current cluster by moving their data aside. No data is deleted.
 
 Nodes of a local cluster are restarted.
 """

@@ -12,7 +12,7 @@ FILES = {"hook.key": lambda: new_hook_key().decode() + "\n", "ssh.key": new_pair
 
 
 def complete(folders: Iterable[Path]) -> list[Path]:
-    """Fills in each folder's missing keys, copied from another folder or newly generated. Returns the files created."""
+    """Adds missing keys to each folder, by copying them from another folder or generating them. Returns the files created."""
     folders, made = [folder for folder in folders if folder.is_dir()], []
     for file, new in FILES.items():
         paths = [folder / file for folder in folders]

@@ -250,7 +250,7 @@ def _start_missing(
 
 
 def _wait_listed(node: ClusterNode, timeout_s: float) -> None:
-    """Waits until a new cluster has written its lists. Writing them needs all nodes, so no node may be stopped earlier."""
+    """Waits until a new cluster has written its lists. All nodes must stay up until then, as the write needs all of them."""
     give_up_at = time.monotonic() + timeout_s
     while (listed := get(node.url, "/-/nodes").body).get("version") == 0 or listed.get("settled") is False:
         if time.monotonic() >= give_up_at:
@@ -271,7 +271,7 @@ def check_ports(nodes: list[ClusterNode], or_else: str = "") -> None:
 
 
 def _ports(node: ClusterNode) -> list[int]:
-    """Returns a node's ports. The user may have changed the metrics and SSH ports. A broken file is reported at startup."""
+    """Returns a node's ports, including any custom metrics and SSH ports. An invalid configuration is reported at startup."""
     try:
         settings = read_toml(node.config)
         others = [settings.get("metrics_port"), settings.get("ssh_port")]

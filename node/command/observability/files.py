@@ -28,7 +28,7 @@ class Folder:
 
     path: Path
     shared: bool = False
-    """Whether other users may read the files, as containers require. A private parent folder keeps the host's users out."""
+    """Whether the files are world-readable, as containers require. The private parent folder protects them on the host."""
     made: list[Path] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
@@ -38,7 +38,7 @@ class Folder:
             self._write(name, text)
 
     def copy(self, sources: Mapping[str, str]) -> None:
-        """Adds shipped files, keyed by their target names. Notes each existing copy that differs, as after an upgrade."""
+        """Adds shipped files, keyed by target name. Reports any existing copy that differs, for example after an upgrade."""
         for name, source in sources.items():
             self.add(name, shipped(source))
             if read_text(self.path / name) != shipped(source):

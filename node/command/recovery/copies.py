@@ -11,7 +11,7 @@ TIMEOUT_S = 30.0
 
 
 def copies(url: str, **query: object) -> list[Copy] | None:
-    """Returns ``None`` if the cluster has no list, in which case ids are names. Raises ``CommandError``, ``NodeSilent``."""
+    """Returns ``None`` if the cluster has no list of repositories. Raises ``CommandError`` and ``NodeSilent``."""
     found: list[Copy] = []
     after: str | None = ""
     while after is not None:

@@ -74,7 +74,7 @@ class Source:
     forgot: str = ""
     """Why the node's journal lacks data that the node once wrote. It is empty if the journal is complete."""
     listed: dict[str, Copy] = field(default_factory=dict)
-    """The list of repositories by id, if the node answers and the cluster has one."""
+    """The cluster's list of repositories, by id. It is empty if the node does not answer or the cluster has no list."""
     unrestored: set[str] = field(default_factory=set)
     """Repositories for which the node may have lost state (P6)."""
 
@@ -163,7 +163,7 @@ def _queried_holdings(node: ClusterNode) -> dict[str, Holding]:
 
 
 def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: list[str]) -> None:
-    """Loads the refs that ``_repository`` compares. Raises ``CommandError`` if a node can no longer be read as before."""
+    """Loads the refs that ``_repository`` compares. Raises ``CommandError`` if a node has become unreadable or has changed."""
     compared = [name for name in names if _at_risk(name, sources)]
     for node, source in zip(nodes, sources, strict=True):
         wanted = [held.spelled or name for name in compared if (held := source.holds.get(name)) and held.refs is None]
@@ -255,7 +255,7 @@ def _at_risk(name: str, sources: list[Source]) -> bool:
 
 
 def _repository(name: str, sources: list[Source]) -> dict[str, Any]:
-    """Returns the version to continue from, and the data on other nodes that this version lacks."""
+    """Returns the version that the cluster would continue from, and the data on other nodes that would be lost."""
     held = {source.id: source.holds[name] for source in sources if name in source.holds}
     kept = _kept(name, sources)
     stays = kept.refs or {} if kept else {}

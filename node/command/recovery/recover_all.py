@@ -92,13 +92,13 @@ def _region(url: str, source: str, members: Mapping[str, Member], alive: Collect
 
 
 def _has_majority(repository: Stored, cut_off: Collection[str]) -> bool:
-    """Whether a majority of the voters answers. Voters that only this machine can reach are counted too."""
+    """Whether a majority of the voters is reachable, either from the cluster or from this machine."""
     counted = [node for node in repository.voters if node in repository.answering or node in cut_off]
     return len(counted) >= majority(len(repository.voters))
 
 
 def _check_home_is_lost(rights: Stored, members: Mapping[str, Member], alive: Collection[str], into: Path | None) -> None:
-    """Refuses if a voter in the home region still answers, unless the cluster has only one region and ``into`` is given."""
+    """Raises an error if a voter in the home region still answers. A single-region cluster is exempt if ``into`` is given."""
     if not (still := ", ".join(node for node in rights.voters if node in alive)):
         return
     if len({each["region"] for each in members.values()}) > 1:
@@ -145,7 +145,7 @@ def _mirror(best: Best) -> str:
 
 
 def _answers(member: Member) -> bool:
-    """Whether the surveying node or this machine can reach the member. A cut link must not look like a lost region."""
+    """Whether the queried node or this machine can reach the member. Trying both keeps a cut link from looking like a loss."""
     with suppress(NodeSilent):
         return bool(member["reachable"] or get(member["url"], "/livez", ANSWER_S).ok)
     return False

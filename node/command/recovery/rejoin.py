@@ -33,7 +33,7 @@ def rejoin(
     ] = False,
     yes: Apply = False,
 ) -> None:
-    """Let a node that lost its data rejoin without a majority of the others. A dry run without --yes."""
+    """Let a node that lost its data rejoin without a majority of the other nodes. Without --yes, this is a dry run."""
     cluster = home.load()
     node = cluster.node(name)
     if sources is None:

@@ -30,7 +30,7 @@ def repair(
     by_id: ById = False,
     yes: Apply = False,
 ) -> None:
-    """Repair a repository on one node from the other nodes. A dry run without --yes."""
+    """Repair one node's copy of a repository with data from the other nodes. Without --yes, this is a dry run."""
     node = home.load().node(node_name)
     path = f"/repair/{quote(str(repository_name(name)))}" + "?id" * by_id
     holders = _holders_of_id(node.url, name) if by_id else _holders(node, name)
@@ -75,6 +75,6 @@ def _holders_of_id(url: str, repository: str) -> list[str]:
 
 
 def _untouched(plan: NodeAnswer) -> str:
-    """Explains why nothing was done: the replica is intact, or set aside for a reason that a repair cannot fix."""
+    """Explains why nothing was repaired: the replica is intact, or it was set aside for a problem that a repair cannot fix."""
     would = plan.body["would"] if plan.ok else ""
     return f"nothing was done; {would}" if would else "not damaged, nothing was done"

@@ -35,7 +35,7 @@ def verify(
     *,
     by_id: ById = False,
 ) -> None:
-    """Check everything that the nodes store, and repair damage. Exit code 1 if there was any."""
+    """Check everything that the nodes store, and repair damage. Exits with 1 if any damage was found."""
     if by_id and name is None:
         raise CommandError("--id needs the ID of a repository", Exit.USAGE)
     path = "/scrub" if name is None else f"/scrub/{quote(str(repository_name(name)))}" + "?id" * by_id
@@ -93,7 +93,7 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> dict[str, Any]:
 def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = False) -> list[dict[str, Any]]:
     """Returns every repository's position on each of its voters.
 
-    Under load, the replicas may never be at the same version. So each one only has to reach the highest version seen at first.
+    Under load, the replicas may never be at the same version, so each must only reach the highest version of the first query.
     """
     replicas_of = _stored_replicas if by_id else _replicas
     names = [str(repository_name(name))] if name is not None else [repo["repo_id"] for repo in list_repos(url, sys.maxsize)[0]]

@@ -13,7 +13,7 @@ NO_FOLDER = Path("/nonexistent")
 
 
 class RemoteHome(Home):
-    """Stands in for the cluster's folder, and has no files. The members are fetched from the node, which only admins may do."""
+    """Replaces the cluster's folder on a machine that has no such folder. Fetches the members from a node (admins only)."""
 
     def __init__(self, url: str, wallet: CredentialStore) -> None:
         super().__init__(NO_FOLDER)

@@ -24,7 +24,7 @@ GIT_TIMEOUT_S = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """A login to one cluster, by the URLs of one or more of its nodes."""
+    """A saved login to a cluster, identified by the URLs of one or more of its nodes."""
 
     urls: tuple[str, ...]
 

@@ -32,5 +32,5 @@ def is_loopback(url: str) -> bool:
 
 def may_share_token(entry: str, peer: str) -> bool:
     """Whether the token for the node ``entry`` may be sent to one of its peers. If ``entry`` uses TLS, the peer must too.
-    Without TLS, both URLs or neither must be on loopback, because a loopback address means a different machine on each host."""
+    Otherwise a peer without TLS must be on loopback exactly if ``entry`` is, because loopback differs from host to host."""
     return peer.startswith("https:") or (entry.startswith("http:") and is_loopback(entry) == is_loopback(peer))

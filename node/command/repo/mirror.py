@@ -71,7 +71,7 @@ def _follow(copy: LocalRepository, url: str, repository: dict[str, Any]) -> None
     copy.run("symbolic-ref", "HEAD", repository["head"])
     if not _origin(copy).lower().endswith(f"/{repository['repo_id'].lower()}.git"):
         copy.run("config", "remote.origin.url", clone_url(url, repository["repo_id"]))
-    # Compare with the description of the last run, so that one that was edited only in the mirror is preserved.
+    # Compare with the description saved by the last run, so that edits made only in the mirror are preserved.
     if (about := repository.get("about", "")) != copy.run("config", "--default=", "gitquorum.about"):
         (copy.path / "description").write_text(f"{about}\n", encoding="utf-8")
         copy.run("config", "--", "gitquorum.about", about)

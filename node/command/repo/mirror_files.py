@@ -22,7 +22,7 @@ DOWNLOADS_MAX = 4
 def download_all(
     url: str, name: str, headers: Mapping[str, str], wanted: Sequence[Pointer], storage: Path, output: Output
 ) -> dict[str, str]:
-    """Saves every file that the node sends. Returns why each other file is missing. Raises ``CommandError``, ``NodeSilent``."""
+    """Downloads the available files, and returns an error for each missing file. Raises ``CommandError``, ``NodeSilent``."""
     lacking, reported_at = {}, time.monotonic()
     with ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
         reasons = pool.map(lambda pointer: _download(url, name, headers, pointer, storage), wanted)
@@ -39,7 +39,7 @@ def download_all(
 
 
 def report(result: Mapping[str, Any], summary: str, lacking: Mapping[str, str], output: Output, *, accepted: bool) -> None:
-    """Prints a mirror's result. Then it raises ``CommandError`` if large files are lacking, unless that is ``accepted``."""
+    """Prints the result of mirroring. Then raises ``CommandError`` if large files are missing, unless ``accepted`` is set."""
     lines = ["it lacks these large files:", *(f"  {file}: {reason}" for file, reason in lacking.items())] if lacking else []
     output.result({**result, "missing_files": list(lacking)}, "\n".join([summary, *lines]))
     if lacking and not accepted:
@@ -66,7 +66,7 @@ def _download(url: str, name: str, headers: Mapping[str, str], pointer: Pointer,
 
 
 def _save(blocks: Iterable[bytes], file: Path) -> str:
-    """Gives the file its name only after checking it, so that an interrupted download never counts as saved."""
+    """Verifies the file before renaming it into place, so that an interrupted download never counts as saved."""
     file.parent.mkdir(parents=True, exist_ok=True)
     partial, digest = file.with_suffix(".partial"), hashlib.sha256()
     try:

@@ -14,7 +14,7 @@ TRASH = "/-/trash"
 LIST_COMMAND = "gitquorum repo trash"
 SHOWN_MAX = 10
 WRITE_S = 60.0
-"""The timeout is long because the first of these writes in a cluster adds all existing repositories to the list."""
+"""The timeout is long because a cluster's first write of this kind also adds every repository to the list of repositories."""
 
 
 def rename(
@@ -27,7 +27,7 @@ def rename(
         bool, typer.Option("--keep-access", help="Keep grants, tokens, deploy keys and CI jobs in a transfer.")
     ] = False,
 ) -> None:
-    """Rename a repository, or transfer it. The old name keeps working until it is used again."""
+    """Rename a repository, or transfer it. The old name keeps working until another repository takes it."""
     old, wanted = repository_name(name), repository_name(new)
     asked = {"to": new, "keep_access": keep_access}
     answer = write(url, "POST", f"{path_of(old)}/rename", asked, check_with=f"gitquorum repo show {new}", timeout_s=WRITE_S)

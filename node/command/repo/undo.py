@@ -50,7 +50,7 @@ def restore_ref(
     ] = None,
     as_: Annotated[str, typer.Option("--as", metavar="NAME", help="Create this ref instead, and leave REF unchanged.")] = "",
 ) -> dict[str, Any]:
-    """Bring back a deleted or overwritten branch or tag. Protection applies as for a push."""
+    """Restore a deleted or overwritten branch or tag. The same protection rules apply as for a push."""
     latest = _latest(url, name, ref)
     ref, check_with = latest["ref"], f"gitquorum repo reflog {name} {quote(latest['ref'])}"
     entry = next((each for each in _entries(url, name, ref, before or latest["version"]) if each["old"]), None)

@@ -109,7 +109,7 @@ def _here(name: str, files: KeyFiles) -> Holder:
 
 @dataclass(frozen=True, slots=True)
 class _Caller:
-    """The node on whose behalf this command sends requests."""
+    """The local node whose identity this command uses to send requests."""
 
     node: str
     key: Ed25519PrivateKey

@@ -26,7 +26,7 @@ class Progress:
 
     @property
     def keys(self) -> tuple[SharedKey, ...]:
-        """The old and the new key during a rotation, and otherwise the single key. The result is meaningless in a conflict."""
+        """Returns the old and new keys during a rotation, or else the current key. The result is meaningless in a conflict."""
         return max((each.keys for each in self.holdings.values()), key=len, default=())
 
     @property

@@ -65,7 +65,7 @@ class Step:
 
 
 def rotate_ca(step: Annotated[Step, From(Step)]) -> None:
-    """Generate a new CA. ca.pem lists both until --finish, which gives every node a new certificate.
+    """Generate a new CA. ca.pem lists the old and the new CA until --finish, which gives every node a new certificate.
 
     Run it on a node's machine. It is safe to run again.
     """
@@ -73,7 +73,7 @@ def rotate_ca(step: Annotated[Step, From(Step)]) -> None:
 
 
 def rotate_hook(step: Annotated[Step, From(Step)]) -> None:
-    """Generate a new webhook key, and print each hook's new secret. Events carry both signatures until --finish.
+    """Generate a new webhook key, and print each hook's new secret. Events are signed with both keys until --finish.
 
     Run it on a node's machine. It is safe to run again.
     """
@@ -165,7 +165,7 @@ class Rotation:
         return f"{self._command} --copy-from {quote(source)}"
 
     def _apply(self, keys: Keys, nodes: Collection[str], done: str, again: str) -> None:
-        """Lists the affected hooks and clients first, because a new CA briefly interrupts this command's own requests."""
+        """Applies the keys. The affected hooks and clients are listed first, as a new CA briefly breaks our own requests."""
         files = [each.files.path(self._kind) for each in self._holders if each.files]
         fields, lines = followers.describe(self._kind, keys, self._survey, files)
         failed = {**self._survey.silent, **self._write(keys, nodes)}

@@ -32,7 +32,7 @@ class Sample:
     encrypted: bool | None = None
     """Whether ``data_dir`` lies on an encrypted disk; ``None`` if that cannot be determined."""
     pre_receive: str = ""
-    """The SHA-256 of the program that validates pushes, or why it cannot be read. It is empty if there is no such program."""
+    """The SHA-256 of the program that validates pushes, or the error from reading it. Empty if no program is configured."""
 
 
 class Sampler:

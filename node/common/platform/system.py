@@ -11,7 +11,7 @@ from node.protocol.reads.staleness import Instant
 VERSION = __version__
 
 TCP_NOTSENT_LOWAT = 25
-"""The value on Linux. A Python that was built with old kernel headers, such as conda-forge's, lacks this constant."""
+"""The Linux value of this socket option. Python lacks the constant if built with old kernel headers, as on conda-forge."""
 
 
 class SystemClock:

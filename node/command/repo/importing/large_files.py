@@ -21,7 +21,7 @@ from node.command.repo.importing.workspace import Workspace
 BATCH_FILES = 100
 BATCH_S = 60.0
 SERVERS_MAX = 5
-"""How many servers from ``.lfsconfig`` files are asked."""
+"""The maximum number of servers from ``.lfsconfig`` files to try."""
 REMOTE = "gitquorum-source"
 
 _WEB = "http://", "https://"
@@ -51,7 +51,7 @@ def _ask(url: str, name: str, operation: str, pointers: Sequence[Pointer]) -> No
 def collect(
     source: Remote, folder: Workspace, wanted: Sequence[Pointer], servers: Iterable[str]
 ) -> tuple[dict[str, Path], str]:
-    """Returns the files that could be found, by SHA-256, and the reason why the others could not.
+    """Returns the files that were found, by SHA-256, and the reason why the remaining files are missing.
 
     ``servers`` are the URLs in committed ``.lfsconfig`` files."""
     files = {each.sha256: file for each in wanted if (file := _in_source_folder(source.url, each))}
@@ -60,7 +60,7 @@ def collect(
             Remote(source.url, quiet=True).git("lfs", "version")
     except CommandError:
         return files, "git-lfs is not installed or does not start (apt-get install git-lfs)"
-    # First git-lfs chooses the server, as in a clone. The default branch's .lfsconfig may name one that is gone, though.
+    # Let git-lfs choose first, as in a clone. Then try other servers, as the one in .lfsconfig may no longer exist.
     named = list(dict.fromkeys(server for server in servers if server.startswith(_WEB)))
     for server in ("", _endpoint(source.url), *named[:SERVERS_MAX]):
         if lacking := [each for each in wanted if each.sha256 not in files]:

@@ -11,7 +11,7 @@ from node.command.repo.repositories import counted
 
 KEYS = r"^(lfs\.(url|pushurl)|remote\..*\.lfs(push)?url)$"
 VERSIONS_MAX = 100
-"""How many different versions of the file are read."""
+"""The maximum number of versions of ``.lfsconfig`` to read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +40,7 @@ def redirects_in(local: LocalRepository, refs: Mapping[str, str], head: str | No
 
 
 def warnings_about(redirects: Mapping[Redirect, list[str]], clone_url: str) -> list[str]:
-    """Says what to do about each setting that does not name the repository at ``clone_url``."""
+    """Returns advice for each setting that points somewhere other than ``clone_url``."""
     endpoint, found = f"{clone_url}/info/lfs", []
     for redirect, refs in redirects.items():
         if shown(redirect.url).rstrip("/").lower() != endpoint.lower():

@@ -47,7 +47,7 @@ class LocalRepository:
         return {ref: oid for ref, _, oid in lines}
 
     def present(self, oids: Iterable[str]) -> set[str]:
-        """Returns those of the objects that this repository has."""
+        """Returns the subset of ``oids`` that exists in this repository."""
         return {
             line for line in self.lines("cat-file", "--buffer", "--batch-check=%(objectname)", given=oids) if " " not in line
         }

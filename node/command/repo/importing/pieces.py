@@ -21,7 +21,7 @@ from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, PIECES_PREFIXES,
 
 REFS_PAGE = 1000
 PACK_BYTES_MAX = 2 * 1024**3
-"""The limit to assume for a node of an earlier release, which reports none."""
+"""The pack size limit to assume for an older node that does not report its limit."""
 
 
 class Sender:
@@ -30,7 +30,7 @@ class Sender:
     def __init__(
         self, url: str, name: str, git_dir: Path, output: Output, *, purpose: Literal["import", "restore"], live: bool = False
     ) -> None:
-        """The repository must exist. ``live`` means that the repository is already complete, and must not be marked."""
+        """The repository must exist. ``live`` means that it is already complete, so it must not be marked as incomplete."""
         path = path_of(repository_name(name))
         if not (found := get(url, path)).ok:
             raise refuse(found, name)
@@ -66,7 +66,7 @@ class Sender:
     def mark(self) -> None:
         """Marks the repository as incomplete before anything else is sent. The ref points to the empty tree.
 
-        The operator's hook, or the caller's role, may forbid the mark but allow all other refs. So a refusal is only a warning.
+        The operator's hook or the caller's role may forbid this ref but allow all others, so a refusal only causes a warning.
         """
         needed, self._needs_mark = self._needs_mark, False
         if not needed or any(ref.startswith(self._prefix) for ref in self.refs):

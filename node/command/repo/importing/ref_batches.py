@@ -18,7 +18,7 @@ COMMANDS_BYTES_MAX = 3 * 1024**2
 REF_BYTES = 100
 """The size of a push command, excluding its ref name."""
 SPLIT_MIN = 1000
-"""A batch of up to this many refs is not split, because it is too small for its size to cause a timeout."""
+"""A batch with at most this many refs is never split, because such a small batch cannot be the cause of a timeout."""
 TRIES = 5
 PAUSE_S = 1.0
 SETTLED_S = 60.0
@@ -29,7 +29,7 @@ _LACKS_OBJECTS = re.compile("missing necessary objects|did not receive expected 
 
 def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, str]]:
     """Splits refs into batches of one push each. Temporary refs come first. Branches come last, because a clone is empty
-    without them. ``head`` is the first of the branches, because the node would otherwise make another branch the default."""
+    without them. ``head`` is sent before the other branches, or the node would make another branch the default."""
     portion: dict[str, str] = {}
     size = 0
     for ref in sorted(
@@ -92,7 +92,7 @@ def _push(url: str, attempt: Callable[[], None], output: Output, *, builds_on_ea
 
 
 def _push_patiently(attempt: Callable[[], None], output: Output, *, builds_on_earlier: bool) -> None:
-    """Retries a push that needs the objects of an earlier push, for as long as a slow node is still writing them."""
+    """Runs a push, and retries it while a slow node is still writing objects that it needs from an earlier push."""
     give_up_at = time.monotonic() + SETTLED_S
     while True:
         try:

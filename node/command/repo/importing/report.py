@@ -23,7 +23,7 @@ class Report:
     written: int
     deleted: int
     differing: list[str]
-    """The source's refs that the cluster lacks, or has with another value."""
+    """The source's refs that are missing or have a different value in the cluster."""
     only_here: list[str]
     large_files: int
     """The number of large files that the source's history points to."""

@@ -44,9 +44,9 @@ from node.protocol.model.names import CONFLICTS_PREFIX
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
 
 QUICK_S, QUICK_BYTES = 5.0, 16 * 1024**2
-"""An import needs only one push and no mark if it is read within this time, is within this size, and has no large files."""
+"""An import within these limits of read time and size, and without large files, uses one push and is not marked incomplete."""
 UNKNOWN_TIPS_MAX = 200
-"""The maximum number of refs fetched from the cluster because the local copy lacks them. Their history is then not resent."""
+"""The maximum number of refs to fetch from the cluster into the local copy. Fetching them avoids resending their history."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,7 @@ class Job:
 
 
 class _FilesMissing(CommandError):
-    """The source did not send some large files. A rerun needs only those."""
+    """The source did not send some large files. A rerun has to download only the missing files."""
 
 
 class _Silent(Output):
@@ -101,7 +101,7 @@ class _Import:
         self._created_version: int | None = None
         """The version at which this run created the repository."""
         self._changes = 0
-        """The number of marks and uploads that this run has committed."""
+        """The number of changes that this run has committed by marking the repository as incomplete and by uploading files."""
         self._limits: Mapping[str, int] = {}
         self._sender: Sender | None = None
 
@@ -204,7 +204,7 @@ class _Import:
             timer.join()
 
     def _mark(self) -> None:
-        """If the mark is refused, for example by the operator's hook, the repository just stays empty until the refs arrive."""
+        """Marks the repository as incomplete. If that is refused, for example by a hook, it stays empty until refs arrive."""
         empty = LocalRepository(self._folder.path / "mark.git")
         with suppress(CommandError, NodeSilent):
             empty.run("init", "--quiet", "--bare", "--template=")
@@ -214,8 +214,8 @@ class _Import:
         shutil.rmtree(empty.path, ignore_errors=True)
 
     def _download(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
-        """Returns the source's refs by their names in the cluster. The history of ``here``, the cluster's refs, is fetched from
-        the cluster, which is usually closer. If that fetch fails, the import still works, but transfers more data."""
+        """Downloads the source, and returns its refs under their names in the cluster. History that the cluster already has
+        (``here``) is fetched from the cluster, which is usually closer. If that fails, the import just transfers more data."""
         headers = [(f"http.{self._url}.extraHeader", f"{name}: {value}") for name, value in authorization(self._url).items()]
         cluster = Remote(clone_url(self._url, self._name), [*headers, *trust.git_settings(self._url)], quiet=True)
         if here and not self._folder.copy.exists():
@@ -242,7 +242,7 @@ class _Import:
         return self._local.succeeds("merge-base", "--is-ancestor", old, new)
 
     def _collect(self, wanted: Sequence[Pointer], servers: list[str]) -> tuple[dict[str, Path], str]:
-        """Returns the large files that can be uploaded, and the reason why others cannot."""
+        """Returns the large files that can be uploaded, and the reason why the remaining files are unavailable."""
         if wanted:
             self._output.progress(f"reading {counted(len(wanted), 'large file')}")
         files, reason = collect(self._source, self._folder, wanted, servers)
@@ -266,7 +266,7 @@ class _Import:
             self._changes += version == self._created_version + self._changes + 1  # a larger jump means another client wrote
 
     def _write(self, sender: Sender, steps: Plan, head: str | None, *, moves_head: bool) -> str:
-        """Returns why the default branch could not follow the source's, or an empty string."""
+        """Writes the refs. Returns why the default branch could not be set to match the source, or an empty string."""
         problem = ""
         sender.delete(steps.in_the_way)
         sender.write(steps.writes, head)
@@ -331,7 +331,7 @@ class _Import:
                 self._output.warning(f"the download stays in {self._folder.path} for the next run")
 
     def _unmark(self) -> None:
-        """Removes the mark when a refused import must keep the repository. The mark stays if any source refs have arrived."""
+        """Clears the incomplete mark after a refused import that keeps the repository, unless any source refs have arrived."""
         with suppress(CommandError, NodeSilent):
             sender = Sender(self._url, self._name, self._folder.copy, _Silent(), purpose="import")
             if self._sender is None or all(ref.startswith(TEMPORARY_PREFIXES) for ref in sender.refs):

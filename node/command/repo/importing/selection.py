@@ -11,7 +11,7 @@ from node.protocol.model.outpost_refs import recovered_ref
 from node.storage.git.refs import COMPONENT_BYTES_MAX, storable
 
 INTERNAL = frozenset({"pull-requests", "keep-around", "pipelines", "environments", "tmp"})
-"""Namespaces in which other hosts keep their own state. A push may write them, but an import leaves them out."""
+"""Ref namespaces in which other Git hosts store internal state. An import skips them, although a push may write to them."""
 INVALID_SHOWN = 10
 
 
@@ -29,7 +29,7 @@ class Selection:
 
     @property
     def patterns(self) -> list[str]:
-        """What a bare clone must fetch besides branches and tags."""
+        """The ref patterns that a bare clone must fetch in addition to branches and tags."""
         return sorted({_pattern(ref) for ref in self.refs} - {"refs/heads/*", "refs/tags/*"})
 
 

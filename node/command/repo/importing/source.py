@@ -110,14 +110,14 @@ def download(source: Remote, copy: Path, selection: Selection) -> dict[str, str]
     if (copy / "shallow").exists():
         shutil.rmtree(copy)
         raise CommandError("the source is a shallow clone; run git fetch --unshallow there, or import its origin")
-    namespaces = tuple(pattern.removesuffix("*") for pattern in patterns)  # the copy may have others from an earlier run
+    namespaces = tuple(pattern.removesuffix("*") for pattern in patterns)  # an earlier run may have fetched other namespaces
     return {
         ref: oid for ref, oid in LocalRepository(copy).refs().items() if ref.startswith(namespaces) and selection.accepts(ref)
     }
 
 
 def _fetched(source: Remote, copy: Path, refspecs: Sequence[str]) -> bool:
-    """A killed run may have left lock files in the copy, so a failed fetch is no reason to give up."""
+    """Returns whether the fetch succeeded. A failure is not fatal, as it may be due to lock files left by a killed run."""
     try:
         source.fetch(copy, refspecs)
     except CommandError:

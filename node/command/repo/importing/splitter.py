@@ -100,7 +100,7 @@ class Splitter:
             yield from self._of_large_object(tips[0])
 
     def _of_large_object(self, tip: str) -> Iterator[Piece]:
-        """Sends a large commit, tag or tree, files first. A rerun builds the same temporary trees, and skips those stored."""
+        """Splits a large commit, tag or tree, files first. A rerun builds the same temporary trees and skips stored ones."""
         objects = self._sizes(
             self._local.lines("rev-list", "--objects", "--no-object-names", "--stdin", given=self._range([tip]))
         )

@@ -31,7 +31,7 @@ class Host:
 
     @property
     def lists(self) -> tuple[str, str]:
-        """The URLs that list an organization's and a user's repositories. The oldest come first, so that pages do not shift."""
+        """The URLs that list an organization's and a user's repositories, oldest first so that new ones do not shift pages."""
         owner = quote(self.owner, safe="")
         if self.product == GITLAB:
             query = "per_page=100&order_by=id&sort=asc"
@@ -100,7 +100,7 @@ def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[
     failures = []
     for host in hosts:
         organization, user = host.lists
-        # Fall back to the user's list only on 404. After a refusal, that list would show only public repositories on GitHub.
+        # Try the user endpoint only after a 404. After a refusal, GitHub would list only public repositories there.
         if is_user := (first := api.get(organization)).status == 404:
             first = api.get(user)
         if first.status != 200 or not first.body.lstrip().startswith(b"["):
@@ -119,7 +119,7 @@ def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[
 
 
 def _private_on_github(api: SourceApi, host: Host, output: Output) -> Iterator[Listed]:
-    """GitHub's list for a user has only public repositories. The private ones are in the list for the token's account."""
+    """Lists a GitHub user's private repositories. GitHub shows them only in the list for the authenticated user."""
     query = "per_page=100&sort=created&direction=asc&visibility=private&affiliation=owner,collaborator"
     if (first := api.get(f"{host.api}/user/repos?{query}")).status == 403:  # the token of an app has no account
         output.warning(f"only public repositories are imported, because the list of private ones answers {first.reason}")

@@ -44,7 +44,7 @@ class Move:
 def plan(host: Host, repositories: list[Listed], owner: str) -> list[Move]:
     """Names in the cluster have two parts, so GitLab's ``acme/tools/lint`` becomes ``acme/tools-lint``.
 
-    If several repositories map to the same name, all are refused, because a later run could update one from another's source.
+    Repositories that map to the same name are all refused, because a later run could update the name from the wrong source.
     """
     moves, by_name = [], defaultdict[str, list[Move]](list)
     for each in repositories:
