@@ -54,7 +54,7 @@ class Receiver(ThreadingHTTPServer):
 
 
 class Client:
-    """Pushes to a branch of its own. Every third push has a large file and a large pack, and is followed by a clone."""
+    """Pushes to its own branch. Every third push contains a large file and a large pack, and is followed by a clone."""
 
     def __init__(self, scene, number):
         self.scene, self.ssh = scene, number % 2
@@ -164,7 +164,7 @@ class Scene:
 
     @contextmanager
     def out_of_rotation(self, node):
-        """Takes a node out of rotation, as a load balancer does. If it is the only node, the clients wait."""
+        """Takes a node out of rotation, as a load balancer does. If no other node is available, the clients wait."""
         others = tuple(each for each in self.serving if each.id != node.id)
         self.serving = others or self.serving
         with ExitStack() as held:
@@ -222,7 +222,7 @@ class Scene:
         self.report("checked")
 
     def check_clones(self, node, tips):
-        """Checks that clones have each client's last push. Its earlier pushes are ancestors of that one."""
+        """Checks that clones contain each client's last push, which descends from all of that client's earlier pushes."""
         found, header = set(), f"http.extraHeader=Authorization: {authorization(node.url)['Authorization']}"
         for name in self.repositories:
             self.git("clone", "--mirror", "-c", header, f"{node.url}/{name}.git", mirror := self.folder / "mirror.git")

@@ -1,10 +1,10 @@
-"""Checks that pages reveal nothing about private repositories, while those receive at least 50 pushes a second.
+"""Checks that web pages reveal nothing about private repositories that receive at least 50 pushes a second.
 
     .venv/bin/python -m tests.longruns.private_pages [PUSHES]
 
 An account that may read one public repository, and an anonymous visitor, repeatedly request every page from three real nodes.
 They also try the real names of the private repositories and the IDs of their pushes. No response may contain such a name, and
-the response to a correct guess must equal the response to a wrong one. The response times of both are printed.
+the response to a correct guess must equal the response to a wrong one. The response times of both kinds of guess are printed.
 """
 
 import argparse
@@ -32,10 +32,10 @@ from tests.support.cluster.lab import Lab, lab, machine
 from tests.support.waiting import wait
 
 PER_S = 55
-"""The pushers never exceed this rate, so it is set above the target of 50."""
+"""The upper limit on pushes per second. It is set above the target of 50, so that the target can be reached."""
 PRIVATE = 6
 PUSHERS = 4 * PRIVATE
-"""Each pusher waits for its response. This many pushers sustain the rate as long as a push takes at most 0.4 s."""
+"""Enough pushers to sustain the rate if a push takes at most 0.4 s. Each pusher waits for its response."""
 REFUSED_EVERY = 10
 PUBLIC = "town/square"
 OWN = "viewer/own"
@@ -72,7 +72,7 @@ class Got:
 
 
 class Browser:
-    """Signs in at node 1 if it is given a token."""
+    """A web client, which signs in at node 1 if it is given a token."""
 
     def __init__(self, cluster: Lab, token: str = "") -> None:
         self._cluster, self._cookie = cluster, ""
@@ -104,12 +104,12 @@ def _edit(cluster: Lab, patch: Mapping[str, object]) -> None:
 
 @dataclass
 class Tally:
-    """``mark`` appears in everything private: the owner, repository names, descriptions, branches and file contents."""
+    """``mark`` is a string in all private data: the owner, repository names, descriptions, branches and file contents."""
 
     mark: str = field(default_factory=lambda: f"x{secrets.token_hex(6)}")
     committed: list[str] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
-    """The IDs of refused pushes. git never sees these IDs, so the test reads just one from the cluster page."""
+    """The IDs of refused pushes. git is never told these IDs, so the test reads one of them from the cluster page."""
     refusals: int = 0
     pushed_s: float = 0.0
     answers: int = 0
@@ -132,7 +132,7 @@ class Tally:
         return got
 
     def guess(self, browser: Browser, node: int, what: str, right: str, wrong: str) -> None:
-        """Compares the responses to a right and a wrong guess, sent in random order. A busy node may refuse either."""
+        """Sends a right and a wrong guess in random order, and compares the responses. A busy node may refuse either one."""
         got = {path: self.look(browser, node, path) for path in (right, wrong)[:: secrets.choice((1, -1))]}
         if 503 not in (got[right].status, got[wrong].status):
             self.pairs += 1
@@ -196,7 +196,7 @@ def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: 
 
 
 def _push(cluster: Lab, pusher: int, name: str, tally: Tally, done: Event, per_s: float) -> None:
-    """Pushes on a schedule, catching up when late. Some pushes are invalid on purpose: the cluster page lists refusals too."""
+    """Pushes on a schedule, catching up when late. Some pushes are deliberately invalid, as the cluster page lists refusals."""
     ref, old, began_at = f"refs/heads/{tally.mark}-{pusher}", ZERO, time.monotonic()
     with closing(cluster.client(1 + pusher % 3, name, 60)) as client:
         for number in count():

@@ -121,7 +121,7 @@ class RollingUpgrade:
             yield {"stage": stage.__name__, **fates, "refusals": reasons.most_common(3), "cluster_id": self.agreed_id()}
 
     def empty_disk(self):
-        """Checks that the new release can join old peers with an empty disk, without changing the cluster's level."""
+        """Checks that a new-release node with an empty disk can join old-release peers without changing the cluster's level."""
         with self.restarted(3, NEW) as node:
             shutil.rmtree(node.data)
         assert f"does not support level {HIGHEST}" in gitquorum(NEW, self.home, "upgrade", "finalize", code=1)
@@ -164,7 +164,7 @@ class RollingUpgrade:
         assert self.incarnations() == self.first_incarnations
 
     def rollback(self):
-        """Restores a disk image from before finalization. The old release must fail to take part; the new one must rejoin."""
+        """Restores a disk image from before finalization. The old release must be shut out, and the new one must rejoin."""
         with self.restarted(3, NEW) as node:
             shutil.rmtree(node.data)
             self.old_disk.rename(node.data)
@@ -249,7 +249,7 @@ def rows(data):
 
 
 def logged_errors(cluster):
-    """Returns the logged errors, except for messages that a node refused because it was starting or had lost its disk."""
+    """Returns the logged errors. Ignores errors about messages refused by a node that was starting or had lost its disk."""
     lines = (line for node in cluster.nodes for line in node.log.read_text().splitlines() if line.startswith("{"))
     errors = (f"{entry['event']}: {entry.get('error', '')}" for entry in map(json.loads, lines) if entry["level"] == "error")
     return Counter(error for error in errors if not error.startswith(EXPECTED_ERRORS))

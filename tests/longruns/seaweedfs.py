@@ -1,6 +1,6 @@
 """``python -m tests.longruns.seaweedfs [--weed PATH]``: the real git-lfs, three nodes, and SeaweedFS as their bucket.
 
-SeaweedFS (conda-forge: ``seaweedfs``) checks signatures, which the mock does not, and ignores checksums. It runs on loopback
+Unlike the mock, SeaweedFS (conda-forge: ``seaweedfs``) checks signatures. It ignores checksums. It runs on loopback
 ports, without telemetry. No test runs this, because the server is not among the test dependencies.
 """
 

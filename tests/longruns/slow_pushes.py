@@ -1,4 +1,4 @@
-"""``python -m tests.longruns.slow_pushes --pushes 20``: pushes to node-1. ``tx show`` must name the voter and the cause.
+"""``python -m tests.longruns.slow_pushes --pushes 20``: slows pushes to node-1. ``tx show`` must name the voter and the cause.
 
 slow disk   the kernel delays each fsync of node-3 by 50 ms
 slow line   a proxy between node-1 and node-2 takes 25 ms each way

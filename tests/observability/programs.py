@@ -71,7 +71,7 @@ class Prometheus:
 
 @contextmanager
 def prometheus(home: Path, folder: Path, times: int, alertmanager_url: str) -> Iterator[Prometheus]:
-    """Runs Prometheus on copies of the files in ``home``, ``times`` as fast, and with the test's Alertmanager."""
+    """Runs Prometheus on copies of the files in ``home``, sped up by the factor ``times``, with the test's Alertmanager."""
     for name in ("prometheus.yml", "rules.yml"):
         text = (home / name).read_text().replace("127.0.0.1:9093", alertmanager_url.removeprefix("http://"))
         (folder / name).write_text(faster(text, times))

@@ -25,7 +25,7 @@ class Series:
 
 @dataclass
 class Scraped:
-    """The series of one cluster. If ``busy`` is set, each node serves a push, a clone and their ref listings every second."""
+    """The time series of one cluster. With ``busy``, each node serves one push and one clone per second, with ref listings."""
 
     seconds: int
     busy: bool = True

@@ -1,7 +1,7 @@
 """Lists situations of a cluster, and exactly which alerts must fire in each. ``promtool test rules`` checks them.
 
-Every situation starts from a healthy cluster with all series that the rules read, so an alert that fires where it should not
-is found too. ``python -m tests.observability.situations`` prints them as promtool's ``rules_test.yml`` (JSON is YAML).
+Every situation starts from a healthy cluster with all series that the rules read, so false alarms are detected
+too. ``python -m tests.observability.situations`` prints the situations as promtool's ``rules_test.yml`` (JSON is YAML).
 """
 
 import json

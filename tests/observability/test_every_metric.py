@@ -1,4 +1,4 @@
-"""Debian's Prometheus scrapes three nodes under load, and every metric has a value that the test has caused."""
+"""Debian's Prometheus scrapes three nodes under load, and every metric must reflect the test's activity."""
 
 import time
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ pytestmark = [installed, pytest.mark.cluster, pytest.mark.slow, pytest.mark.time
 
 CLIENTS, PUSHES = 4, 25
 PATIENT = {"GITQUORUM_PREPARE_TIMEOUT_S": "10"}
-"""The expected counts are exact, so none of the hundred pushes may abort because the broker stalled."""
+"""A long timeout, so that a broker stall aborts none of the hundred pushes. The test expects exact counts."""
 
 COMMITTED, TIMED = 'writes_total{outcome="committed"}', "write_seconds_count"
 JUDGED, DECIDED = 'phase_seconds_count{phase="judge"}', 'phase_seconds_count{phase="decide"}'
@@ -87,7 +87,7 @@ def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_pa
         names = [cluster.create() for _ in range(CLIENTS)]
         created_at = time.time()
         wait(lambda: total(watch, f"clock_seconds > bool {created_at + 1}") == 3, 60, "all nodes were scraped again")
-        # Founding and creating also write the list of repositories. The number of retries depends on races between nodes.
+        # Founding the cluster and creating a repository also write the repository list. Races make the retry count vary.
         earlier = {each: total(watch, each) for each in (COMMITTED, TIMED, JUDGED, DECIDED)}
         works = [Work.init(tmp_path / f"work-{number}") for number in range(CLIENTS)]
         with ThreadPoolExecutor(CLIENTS) as pool:

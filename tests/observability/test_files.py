@@ -46,8 +46,8 @@ def test_the_dashboard_file_is_up_to_date() -> None:
     assert dashboard.FILE.read_text() == dashboard.text(), "run: python -m tools.dashboard"
 
 
-def test_grafanas_own_library_knows_every_field_and_unit_of_the_dashboard() -> None:
-    """The library drops a field that it does not know."""
+def test_the_grafana_library_recognizes_every_field_and_unit_in_the_dashboard() -> None:
+    """The library silently drops unknown fields."""
     register_default_plugins()
     ours = json.loads(dashboard.text())
     theirs = json.loads(JSONEncoder().encode(Dashboard.from_json(ours)))
@@ -63,12 +63,12 @@ def test_no_two_graphs_overlap() -> None:
 
 
 @installed
-def test_prometheus_and_alertmanager_accept_their_files_for_compose(written: Path) -> None:
+def test_prometheus_and_alertmanager_accept_the_generated_compose_configuration(written: Path) -> None:
     assert "30 rules found" in tool("promtool", "check", "config", written / "observability/prometheus/prometheus.yml").said
     tool("amtool", "check-config", written / "observability/alertmanager/alertmanager.yml")
 
 
-def test_prometheus_scrapes_every_node_and_broker_of_compose(written: Path) -> None:
+def test_prometheus_scrapes_every_node_and_broker_in_the_compose_file(written: Path) -> None:
     jobs = yaml.safe_load((written / "observability/prometheus/prometheus.yml").read_text())["scrape_configs"]
     targets = {target for job in jobs for each in job["static_configs"] for target in each["targets"]}
     ports = {name: each.get("environment", {}).get("GITQUORUM_METRICS_PORT", 15692) for name, each in SERVICES.items()}
@@ -76,7 +76,7 @@ def test_prometheus_scrapes_every_node_and_broker_of_compose(written: Path) -> N
 
 
 @pytest.mark.parametrize("name", ["prometheus", "alertmanager", "grafana", "filebeat"])
-def test_every_file_that_a_container_refers_to_exists_and_is_world_readable(written: Path, name: str) -> None:
+def test_all_container_configuration_files_exist_and_are_world_readable(written: Path, name: str) -> None:
     (mount,) = (each for each in WATCHERS[name]["volumes"] if "/etc/gitquorum" in str(each))
     folder = written / mount["source"].partition("}/")[2]
     files = [yaml.safe_load(path.read_text()) for path in folder.rglob("*.yml")]
@@ -88,7 +88,7 @@ def test_every_file_that_a_container_refers_to_exists_and_is_world_readable(writ
 
 
 @pytest.mark.parametrize("name", WATCHERS)
-def test_a_monitoring_service_is_optional_memory_limited_local_and_pinned(name: str) -> None:
+def test_every_monitoring_service_is_optional_and_has_safe_defaults(name: str) -> None:
     service = WATCHERS[name]
     assert service["profiles"] in (["observability"], ["traces"], ["elk"])
     assert service["mem_limit"]

@@ -38,14 +38,14 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 @pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small disk")
-def test_four_faults_and_their_resolution_reach_the_receiver(tmp_path: Path) -> None:
+def test_the_receiver_is_notified_when_four_faults_begin_and_end(tmp_path: Path) -> None:
     night = wake(tmp_path, TIMES, one_in=2)
     sys.stdout.write("\n".join(night.lines) + "\n")
     assert night.pushes["disk full"] > 0
     assert night.pushes["ok"] > 0
 
 
-def test_every_graph_and_every_rule_finds_its_series(cluster: Cluster, tmp_path: Path) -> None:
+def test_every_graph_and_rule_queries_existing_series(cluster: Cluster, tmp_path: Path) -> None:
     tool("promtool", "check", "config", cluster.home / "prometheus.yml")  # written by ``gitquorum up``
     name, work = cluster.create(), Work.init(tmp_path / "work")
     with watched(cluster, tmp_path, TIMES) as watch:
@@ -77,8 +77,8 @@ def test_every_graph_and_every_rule_finds_its_series(cluster: Cluster, tmp_path:
         tool("promtool", "check", "metrics", stdin=fetch(f"{cluster.metrics_url(node)}/metrics"))
 
 
-def test_every_label_value_in_a_rule_is_one_that_nodes_export() -> None:
-    """A selector with several values finds series even if one of them is misspelt."""
+def test_rules_use_only_label_values_that_nodes_export() -> None:
+    """A selector with several values still matches series if one value is misspelt, so each value is checked."""
     for selector in selectors() | {each for query in queries() for each in selectors(query)}:
         name = selector.partition("{")[0].removeprefix(PREFIX).removesuffix("_bucket")
         for label, values in re.findall(r'(\w+)[=!]~?=?"([^"]*)"', selector):

@@ -29,20 +29,20 @@ def test_every_alert_fires_in_some_situation() -> None:
     assert fired | {"Watchdog"} == set(alerts())
 
 
-def test_every_alert_links_to_its_entry_and_every_entry_has_an_alert() -> None:
+def test_every_alert_links_to_its_documentation_and_every_documented_alert_exists() -> None:
     entries = re.findall(r"^### (.*)", PAGE.read_text().partition("## What to do when")[2], re.MULTILINE)
     assert entries == list(alerts())
     for name, rule in alerts().items():
         assert rule["annotations"]["runbook"] == f"docs/alerts.md#{name.lower()}"
 
 
-def test_every_entry_names_the_severity_and_the_wait_of_its_rule() -> None:
+def test_the_documentation_states_the_severity_and_delay_of_every_alert() -> None:
     for name, rule in alerts().items():
         wait = f"after {rule['for'].replace('m', ' min').replace('h', ' h')}" if "for" in rule else "at once"
         assert f"### {name}\n*{rule['labels']['severity']}, {wait}.*" in PAGE.read_text()
 
 
-def test_faster_rules_differ_in_durations_only() -> None:
+def test_speeding_up_the_rules_changes_only_their_durations() -> None:
     rule = "interval: 15s\nrecord: x:increase5m\nexpr: increase(x[5m]) > 60\nfor: 1h"
     assert faster(rule, 15) == "interval: 1000ms\nrecord: x:increase5m\nexpr: increase(x[20000ms]) > 60\nfor: 240000ms"
     assert not re.search(r"\b\d+[smhd]\b", faster(RULES.read_text(), 15))

@@ -67,7 +67,7 @@ class AlertRun:
         return time.time()
 
     def _push_round(self) -> None:
-        """Sends one round of pushes. The last push goes to the node with the full disk. This avoids running git, which starts
+        """Sends one round of pushes, the last of them to the node with the full disk. It does not run git, because git starts
         so slowly on a busy machine that too few pushes would fail within the rule's window."""
         for node in (*[2] * (self._one_in - 1), 1):
             branch = f"b{next(self._numbers)}"

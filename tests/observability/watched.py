@@ -29,10 +29,10 @@ class Watched:
 
 @contextmanager
 def watched(cluster: Cluster, folder: Path, times: int) -> Iterator[Watched]:
-    """All durations are divided by ``times``. Yields when Prometheus has scraped every node."""
+    """Starts monitoring with all durations divided by ``times``. Yields once Prometheus has scraped every node."""
     with webhook() as (url, heard):
         cluster.cli("init", "--observability", "--alert-to", url)
-        shutil.move(cluster.home / "alertmanager.yml", folder)  # the next test of this cluster has another receiver
+        shutil.move(cluster.home / "alertmanager.yml", folder)  # the next test on this cluster uses a different receiver
         with alertmanager(folder, folder, times) as manager, prometheus(cluster.home, folder, times, manager) as server:
             wait(lambda: len(server.query("up == 1")) == len(NODES), 90, "Prometheus scrapes every node", 0.5)
             yield Watched(server, heard)

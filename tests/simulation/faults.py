@@ -16,11 +16,11 @@ class Fault(Enum):
     """One kind of fault."""
 
     CRASH = "crash"
-    """The process dies between any two effects, or at any time. Its writes reach the disk."""
+    """The process dies between two effects or at a random time. Its writes still reach the disk."""
     POWER_CUT = "crash with unsynced loss"
-    """Writes that were not fsynced are lost: any suffix of the journal's tail, refs, staged files."""
+    """Writes that were not fsynced are lost. This affects refs, staged files and any number of the latest journal writes."""
     TORN = "torn record"
-    """Like a power cut, but the first lost record is half written. It fails its checksum and is dropped with the rest."""
+    """Like a power cut, but the first lost record is half written. Its checksum fails, so it is dropped like the later ones."""
     FSYNC = "fsync error"
     """A write may or may not have reached the disk. Every later write is refused until the node restarts."""
     FULL = "disk full"
@@ -56,7 +56,7 @@ class Fault(Enum):
     REDELIVERY = "redelivery"
     """Messages are delivered again, whether or not they were acknowledged."""
     PURGE = "queue purge"
-    """Everything on its way to one node is lost."""
+    """All messages that are in flight to one node are lost."""
     STALL = "stalled publish"
     """A node's messages are sent seconds late and all at once, as after a memory alarm or TCP back-pressure."""
     RIVALS = "concurrent coordinators"
@@ -65,7 +65,7 @@ class Fault(Enum):
     """A node suspects peers that are alive."""
     UNSTAGED = "objects out of reach"
     FORGED = "forged message"
-    """A message with the signature of another node, or for another receiver. Its receiver refuses it."""
+    """A message that is signed by the wrong node or addressed to a different receiver. The receiving node refuses it."""
     REPLAYED = "replayed message"
     """A genuine message, repeated at any later time."""
     TARGETED = "targeted loss or delay"
@@ -73,7 +73,7 @@ class Fault(Enum):
     AIMED = "aimed crash"
     """A node dies just before a certain effect, such as writing its decision or sending its commit."""
     HANDOVER_PUSH = "push during a handover"
-    """This fault and the following ones happen within 0.4 s after a handover was submitted."""
+    """This fault and the following ones happen within 0.4 s of the submission of a handover."""
     HANDOVER_READ = "read during a handover"
     HANDOVER_LOSS = "disk lost during a handover"
     OWNER_DIES = "crash aimed at a handover's coordinator"
@@ -111,7 +111,7 @@ class Profile:
     broker: tuple[int, ...] = (0, 0, 0, 1)
     suspicions: tuple[int, ...] = (0, 0, 1)
     amnesia: tuple[int, ...] = (0,)
-    """How many disks are lost. Their nodes are always a minority."""
+    """How many disks are lost. The affected nodes are always a minority."""
     intruders: tuple[int, ...] = (0, 0, 0, 1)
     """How many messages are forged or replayed, in units of four."""
     targeted: tuple[int, ...] = (0, 0, 1)
@@ -126,7 +126,7 @@ class Profile:
     """The longest time until a crashed node comes back."""
     sizes: tuple[int, ...] = (3, 3, 3, 3, 5)
     joins: tuple[int, ...] = (0, 0, 1)
-    """How often a node repacks some of the packs in its register into one (K1)."""
+    """How often a node combines several of the packs in its register into a single pack (K1)."""
     sweeps: tuple[int, ...] = (0, 0, 0, 2)
     """How often a node marks or sweeps while a client pushes a ref that points to an old object (K3)."""
     files: int = 0
@@ -136,7 +136,7 @@ class Profile:
     far: tuple[int, ...] = (FAR, FAR, 1)
     """A node that is more than this many versions behind catches up from a snapshot (K9)."""
     lies: tuple[float, ...] = (0.0, 0.0, 0.3)
-    """The share of snapshots, and of pages of skipped history, that are falsified."""
+    """The probability that a snapshot or a page of skipped history is falsified."""
     voters: tuple[int, ...] = ()
     """How many of the nodes vote initially. If the tuple is empty, all nodes always vote."""
     handovers: tuple[int, ...] = ()

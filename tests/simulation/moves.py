@@ -1,4 +1,4 @@
-"""The part of a schedule that changes voters: handovers, the faults that are aimed at them, and replaced voters that leave."""
+"""The part of a schedule that changes the voters: handovers, faults during handovers, and the departure of replaced voters."""
 
 from collections.abc import Callable
 from random import Random
@@ -77,7 +77,7 @@ class Moves:
         return dead
 
     def _has_left(self, node: Node) -> bool:
-        """A node may drop its copy before it learns that it has become a voter. Under P8, such a node has not left."""
+        """Whether the node has left for good (P8). False if it dropped its copy before learning that it had become a voter."""
         sets = self._sim.invariants.reference.in_force.values()
         voted_since = any(node.name in voters.nodes for voters in sets if voters.number >= node.disk.departed)
         return node.disk.departure is not None and not node.disk.history and not voted_since

@@ -52,7 +52,7 @@ BACKLOG_MAX = 30
 
 @dataclass(frozen=True, slots=True)
 class TargetedFault:
-    """Temporarily delays most messages of one kind between certain nodes, or drops them if ``late_s`` is negative."""
+    """Temporarily delays most messages of one kind between certain nodes. A negative ``late_s`` drops the messages instead."""
 
     sender: NodeId | None
     to: NodeId | None
@@ -200,7 +200,7 @@ class RandomConditions(Conditions):
     # ------------------------------------------------------------ intruders
 
     def intrude(self, sim: Simulator) -> None:
-        """Simulates a network intruder who has no node's key, and who replays recorded messages or forges new ones."""
+        """Simulates a network intruder who replays recorded messages or forges new ones. The intruder has no private keys."""
         if not self._sample:
             return
         sender, to, envelope = self.rng.choice(self._sample)
@@ -230,13 +230,13 @@ class RandomConditions(Conditions):
             sim.log(target, f"refuses a forged {type(message).__name__.lower()} of {forger}")
 
     def believes(self, sim: Simulator, receiver: NodeId) -> bool:
-        """Whether a forged signature is accepted. The codec's tests prove that it is not (tests/unit/broker/test_codec.py)."""
+        """Whether a forged signature is accepted. tests/unit/broker/test_codec.py proves that real nodes reject one."""
         return False
 
     # ------------------------------------------------------------ targeted losses and delays
 
     def target_messages(self, names: tuple[NodeId, ...], faults_s: float) -> None:
-        """Loses or delays one kind of message from or to certain nodes, for a while or for the whole schedule."""
+        """Loses or delays one kind of message that certain nodes send or receive, for a while or for the whole schedule."""
         rng = self.rng
         kind = KINDS[rng.choice(self._targeted_kinds)]
         who: tuple[NodeId | None, NodeId | None] = rng.choice(
@@ -278,7 +278,7 @@ class RandomConditions(Conditions):
         return (0.01 if self.calm else self._network_s) * self.rng.random()
 
     def download_delay(self, node: NodeId) -> float:
-        """Returns a download's delay, which is sometimes long. May also schedule a crash or failed fsync for a coming write."""
+        """Returns a random, sometimes long, download delay. May also schedule a crash or failed fsync for an upcoming write."""
         if self.calm:
             return self.direct_delay()
         if (draw := self.rng.random()) < 0.15:

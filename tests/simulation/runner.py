@@ -22,7 +22,7 @@ BLOCK = 100
 FAILURES_MAX = 20
 """A run stops after this many failures."""
 ENOUGH = 5_000
-"""After this many schedules every kind of fault must have fired."""
+"""The number of schedules after which every kind of fault must have fired."""
 COUNTED = tuple(kind.value for kinds in (Fault, Occasion) for kind in kinds)
 OF_FILES = {kind.value for kind in (Occasion.UPLOADED, Occasion.DROPPED, Occasion.LOCKED)}
 OF_REGIONS = {Occasion.BOUNDED.value, Fault.SUSPENDED.value}

@@ -46,7 +46,7 @@ Log = Callable[[float, NodeId, str], None]
 
 
 class Schedule:
-    """``run`` returns how often clients got each outcome, or raises ``Broken`` with the seed in its text."""
+    """``run`` returns how often clients got each outcome, or raises ``Broken`` with the seed in the message."""
 
     def __init__(self, seed: int, on_log: Log | None = None, profiles: tuple[Profile, ...] = PROFILES) -> None:
         self.seed = seed
@@ -208,7 +208,7 @@ class Schedule:
         return disk.member_record.state is not MemberState.MEMBER or disk.set_back or disk.unrestored
 
     def _lose_disk(self, name: NodeId | None = None) -> bool:
-        """Destroys, rolls back or damages a disk, but never on more nodes at once than the guarantees allow."""
+        """Destroys, rolls back or damages a disk, unless more nodes would then be faulty than the guarantees allow."""
         sim, rng, conditions = self.sim, self._rng, self.conditions
         old = [name for name in self._names if name in self._snapshots]
         name = name or (rng.choice(old) if old and rng.random() < 0.7 else self._any())
@@ -464,10 +464,10 @@ class Schedule:
         self._learn_of_others(self._any())
 
     def _learn_of_others(self, name: NodeId) -> None:
-        """Stands in for the runtime's summaries: learns how far another node's history goes, and fetches that history."""
+        """Simulates the runtime's summaries: the node learns another node's latest version, and fetches the missing history."""
         node = self.sim.nodes[name]
         other = self.sim.nodes[self._any()]
-        if self.sim.placed and self.conditions.calm:  # among many nodes, random choice would take too long
+        if self.sim.placed and self.conditions.calm:  # with many nodes, picking peers at random would take too long
             other = max(self.sim.nodes.values(), key=lambda each: each.open * len(each.disk.history))
         if node.open and other.open and other is not node and name in other.disk.register.voters.nodes:
             position = other.disk.register.position
@@ -527,7 +527,7 @@ class Schedule:
         for node in nodes:
             disk = node.disk
             if node.paused_until > self.sim.now:
-                return f"{node.name} stands still"  # a pause is not cut short, or its waiting events would be reordered
+                return f"{node.name} stands still"  # ending a pause early would reorder the node's waiting events
             if not node.open:
                 return f"{node.name} is not back: {disk.member_record}, {node.membership.machine!r}"
             if node.name not in voters.nodes:
@@ -576,7 +576,7 @@ class Schedule:
             sim.run(sim.now + 1.0)
             outcomes = sim.invariants.outcomes.get(txn, [])
             if outcomes and outcomes[-1].kind is OutcomeKind.ABORTED and name not in sim.invariants.reference.voters.nodes:
-                continue  # a handover has replaced this node, which a restarted peer revealed during the claim (P15)
+                continue  # this node was replaced by a handover, and learned that from a restarted peer during the claim (P15)
             if not outcomes or outcomes[-1].kind is not OutcomeKind.COMMITTED:
                 raise Broken(f"without faults, {txn} of {name} has the outcomes {outcomes}")
             if self._rng.random() < 0.7:

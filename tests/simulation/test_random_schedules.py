@@ -1,8 +1,8 @@
-"""Seeded simulation of whole clusters: random faults, then calm, and the invariants checked at every step (``schedule.py``).
+"""Simulates whole clusters with seeded faults and then a fault-free phase, checking invariants at every step (``schedule.py``).
 
 A failure reports its seed and the command that replays it: ``python -m tests.simulation.replay --seed N``. ``make
-test-simulation`` runs many more schedules. When the generator changes, old seeds produce different schedules. So a bug that a
-seed once found is kept as a planted bug (``planted/catalogue.py``), which the simulation must find again.
+test-simulation`` runs many more schedules. When the generator changes, old seeds produce different schedules. So each bug that
+was ever found is kept as a planted bug (``planted/catalogue.py``), which the simulation must find again.
 """
 
 import os
@@ -15,10 +15,10 @@ from tests.simulation.runner import COUNTED, ENOUGH, OF_REGIONS, Report, replay_
 from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
 
 RARE = (111, 116, 147, 150, 174, 392, 456, 2065)
-"""Seeds that cause faults which the first hundred seeds miss. If this list becomes outdated, the test just runs longer."""
+"""Seeds for rare faults that do not occur in the first hundred seeds. If this list is outdated, the test just runs longer."""
 
 
-def test_the_invariants_hold_until_every_fault_and_outcome_has_occurred() -> None:
+def test_the_invariants_hold_in_schedules_that_cover_every_fault_and_outcome() -> None:
     report, missing = Report(), {*COUNTED, "committed", "aborted", "rejected", "unknown"} - OF_REGIONS
     for seed in chain(RARE, range(ENOUGH)):
         report.add(run_block([seed]))

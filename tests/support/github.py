@@ -1,4 +1,4 @@
-"""A client of ``/api/v3`` for nodes in this process, and a check of answers against GitHub's own schemas."""
+"""A client of ``/api/v3`` for in-process nodes, and a function that validates responses against GitHub's own schemas."""
 
 from base64 import b64encode
 

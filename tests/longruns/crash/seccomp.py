@@ -2,7 +2,7 @@
 
 ``install`` runs in the watched process, and also covers its threads and children. The supervisor gets the listener, and
 ``receive`` returns one call at a time, in kernel order across all threads. The supervisor allows the call, fails it, or kills
-the process. This gives one count for the whole process, whereas ``strace --inject`` counts each thread separately. No
+the process. Calls are thus counted across the whole process, whereas ``strace --inject`` counts each thread separately. No
 privileges are needed.
 
 Reference: seccomp_unotify(2), Documentation/userspace-api/seccomp_filter.rst of the kernel. x86_64, Linux 5.19 and later.
@@ -110,7 +110,7 @@ def install(names: Collection[str] = NUMBERS) -> int:
 
 
 def receive(listener: int) -> Call | None:
-    """Returns the next call, or ``None`` if it vanished before it could be read. Blocks unless the listener is readable."""
+    """Returns the next call, or ``None`` if the call vanished before it was read. Blocks until the listener is readable."""
     buffer = bytearray(80)
     try:
         fcntl.ioctl(listener, IOCTL_RECEIVE, buffer)

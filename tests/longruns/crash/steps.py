@@ -55,7 +55,7 @@ class Report:
 
 
 class Place:
-    """A folder for one script: the prepared disk, and one run at a time."""
+    """The working folder of one script. It contains the prepared disk and the data of the current run."""
 
     def __init__(self, script: Script, folder: Path) -> None:
         self.script = script
@@ -164,7 +164,7 @@ class Place:
         problems += judge(fault, seen, self.script.nodes == ALONE)
         report.outcomes[outcome_of(seen)] += 1
         if struck_at_start := fault.kind == "gone" and not seen.started:
-            pass  # the node may have opened the replacement folder, so its promises are checked there
+            pass  # the node may have opened the replacement folder, so check that folder
         elif fault.kind == "gone":
             shutil.rmtree(self.data, ignore_errors=True)
             self.data.with_name(watch.KEPT).rename(self.data)
@@ -184,7 +184,7 @@ class Place:
 
 
 def judge(fault: Fault, seen: Seen, alone: bool) -> list[str]:
-    """Checks what the process reported. With ``alone``, the second operation is a new one, which must write to the journal."""
+    """Checks the process's reports. On a single node (``alone``), the second operation is new and must write to the journal."""
     told = seen.told
     kinds = [one["kind"] for one in told]
     states = [one for one in told if one["kind"] == "state"]
@@ -227,13 +227,13 @@ def points_of(place: Place) -> Counter[str]:
 
 
 def faults(kind: str, points: Counter[str]) -> list[Fault]:
-    """Returns one fault for every point of a clean run."""
+    """Returns one fault for each system call that a run without faults makes."""
     calls = [call for call in sorted(points) if kind != "full" or call in watch.NEEDS_ROOM]
     return [Fault(kind, call, number) for call in calls for number in range(1, points[call] + 1)]
 
 
 def spread(everything: list[Fault], share: tuple[int, int]) -> list[Fault]:
-    """Selects every N-th fault, starting with the I-th. Short lists use a smaller step, so that a few are always selected."""
+    """Selects every N-th fault, starting with the I-th. For a short list the step is reduced, so that a few are selected."""
     number, of = share
     step = max(1, min(of, len(everything) // FEW))
     return everything[number % step :: step]

@@ -1,7 +1,7 @@
 """The node under fault injection: the real runtime, journal and object store on real files, with a fake network.
 
-``Subject`` is one run of that node. It reports each promise to ``tell`` at the moment when the client or peer would receive it,
-so that the later check knows what must be on disk.
+``Subject`` is one run of that node. Whenever a client or peer would receive a durability promise, the node reports it to
+``tell``, so that the later check knows what must be on disk.
 """
 
 import asyncio
@@ -57,11 +57,11 @@ HURRY = {"SYNC_DELAY_S": 0.01, "APPLY_PAUSE_S_MAX": 0.1, "SYNC_PAUSE_S_MAX": 0.1
 """Shorter pauses for the applier, in seconds, because the node is run thousands of times."""
 
 PATIENCE_S, HINDERED_S = 30.0, 3.0
-"""Timeouts for events that must happen, and for events that a fault may prevent. No check depends on the second timeout."""
+"""Timeouts for events that must happen, and for events that a fault may prevent. No check depends on ``HINDERED_S``."""
 
 
 def hurry() -> None:
-    """Shortens the pauses for the whole process. A test that shares its process must patch them itself instead."""
+    """Shortens the pauses for the whole process. A test that shares its process must patch the constants instead."""
     for name, value in HURRY.items():
         setattr(applier, name, value)
     repacker.NICE = 0
@@ -124,7 +124,7 @@ class Subject:
 
     async def start(self) -> None:
         """Starts the node. Raises ``NodeError`` if it refuses to start."""
-        deadline = {"prepare_timeout_s": self.patience_s} if len(self._nodes) == 1 else {}  # a lone node awaits only its disk
+        deadline = {"prepare_timeout_s": self.patience_s} if len(self._nodes) == 1 else {}  # a single node waits only for disk
         settings = config(self.data_dir, self._nodes, free_bytes_min=self.free_bytes_min, bitmap_objects=1, **deadline)
         self.journal = await asyncio.to_thread(
             SqliteJournal.open, self.data_dir, node=A, cluster=settings.cluster, linger_s=LINGER_S
@@ -145,7 +145,7 @@ class Subject:
             epochs=epochs,
             hooks=HookEdges(lambda: (b"",), HttpReceivers(), MemoryMarks()),
         )
-        # The peer answers no heartbeats, but must still be asked for history and packs, however slow the machine is.
+        # The peer answers no heartbeats, but the node must still ask it for history and packs, even on a slow machine.
         breakers(self.runtime).admits = lambda node: True  # type: ignore[method-assign]
         await self.runtime.start()
 
@@ -165,8 +165,8 @@ class Subject:
             self.tell("unsettled", reason=str(error) or "still unsynced")
 
     async def settle_doubts(self) -> list[str]:
-        """On a single-node cluster, settles the accepted changes as a read would, because an acknowledged push may be among
-        them (J1). Returns the changes that stay in doubt."""
+        """On a single-node cluster, settles the accepted changes as a read would, because one of them may be an acknowledged
+        push (J1). Returns the changes that remain in doubt."""
         stay = []
         for repository in await self.journal.in_doubt() if len(self._nodes) == 1 else ():
             replica = await self.replica(repository)

@@ -1,4 +1,4 @@
-"""Tests a full disk and one below its watermark: writes are refused with a reason, reads work, and recovery is automatic."""
+"""Tests a full or nearly full disk: writes are refused with a reason, reads work, and recovery is automatic."""
 
 import asyncio
 import os
@@ -79,7 +79,7 @@ async def disk(tmp_path: Path) -> AsyncIterator[Path]:
         yield made.path
 
 
-async def test_a_node_low_on_space_reports_it_votes_no_and_recovers_without_a_restart(disk: Path, tmp_path: Path) -> None:
+async def test_a_node_low_on_disk_space_votes_no_and_recovers_without_a_restart(disk: Path, tmp_path: Path) -> None:
     told = RecordedEvents()
     packs = [packed(tmp_path / "packs", f"p{n}", size=2000)[0] for n in range(4)]
     node = Subject(disk / "data", (A,), told, None, [], "watermark")
@@ -110,7 +110,7 @@ async def test_a_node_low_on_space_reports_it_votes_no_and_recovers_without_a_re
         await node.stop()
 
 
-async def test_a_voter_below_its_watermark_votes_no_with_the_reason(disk: Path, tmp_path: Path) -> None:
+async def test_a_voter_low_on_disk_space_states_the_reason_for_its_no_vote(disk: Path, tmp_path: Path) -> None:
     told = RecordedEvents()
     script = Script("voter", (A, B, C), _learned_creation)
     script.make(tmp_path / "packs")

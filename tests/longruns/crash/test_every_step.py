@@ -1,4 +1,4 @@
-"""Injects faults at an evenly spread sample of the points. ``make test-crash`` covers all of them."""
+"""Injects faults at an evenly spread sample of the system calls. ``make test-crash`` covers every call."""
 
 import json
 import subprocess
@@ -17,7 +17,7 @@ from tests.longruns.crash.watch import KINDS
 ROOT = Path(__file__).parents[3]
 SHARE = "7/80"
 QUICK = ("push-small",)
-"""The scripts that run without the slow tests: a push, as seen by its coordinator."""
+"""The scripts that run even when slow tests are skipped. ``push-small`` is a push as seen by its coordinator."""
 needs_seccomp = pytest.mark.skipif(bool(seccomp.why_not()), reason=f"system calls cannot be watched: {seccomp.why_not()}")
 
 
@@ -38,7 +38,7 @@ def steps(*arguments: str) -> tuple[int, list[dict[str, Any]]]:
         for name in map(attrgetter("name"), all_scripts())
     ],
 )
-def test_no_fault_loses_a_promise_or_exposes_a_partial_change(script: str) -> None:
+def test_promised_writes_survive_every_fault_and_changes_stay_atomic(script: str) -> None:
     code, reports = steps("--script", script, "--share", SHARE)
     struck: Counter[str] = Counter()
     for report in reports:

@@ -62,7 +62,7 @@ async def test_a_node_killed_during_its_first_start_may_still_bootstrap_a_cluste
     assert await state(data) is MemberState.NEW
 
 
-async def test_doctor_reports_an_intact_old_journal_until_the_node_has_rejoined(data):
+async def test_doctor_reports_that_the_old_journal_is_intact_until_the_node_rejoins(data):
     replace_by_blank(data, data / ".journal/damaged-1")
     (data / ".journal/damaged-2").mkdir()
     (data / ".journal/damaged-2/journal.sqlite").write_bytes(b"garbage")
@@ -84,7 +84,7 @@ def recover(data, tell, made_room):
 @pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
-def test_a_recovery_that_is_killed_at_any_step_ends_in_rejoining(data):
+def test_a_node_rejoins_after_being_killed_at_any_step_of_journal_recovery(data):
     damaged, log = b"X" + (data / FILE).read_bytes()[1:], (data / f"{FILE}-wal").read_bytes()
     (data / FILE).write_bytes(damaged)
     copy = data.with_name("copy")

@@ -16,7 +16,7 @@ LIBRARY = "libeatmydata.so"
 pytestmark = [
     pytest.mark.skipif(bool(ext4.why_not()), reason=f"no ext4 of its own: {ext4.why_not()}"),
     pytest.mark.timeout(600),
-    pytest.mark.xdist_group("power cuts"),  # one test counts all loop devices, including those of the other test
+    pytest.mark.xdist_group("power cuts"),  # one test counts all loop devices, so the tests must not overlap
 ]
 
 

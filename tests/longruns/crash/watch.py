@@ -7,7 +7,7 @@
     full    only half of a write succeeds. From then on, every call that needs space fails with ENOSPC, until the process
             reports that space was freed
     gone    the folder is renamed, or replaced by a copy, or its journal is removed, while the process keeps running. The
-            content at that moment is saved, and must include everything that the process promises, before or afterwards
+            content at that moment is saved. It must include every write that the process confirms, even afterwards
 
 A point is a pair (call name, n): the n-th such call on a file below ``folder``, counted across all threads and children.
 """
@@ -97,7 +97,7 @@ NEEDS_ROOM = frozenset(
 SYNCS = frozenset(("fsync", "fdatasync"))
 KINDS = ("kill", "eio", "enospc", "full", "gone")
 KEPT = "kept"
-"""The name of a sibling folder, which keeps a copy of the watched folder as it was when it vanished."""
+"""The name of the sibling folder that stores a copy of the watched folder, taken when the watched folder vanished."""
 
 
 @dataclass(frozen=True)
@@ -138,7 +138,7 @@ class Lost:
     """Pages that were written again and then synced."""
 
     def see(self, call: Call) -> None:
-        """Records a write or sync that follows the failure, if it is on this file."""
+        """Records a write or sync of this file that happens after the failed fsync."""
         place = f"/proc/{call.pid}/fd/{call.args[0]}"
         mine, there = os.fstat(self.descriptor), os.stat(place)
         if (mine.st_dev, mine.st_ino) != (there.st_dev, there.st_ino):

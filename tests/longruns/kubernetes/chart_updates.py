@@ -2,8 +2,8 @@
 
     .venv/bin/python -m tests.longruns.kubernetes.chart_updates OLD_CHART
 
-``OLD_CHART`` is the chart of release 0.3.0. The script installs it, shows that it takes two pods down, and upgrades it
-to this chart. The script acts as the kubelet: it reports pod readiness, and runs the updater with its service account's token.
+``OLD_CHART`` is the chart of release 0.3.0. The script installs it, shows that its updates take two pods down, and upgrades
+to the current chart. Acting as the kubelet, the script reports pod readiness and runs the updater with its service account.
 It needs ``helm`` and the programs of ``control_plane.py`` on PATH.
 """
 
@@ -28,7 +28,7 @@ START_S = 2.0
 MIN_READY_S = 2
 """Replaces the charts' ``minReadySeconds``, to save time."""
 WATCH_S = 8.0
-"""How long the other pods must be left alone."""
+"""How long the test watches to confirm that the other pods are not replaced."""
 
 
 class Release:
@@ -42,7 +42,7 @@ class Release:
         plane.run(*GITQUORUM, "init", "--helm", "dev/git")
 
     def helm(self, chart, *settings):
-        """Installs or upgrades the release. If the chart requires a command to be run first, runs it and retries."""
+        """Installs or upgrades the release. If the chart asks for a preparatory command, runs that command and retries."""
         options = ("-f", "git-helm/values.json", *(f"--set={each}" for each in settings), *self.helm_options)
         self.restarted, self.most_down = [], 0
         with tempfile.TemporaryDirectory() as copy:

@@ -44,7 +44,7 @@ class Recorder:
     began_at: float = field(default_factory=time.monotonic)
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
     odd: list[str] = field(default_factory=list)
-    """Responses that no client should get: those with status 500, and those that cannot be parsed."""
+    """Responses that no client should ever receive, because they have status 500 or cannot be parsed."""
     authorization: Mapping[str, str] = field(default_factory=dict)
     """The Authorization header for all clients, if the cluster requires tokens."""
 
@@ -107,7 +107,7 @@ class Client:
         return await self._do(Kind.DELETE, repository, node, "DELETE", f"/repos/{repository}", _of_rest)
 
     async def push(self, node: int, repository: str, updates: tuple[Update, ...], pack: bytes) -> Operation:
-        """Pushes ``updates`` atomically. Without a pack, they can only be deletions."""
+        """Pushes ``updates`` atomically. If no pack is given, all updates must be deletions."""
         body = push_body([(each.old, each.new, each.ref) for each in updates], pack, PUSH_CAPABILITIES)
         headers = {"Content-Type": PUSH_TYPE}
         path = f"/{repository}.git/git-receive-pack"

@@ -1,8 +1,8 @@
-"""One function for each kind of fault. It breaks something, waits, repairs it, and returns how often the fault took effect.
+"""One function per kind of fault. Each breaks something, waits, repairs it, and returns how often the fault took effect.
 
 The effect is verified: a process is gone or stopped, bytes were held back, the broker reports its alarm, the node's clock is
-wrong, or its log shows that the fault point fired. A fault without effect is not counted, and a kind that never takes effect
-fails the run.
+wrong, or its log shows that the fault point fired. A fault without effect is not counted. The run fails if some kind of fault
+never takes effect.
 """
 
 import asyncio
@@ -34,13 +34,13 @@ from tests.support.cluster.brokers import ADMIN
 HOLD_S = (1.0, 5.0)
 SHORT_HOLD_S = (0.3, 4.0)
 DEATH_WAIT_S = 25.0
-"""How long a node may take to reach the fault point that is enabled on it."""
+"""How long to wait for a node to reach its enabled fault point."""
 ALARM_WAIT_S = 10.0
 REPAIR_TIMEOUT_S = 120.0
 READERS = 3
 CLONE_TIMEOUT_S = 20.0
 REJOIN_TIMEOUT_S = 180.0
-"""Allows for network faults that cut the node off from a majority, and for the data that it has to copy."""
+"""Long enough for a rejoining node to copy its data, even if network faults cut it off from a majority for a while."""
 HISTORY_WAIT_S = 15.0
 """How long a disk-destroying fault waits for the other nodes to have complete history. After that, the fault is skipped."""
 
@@ -64,7 +64,7 @@ Act = Callable[[Scene], Awaitable[int]]
 
 @dataclass(frozen=True)
 class Kind:
-    """One kind of fault. Kinds with a different ``group`` may run concurrently."""
+    """One kind of fault. Faults from different groups may run concurrently."""
 
     name: str
     group: str
@@ -204,7 +204,7 @@ async def wipe(scene: Scene) -> int:
 
 
 async def restore(scene: Scene) -> int:
-    """Restarts a node from an older copy of its data, after its peers have seen a later state of the node."""
+    """Restarts a node from an old copy of its data, after its peers have seen the node in a newer state."""
     if not (number := await _spare_disk(scene)):
         return 0
     cluster = scene.cluster
@@ -223,8 +223,8 @@ async def restore(scene: Scene) -> int:
 
 
 async def vanish(scene: Scene) -> int:
-    """Removes a running node's data or only its journal, and may put an older copy in its place. The node must not continue as
-    if nothing had happened, even if it is killed at the same moment."""
+    """Removes a running node's data or only its journal, and may put an older copy in its place. The node must notice the
+    loss, even if it is killed at the same moment."""
     if not (number := await _spare_disk(scene)):
         return 0
     cluster = scene.cluster
@@ -246,13 +246,13 @@ async def vanish(scene: Scene) -> int:
 
 
 async def _spare_disk(scene: Scene) -> int:
-    """Picks a node whose disk may be destroyed, or returns 0. It first waits until the others have complete history (K10)."""
+    """Picks a node whose disk may be destroyed, or returns 0. First waits until the other nodes have complete history (K10)."""
     number = scene.node()
     return 0 if await scene.cluster.lacking_history(set(scene.cluster.members) - {number}, HISTORY_WAIT_S) else number
 
 
 def _moved(had: dict[str, int], has: dict[str, int]) -> bool:
-    """Whether a node certainly wrote between two listings of its versions. With access control, an isolated node lists none."""
+    """Whether two listings of a node's versions prove that it wrote. With access control, an isolated node lists nothing."""
     return any(had[name] < has[name] for name in had.keys() & has.keys())
 
 
@@ -322,7 +322,7 @@ def _damageable(bare: Path, path: Path) -> bool:
 
 
 async def damage_under_readers(scene: Scene) -> int:
-    """Corrupts, empties or removes part of a repository while git clients clone it from that node. The clients' requests alone
+    """Corrupts, empties or removes part of a repository on a node while git clients clone from that node. Their requests alone
     must trigger the repair, and a clone must eventually succeed."""
     number = scene.node()
     names = [name for name in await scene.cluster.versions(number) if name.startswith("steady/")]
@@ -345,7 +345,7 @@ async def damage_under_readers(scene: Scene) -> int:
     finally:
         await asyncio.gather(*reading)
     after = await scene.cluster.get(number, "/scrub")
-    # A node restarted by another fault resets its count, and a file that a push has rewritten is no longer damaged.
+    # If another fault restarts the node, its count is reset. If a push rewrites the file, the damage is gone.
     return int(before[0] == after[0] == 200 and after[1]["repaired"] > before[1]["repaired"])
 
 
@@ -391,7 +391,7 @@ def _damage(scene: Scene, number: int, name: str) -> str:
 
 
 async def broker_kill(scene: Scene) -> int:
-    """Kills the broker with SIGKILL, so that it loses whatever was not on disk."""
+    """Kills the broker with SIGKILL, so that it loses all data that is not on disk."""
     await scene.cluster.broker_kill()
     return await _started_again(scene)
 

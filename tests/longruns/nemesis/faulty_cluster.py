@@ -47,7 +47,7 @@ MAINTENANCE = {
     "GITQUORUM_BITMAP_OBJECTS": "300",
     "GITQUORUM_HISTORY_DAYS": "0.0002",
 }
-"""Settings under which packs are constantly repacked and deleted, bitmaps are built, and history is old after 17 s."""
+"""Settings that make nodes constantly repack, delete packs and build bitmaps, and treat history as old after 17 s."""
 
 NODES, PLACED_NODES = (1, 2, 3), (1, 2, 3, 4, 5)
 REPLICAS = 3
@@ -118,7 +118,7 @@ class Node:
 
 @dataclass
 class FaultyCluster:
-    """Controls the cluster's processes, disks, clocks and network for the faults, between ``open`` and ``close``."""
+    """Lets faults control the cluster's processes, disks, clocks and network. Usable between ``open`` and ``close``."""
 
     folder: Path
     disks: bool = field(default_factory=own_disks)
@@ -234,7 +234,7 @@ class FaultyCluster:
         self.ssh_urls[node.number] = f"ssh://git@127.0.0.1:{node.place.port + SSH_ABOVE}"
 
     def _configure(self, node: Node) -> None:
-        """Configures the node to reach the members and the broker through its own links. Takes effect at its next start."""
+        """Routes the node's connections to peers and to the broker through proxy links, from the node's next start on."""
 
         def member(peer: Node) -> dict[str, Any]:
             url = peer.url if peer is node else f"http://127.0.0.1:{self.network.link(node.name, peer.name).port}"
@@ -311,7 +311,7 @@ class FaultyCluster:
     def _end(self, node: Node) -> None:
         if node.process is not None:
             with suppress(ProcessLookupError):
-                os.killpg(node.process.pid, signal.SIGKILL)  # it has its own session, so this kills its git processes too
+                os.killpg(node.process.pid, signal.SIGKILL)  # the node has its own session, so its git processes die too
             node.process.wait(10)
 
     def _broker_end(self) -> None:
@@ -354,7 +354,7 @@ class FaultyCluster:
         return {"LD_PRELOAD": str(self._library), "WALL_CLOCK_FILE": str(node.clock)} if self.clocks else {}
 
     def set_clock(self, number: int, offset_s: int) -> None:
-        """Sets the offset of a node's wall clock. It takes effect at once, because the process has the file mapped."""
+        """Sets the offset of a node's wall clock. The change is immediate, because the node memory-maps the offset file."""
         file = self.nodes[number].clock
         with file.open("r+b" if file.exists() else "wb") as written:
             written.write(offset_s.to_bytes(8, sys.byteorder, signed=True))
@@ -445,7 +445,7 @@ class FaultyCluster:
             await asyncio.sleep(0.3)
 
     async def versions(self, number: int) -> dict[str, int]:
-        """Returns the node's local version of each repository; with placement, only of recent repositories that it votes on."""
+        """Returns the node's local version of each repository. With placement, only recent ones that it votes on are listed."""
         _, page = await self.get(number, "/repos?limit=1000")
         found = {each["repo_id"]: each["version"] for each in (page or {}).get("repositories", ())}
         if not self.listed:
@@ -480,7 +480,7 @@ class FaultyCluster:
                     wanted = min(wanted, node.free_bytes() - leave_bytes)
 
     def wipe(self, number: int) -> None:
-        """Empties a stopped node's data directory. It retries, because an orphaned git may still write there briefly."""
+        """Empties a stopped node's data directory. Retries, because an orphaned git process may briefly keep writing there."""
         for _ in range(WIPES_MAX):
             self.vanish(number, "", copied=False)
             if not any(self.nodes[number].place.data.iterdir()):

@@ -1,7 +1,7 @@
 """Records each client request and its response as an ``Operation``, in memory and as JSON lines.
 
 All clients of a run are in one process, so ``start`` and ``end`` come from one monotonic clock and can be compared. Every push
-brings a new object, so each value (an oid) is written by at most one operation. The checkers rely on that to identify the
+creates a new object, so each value (an oid) is written by at most one operation. The checkers rely on that to identify the
 writer of a value.
 """
 
@@ -61,7 +61,7 @@ class Update:
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One client request. Its interval, in seconds, runs from just before it was sent to just after its response was read."""
+    """One client request. ``start`` is taken just before sending and ``end`` just after reading the response, in seconds."""
 
     number: int
     client: str
@@ -117,7 +117,7 @@ def refs(mapping: Iterable[tuple[str, str]] | dict[str, str]) -> Refs:
 
 @dataclass
 class History:
-    """The operations of a run. Each is also appended to ``file`` at once, so that the record survives a crash of the run."""
+    """The operations of a run. Each is also appended to ``file`` at once, so that the file is complete if the run crashes."""
 
     file: Path | None = None
     operations: list[Operation] = field(default_factory=list)

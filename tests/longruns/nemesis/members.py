@@ -9,11 +9,11 @@ from tests.longruns.nemesis.faulty_cluster import NUMBERS_MAX, PLACED_NODES, Fau
 CHANGE_S = 180.0
 """How long other faults may delay a change to the list of nodes."""
 DRAIN_S = 30.0
-"""How long a removal waits for repositories to move. If they take longer, the removal is retried on its next turn."""
+"""How long a removal waits for repositories to move. After this time it gives up, and is retried when next scheduled."""
 
 
 async def add(scene: Scene) -> int:
-    """A new machine joins. Other faults may strike it as soon as it serves."""
+    """Adds a new node. Other faults may strike the node as soon as it serves requests."""
     cluster = scene.cluster
     if len(cluster.at_home) > len(PLACED_NODES) or len(cluster.nodes) == NUMBERS_MAX:
         return 0
@@ -21,7 +21,7 @@ async def add(scene: Scene) -> int:
     await _insist(scene, "POST", "/-/nodes", {"node_id": node.name, "url": cluster.listed_url(node), "public_key": node.key})
     await cluster.ready(node.number)
     cluster.enlist(node.number)
-    if cluster.far:  # restart the far nodes to use the inter-region link, which the new node's listed address bypasses
+    if cluster.far:  # restart the far nodes, or they would use the new node's listed address and bypass the inter-region link
         async with cluster.fault_groups["nodes"]:
             await cluster.restart(*cluster.far)
     return 1

@@ -65,8 +65,8 @@ def deck(rng: Random, kinds: Sequence[Kind]) -> Iterator[Kind]:
 async def strike(
     group: str, kinds: Sequence[Kind], cluster: FaultyCluster, seed: int, until: float, tally: Tally, say: Callable[[str], None]
 ) -> None:
-    """Runs faults one at a time, each repaired before the next, until the ``time.monotonic`` deadline. Then continues for a
-    while with only the kinds that have not taken effect yet."""
+    """Injects and repairs one fault at a time until the ``time.monotonic`` deadline. Then spends some extra time retrying
+    the kinds of fault that have not taken effect yet."""
     mine = [kind for kind in kinds if kind.group == group]
     if not mine:
         return

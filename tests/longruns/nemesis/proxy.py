@@ -1,9 +1,9 @@
 """A faulty network between the nodes and to the broker, with one TCP proxy for each client and server pair.
 
 Each node reaches each peer, and the broker, through a separate port: ``node-1→node-2`` carries node 1's requests to node 2 and
-their responses. A link can hold bytes back in either direction (a cut; they arrive late after the repair, as with TCP), delay
-them, and reset its connections. ``held``, ``late`` and ``reset`` count the traffic that was really affected. Clients bypass the
-proxies. A link between regions continues through the product's own relay, which adds the latency.
+their responses. A link can delay bytes, reset its connections, or simulate a cut by holding bytes back in either direction. As
+with TCP, held bytes arrive after the repair. ``held``, ``late`` and ``reset`` count the affected traffic. Clients bypass the
+proxies. Traffic between regions also passes through the product's own relay, which adds the latency.
 """
 
 import asyncio
@@ -59,7 +59,7 @@ class Link:
     # ------------------------------------------------------------ what goes wrong
 
     def cut(self, *ways: Way) -> None:
-        """Holds back all data in these directions, including that of new connections."""
+        """Holds back all data in these directions, on existing and new connections."""
         for way in ways:
             self._open[way].clear()
 
@@ -90,7 +90,7 @@ class Link:
     # ------------------------------------------------------------ lifecycle
 
     async def listen(self) -> None:
-        """Starts listening, on the same port as before if there was one."""
+        """Starts listening. Reuses the previous port, if any."""
         if not self.port:
             self._place.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
             self._place.bind(("127.0.0.1", 0))
@@ -165,8 +165,8 @@ class Link:
 
 
 async def _stop_accepting(server: asyncio.Server) -> None:
-    """Lets accepted connections get their transport, which happens in the next loop iteration. If the server closed first, they
-    could not attach, and their sockets would stay open until garbage collection (python/cpython#109564)."""
+    """Waits one loop iteration, so that accepted connections get their transports. If the server closed first, the transports
+    could not attach to it, and their sockets would stay open until garbage collection (python/cpython#109564)."""
     loop = asyncio.get_running_loop()
     for listening in server.sockets:
         loop.remove_reader(listening)
@@ -195,7 +195,7 @@ class Network:
                     await self._connect(asker, asked, partial(target, asked))
 
     async def add(self, name: str, target: Callable[[str], int]) -> None:
-        """Adds a node. Its link to itself is used by peers that know the node only from the list of nodes."""
+        """Adds a node. Peers that know the node only from the node list connect through the node's link to itself."""
         pairs = [*((name, asked) for asked in (*self.nodes, name, BROKER)), *((asker, name) for asker in self.nodes)]
         self.nodes = (*self.nodes, name)
         for asker, asked in pairs:
@@ -240,7 +240,7 @@ class Network:
         return sum(link.counts[what] for link in self.links)
 
     async def gone(self, name: str) -> None:
-        """Simulates a dead process: refuses connections to it, and resets those from it."""
+        """Simulates a dead process by refusing its incoming connections and resetting its outgoing connections."""
         for link in self.links:
             if link.asked == name:
                 await link.refuse()

@@ -4,7 +4,7 @@ from tests.longruns.nemesis.faults import Kind, Scene
 from tests.longruns.nemesis.proxy import Way
 
 CUT_S = (2.0, 20.0)
-"""The range of cut durations. It includes cuts both shorter and longer than the 10 s after which an outpost accepts pushes."""
+"""The range of cut durations. An outpost accepts pushes after 10 s of disconnection, so the range includes that threshold."""
 
 
 async def cut_region(scene: Scene) -> int:
@@ -29,7 +29,7 @@ async def kill_region(scene: Scene) -> int:
 
 
 async def _cut(scene: Scene, *, to_home: bool, from_home: bool) -> int:
-    """Returns how much data was held back. Half of the time, the connections are reset afterwards."""
+    """Cuts the inter-region link, and returns how much data was held back. Half of the time, also resets the connections."""
     network = scene.cluster.network
     links = [link for link in network.links if network.crosses(link.asker, link.asked)]
     before = network.count("held")

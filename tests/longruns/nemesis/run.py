@@ -28,7 +28,7 @@ OURS = (
     *('"alarm"', '"machine failed"', '"task failed"', '"internal error"', '"callback failed"', '"scrub failed"'),
     '"event": "handler of ',
 )
-"""Log events that indicate a bug in the product, which no injected fault excuses."""
+"""Log events that indicate a bug in the product, whichever faults were injected."""
 MAINTENANCE = {
     "packs joined": 120,
     "packs swept": 120,
@@ -37,9 +37,9 @@ MAINTENANCE = {
     "taking a snapshot": 600,
     "old history compressed": 600,
 }
-"""Maps each maintenance event to a duration in seconds. At the normal pace, a run of that length must log the event."""
+"""For each maintenance event, the run length in seconds after which it must have been logged at the normal pace."""
 FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "900"}
-"""Settings for a slower pace. Without them, nearly every push would rebuild a bitmap on every replica."""
+"""Settings for slow-paced runs, in which nearly every push would otherwise rebuild a bitmap on every replica."""
 OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), "outposts/cut-off": ("cut-off", "keep-both")}
 Say = Callable[[str], None]
 
@@ -70,7 +70,7 @@ class Summary:
     repositories: int = 0
     handovers: int = 0
     write_availability: float = 0.0
-    """The share of writes that were acknowledged, among those that reached a node and were not rejected."""
+    """The share of acknowledged writes among all writes that reached a node and were not rejected."""
     read_availability: float = 0.0
     faults: dict[str, dict[str, int]] = field(default_factory=dict)
     faults_not_possible: list[str] = field(default_factory=list)
@@ -184,7 +184,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
 
 
 def _is_ours(line: str) -> bool:
-    """Whether a log line shows a bug that no injected fault excuses (docs/reference.md, Log). Setting a replica aside after a
+    """Whether a log line shows a bug, whichever faults were injected (docs/reference.md, Log). Setting a replica aside after a
     bit flip is correct behavior."""
     if '"alarm"' in line and '"damaged' in line:
         return False
@@ -244,7 +244,7 @@ async def _storm(
 
 
 async def _mend(cluster: FaultyCluster) -> None:
-    """Repairs anything that a fault left broken. This is a safeguard, since each fault cleans up after itself."""
+    """Repairs anything that is still broken. This is only a safeguard, because each fault cleans up after itself."""
     cluster.network.mend()
     if cluster.rabbit.endpoints() is None:
         await cluster.broker_start()
@@ -266,7 +266,7 @@ async def _progress(recorder: Recorder, tally: Tally, say: Say) -> None:
 
 
 async def _log_tail(cluster: FaultyCluster, repositories: Repositories, recorder: Recorder) -> None:
-    """Reads each repository once more on every node. Deleted ones are recreated first, so that their history is visible."""
+    """Reads each repository once more on every node. First recreates deleted repositories, so that their history is visible."""
     client = Client("last", cluster.urls, recorder)
     try:
         for count, repository in enumerate(repositories.all):

@@ -29,7 +29,7 @@ def test_only_log_lines_that_show_a_bug_fail_a_run(line: str, ours: bool) -> Non
     assert _is_ours(line) is ours
 
 
-def test_faults_that_this_machine_cannot_inject_are_skipped_and_reported(tmp_path: Path) -> None:
+def test_unsupported_faults_are_skipped_and_reported(tmp_path: Path) -> None:
     kinds, said = chosen(["all"], FaultyCluster(tmp_path, disks=False, clocks=False))
     assert {kind.needs for kind in kinds} == {""}
     assert {each.partition(":")[0] for each in said} == {kind.name for kind in KINDS if kind.needs}
@@ -82,7 +82,7 @@ def test_status_202_is_mapped_to_an_unknown_outcome() -> None:
     assert (told.outcome, told.transaction) == (Outcome.UNKNOWN, "t")
 
 
-async def test_a_request_whose_connection_breaks_is_not_retried_and_its_outcome_is_unknown() -> None:
+async def test_a_broken_connection_gives_an_unknown_outcome_without_a_retry() -> None:
     """By default aiohttp retries a DELETE. If the node died after the first attempt, the request would appear unsent."""
     taken: list[bytes] = []
 

@@ -2,7 +2,7 @@
 
 All clients build on the newest value that any of them has seen, so their pushes often conflict. Some deliberately push on
 old values. A repository is retired after a fixed number of operations, which keeps each history short enough to check as a
-whole. One active repository is repeatedly deleted and recreated. Another has a single client and is used for much longer, so
+whole. One active repository is repeatedly deleted and recreated. Another repository has a single client and lives longer, so
 that its history gets old enough to be compressed (K7).
 """
 
@@ -37,7 +37,7 @@ BRANCH_PAUSE_S = (0.1, 0.5)
 BRANCH_TIMEOUT_S = 3.0
 BRANCHES = 3
 REFUSED_PAUSE_S = 0.3
-"""An extra pause after an operation that the cluster could not perform, since a retry would fail just as quickly."""
+"""An extra pause after the cluster refuses an operation, because an immediate retry would fail too."""
 
 
 @dataclass
@@ -52,7 +52,7 @@ class Repository:
     old: list[Update] = field(default_factory=list)
 
     def learn(self, operation: Operation) -> None:
-        """Updates this knowledge from an operation, if its outcome is definite."""
+        """Updates the clients' view of the repository from an operation, if the operation's outcome is definite."""
         if operation.outcome is Outcome.REJECTED and operation.kind is Kind.CREATE:
             self.exists = True
         if operation.outcome is not Outcome.COMMITTED or operation.kind is Kind.LOCAL_READ:
@@ -98,7 +98,7 @@ class Repositories:
         return self.old
 
     def visit(self, rng: Random) -> Repository:
-        """Picks an active repository, and retires it if this is its last operation."""
+        """Picks an active repository for an operation, and retires the repository when it reaches its operation limit."""
         repository = rng.choice(self.living)
         repository.operations_left -= 1
         if repository.operations_left <= 0:
@@ -183,7 +183,7 @@ class GitUser:
 async def write_branches(
     cluster: FaultyCluster, ledger: Ledger, seed: int, until: asyncio.Event, pace: float = 1.0
 ) -> list[str]:
-    """Pushes to a repository with an outpost, as often in one region as in the other. Returns the answers with status 500."""
+    """Pushes equally often in both regions to a repository with an outpost. Returns the responses with status 500."""
     rng = Random(f"{seed}/{ledger.repository}")
     async with GitSession(cluster.authorization, BRANCH_TIMEOUT_S) as session:
         while not (until.is_set() or asyncio.current_task().cancelling()):  # aiohttp may turn a cancel into a timeout
@@ -194,7 +194,7 @@ async def write_branches(
 
 
 async def sweep(cluster: FaultyCluster, repositories: Repositories, seed: int, until: asyncio.Event, pace: float = 1.0) -> None:
-    """Sweeps (K3) without ``now``. That keeps every object that a ref ever reached, so all pushes can be checked later."""
+    """Runs sweeps (K3) without ``now``, so that every object that a ref ever reached survives for the final checks."""
     rng = Random(f"{seed}/sweep")
     while not until.is_set():
         await cluster.post(

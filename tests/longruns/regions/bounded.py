@@ -1,6 +1,6 @@
 """Checks that no bounded read in Europe is older than its bound or its reported age, during partitions and clock jumps.
 
-A response's true age runs from the acknowledgement of the oldest push that it lacks to the start of the read request.
+A response's true age is the time from the acknowledgement of the oldest missing push to the start of the read request.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from tests.support.waiting import wait
 HOUR_S = 3600
 PUSH_PAUSE_S = 0.1
 READ_TIMEOUT_S = 8.0
-"""Longer than the node's own timeout. Together with the rate, it limits the requests in flight."""
+"""Longer than the node's own timeout. This timeout times the request rate bounds the number of requests in flight."""
 ROUNDING_S = 0.1
 """The rounding error of ``X-Gitquorum-Age``."""
 
@@ -36,7 +36,7 @@ class Answer:
 
 
 def bounded(cluster: Deployment, bound_s: int = 10, cut_s: float = 60.0, rate: int = 100, jump_s: float = 2.0) -> Result:
-    """``jump_s`` is how long each clock stays wrong while the link works."""
+    """``jump_s`` is how long each clock stays wrong while the regions are connected."""
     return asyncio.run(_Run(cluster, bound_s, cut_s, rate, jump_s).run())
 
 
@@ -91,7 +91,7 @@ class _Run:
         self._wait_for_an_answer("before the cut")
         with self.cluster.cut():
             self.cut_at = time.monotonic()
-            # Jump backward before the bound expires: an age computed from the wall clock alone would then never reach it.
+            # Set the clock back before the bound expires. An age based only on the wall clock would never reach the bound.
             for offset_s in (0, -HOUR_S, 0, HOUR_S):
                 self._jump(nodes, offset_s, min(self.bound_s, self.cut_s) / 4 if offset_s == 0 else self.cut_s / 4)
             time.sleep(max(0.0, self.cut_at + self.cut_s - time.monotonic()))

@@ -20,7 +20,7 @@ from tests.support.regions.result import Result
 
 POLICIES = ("keep-both", "last-writer-wins", "manual")
 PUSH_TIMEOUT_S = 8.0
-"""Together with the rate, this timeout limits the requests in flight."""
+"""This timeout times the push rate bounds the number of requests in flight."""
 
 
 def outposts(

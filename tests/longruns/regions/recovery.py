@@ -1,7 +1,7 @@
 """The home region is killed under load, and the cluster continues from the read replicas.
 
-``repo recover --all`` names a version for each repository. Exactly the pushes that were acknowledged with a higher version must
-be missing in the new cluster. Then the old nodes return, and accept a push that the new cluster must not see.
+``repo recover --all`` reports a version for each repository. The new cluster must lack exactly the pushes acknowledged with a
+higher version. Then the old nodes restart and accept a push, which must not appear in the new cluster.
 """
 
 import asyncio

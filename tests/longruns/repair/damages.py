@@ -40,7 +40,7 @@ VICTIM = 1
 CLIENTS = 16
 REPAIRED_S = 5.0
 OVERLOADED = "quorum not reached"
-"""The error that a push gets if the undamaged nodes answer too late because this machine is busy. It is counted separately."""
+"""The error of a push when a busy machine makes the undamaged nodes answer too late. Such failures are counted separately."""
 
 LOOKED_S = 120.0
 """The timeout for a paced, low-priority scrub of one repository, while the clients pause."""
@@ -169,7 +169,7 @@ class Damages:
             if what == "ls-remote":
                 self.ask(name, what, "ls-remote", url, cwd=place)
             else:
-                # Use a unique depth, because a node computes the answer to identical requests only once.
+                # Use a unique depth, because a node reuses its answer for identical requests.
                 depth = [f"--depth={chance.randrange(1, 1_000_000)}"] if what == "shallow clone" else []
                 self.ask(name, what, "clone", "--quiet", "--bare", *depth, url, str(into), cwd=place)
                 shutil.rmtree(into, ignore_errors=True)
@@ -195,14 +195,14 @@ class Damages:
         damage = Damage(len(self.done) + 1, kind, name, str(path), time.time())
         self.done.append(damage)
         if (removed := self.folder / "removed").exists():
-            shutil.rmtree(removed)  # deleted only now, because that is slow and the rename has done the damage
+            shutil.rmtree(removed)  # deleting is slow, so it is done last; the rename caused the damage
         first = wait(lambda: self._first(damage), MET_S, f"somebody asks for {name}", 0.02)
         give_up_at = time.time() + REPAIRED_S + 10
         while time.time() < give_up_at:
             reports = [each for each in self.reports()[before:] if each["repository"] == name.lower()]
             if reports and not reports[-1]["problem"]:
                 damage.outcome, damage.found = "repaired", reports[-1]["found"]
-                met_at = min(first.began, reports[0]["found_at_ms"] / 1000)  # an earlier request may have found it
+                met_at = min(first.began, reports[0]["found_at_ms"] / 1000)  # an earlier request may have hit the damage
                 damage.repaired_s = round(reports[-1]["ended_at_ms"] / 1000 - met_at, 3)
                 return damage
             time.sleep(0.05)
@@ -233,7 +233,7 @@ class Damages:
             if kind.endswith("unreadable"):
                 path.chmod(0)
                 return path
-            path.rename(self.folder / "removed")  # atomic, so that no client sees half of it
+            path.rename(self.folder / "removed")  # atomic, so no client sees a half-removed folder
             return path
         what, how = kind.rsplit(" ", 1)
         files = sorted(path for path in bare.glob(FILES[what]) if path.is_file() and path.suffix != ".lock")
@@ -258,7 +258,7 @@ class Damages:
     # ------------------------------------------------------------ afterwards
 
     def failures(self) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-        """Returns the failed requests in two lists: those begun after a damage, and those in flight during one."""
+        """Returns two lists of failed requests: those that began after the damage, and those that were already in flight."""
         late, early = list[dict[str, Any]](), list[dict[str, Any]]()
         for asked in (each for each in self.asked if each.error and OVERLOADED not in each.error):
             during = [d for d in self.done if d.repository == asked.repository and asked.began < d.at < asked.ended]

@@ -1,4 +1,4 @@
-"""Flips bytes anywhere in a node's data. Each flip must be found and repaired without an operator, and never be served.
+"""Flips bytes anywhere in a node's data. The node must find and repair each flip by itself, and never serve corrupt data.
 
     python -m tests.longruns.repair.flips --count 200 --seed 1 [--json]
 
@@ -58,7 +58,7 @@ class Flip:
     before: int
     after: int
     changed: list[str] = field(default_factory=list)
-    """For a journal, the rows that differ before the node is started."""
+    """If a journal was flipped, the rows that differ before the node is restarted."""
     outcome: str = ""
     found: list[str] = field(default_factory=list)
     seconds: float = 0.0
@@ -200,13 +200,13 @@ class Flips:
         return flip
 
     def settle(self, flip: Flip, changed: bool, incarnation: int) -> None:
-        """Waits until a node that started with a flipped journal is healthy, by repair or by rejoining."""
+        """Waits until a node that started with a corrupt journal has repaired the journal or has rejoined."""
         node = flip.node
         wait(self.cluster.ready, BACK_S, "ready again")
-        time.sleep(1.0)  # wait until heartbeats tell the node what its peers have seen
+        time.sleep(1.0)  # wait for the peers' heartbeats, which report the last state they saw from this node
         wait(self.cluster.ready, BACK_S, "ready again")
         self.scrub(node)
-        # Read all reports since the start: damage found by a vote or the first scrub is repaired before this scrub begins.
+        # Read all reports since startup, because a vote or the first scrub may have found the damage before this scrub.
         reports = self.cluster.get(node, "/scrub").body["reports"]
         wait(self.cluster.ready, BACK_S, "ready again")
         self.incarnations[node] = now = int(self.cluster.get(node, "/health").body["incarnation"])
@@ -218,7 +218,7 @@ class Flips:
             self.judge(flip, reports, changed, whole)
 
     def agreed(self) -> bool:
-        """Whether all replicas converge, both in what they report and in what git reads from them."""
+        """Whether all replicas converge, according to both the nodes' reports and stock git."""
         try:
             for name in self.names:
                 self.cluster.agree(name, timeout_s=30)
@@ -250,11 +250,11 @@ class Flips:
         return Flip(len(self.flips) + 1, node, kind, str(path.relative_to(data)), offset, before, after)
 
     def found(self, node: int) -> int:
-        """Returns how many damages the node has found since it started."""
+        """Returns the number of damage findings since the node started."""
         return int(self.cluster.get(node, "/scrub").body["found"])
 
     def scrub(self, node: int, since: int | None = None) -> list[dict[str, Any]]:
-        """Runs a full scrub, and returns the new repair reports. ``since`` overrides how many reports count as old."""
+        """Runs a full scrub, and returns the new repair reports. If ``since`` is given, skips that many earlier reports."""
         before = self.found(node) if since is None else since
         run = self.cluster.post(node, "/scrub", {}).body["run"]
 
@@ -322,14 +322,14 @@ class Flips:
 
 
 NOTES = {"synced", "value_sum", "boot", "nonce", "since_ms"}
-"""Columns that a crash may roll back or that each start increments, and the checksums over them."""
+"""Columns that a crash may roll back or that each start increments, and the checksums that cover these columns."""
 
 
 def rows(path: Path) -> Any:
-    """Returns SQLite's integrity check and every row that must not be lost, read from a copy. On failure, returns the error.
+    """Reads a copy of the journal. Returns the integrity check's result and all essential rows, or the error if reading fails.
 
-    It omits what any crash may lose (marks, transaction records, the peers' journal epochs), and what is rebuilt (bookmarks,
-    the hash tree).
+    It omits data that any crash may lose (marks, transaction records, the peers' journal epochs), and data that is rebuilt
+    (bookmarks, the hash tree).
     """
     with tempfile.TemporaryDirectory(prefix="r3-rows-") as folder:
         for suffix in ("", "-wal"):

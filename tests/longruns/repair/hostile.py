@@ -58,7 +58,7 @@ class Hostile:
     def absent(self, chance: random.Random) -> bool:
         try:
             data = call(self.url, "POST", f"/{self.name}.git/git-upload-pack", _fetch(chance.randbytes(20).hex()), V2).data
-        except http.client.IncompleteRead as cut:  # git took over a second to exit, so its refusal was already sent
+        except http.client.IncompleteRead as cut:  # git took over a second to exit, after sending its refusal
             data = cut.partial
         return b"not our ref" in data
 

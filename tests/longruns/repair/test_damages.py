@@ -1,4 +1,4 @@
-"""Short runs of ``tests.longruns.repair.damages`` and ``tests.longruns.repair.hostile``, which by default run hundreds and
+"""Short runs of ``tests.longruns.repair.damages`` and ``tests.longruns.repair.hostile``. Their full runs have hundreds or
 thousands of cases."""
 
 from pathlib import Path
@@ -22,6 +22,6 @@ def test_damage_under_load_is_repaired_before_clients_notice(tmp_path: Path) -> 
 @pytest.mark.long
 @pytest.mark.cluster
 @pytest.mark.timeout(600)
-def test_bad_requests_that_look_like_damage_do_not_keep_a_node_busy(tmp_path: Path) -> None:
+def test_bad_requests_do_not_trigger_constant_checks_for_damage(tmp_path: Path) -> None:
     result = hostile.run(count=200, folder=tmp_path)
     assert not hostile.flaws(result), result

@@ -1,6 +1,6 @@
 """Builds a copy of the simulation that runs twice as fast. It needs mypy, setuptools, a C compiler and about five minutes.
 
-Run ``python -m tests.simulation`` in the new folder, and replay any failure in the original.
+Run ``python -m tests.simulation`` in the new folder, and replay any failure with the uncompiled code.
 """
 
 import argparse

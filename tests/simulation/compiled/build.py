@@ -27,7 +27,7 @@ setup(name="simulation", packages=[], ext_modules=modules)
 
 
 def write_copy(folder: Path) -> list[str]:
-    """Returns the rewritten files. The copy also runs without compilation."""
+    """Writes the copy, and returns the rewritten files. The copy also runs without compilation."""
     for each in FOLDERS:
         shutil.copytree(ROOT / each, folder / each, ignore=shutil.ignore_patterns("__pycache__"))
     for package in ("node", "tests"):
@@ -46,7 +46,7 @@ def compile_copy(folder: Path, files: list[str]) -> None:
 
 
 def differing(folder: Path, count: int) -> list[int]:
-    """Returns the seeds, among the first ``count`` of each kind, whose trace differs between the copy and the original."""
+    """Runs the first ``count`` seeds of each kind in the copy and the original. Returns the seeds whose traces differ."""
     seeds = [first + number for first in (0, HANDOVER_SEEDS, REGION_SEEDS) for number in range(count)]
     traces = zip(seeds, _traces(ROOT, seeds), _traces(folder, seeds), strict=True)
     return [seed for seed, original, copied in traces if original != copied]

@@ -1,6 +1,6 @@
-"""Rewrites a module so that mypyc can compile all of it. No statement of a rule or an invariant changes.
+"""Rewrites a module so that mypyc can compile all of it. The logic of the rules and invariants stays the same.
 
-mypyc leaves dataclasses, ``NewType`` and module constants to the interpreter, and the simulation spends much of its time in
+mypyc does not compile dataclasses, ``NewType`` or module constants, and the simulation spends much of its time on
 them. So they are rewritten as plain classes, aliases and ``Final`` names.
 """
 

@@ -51,14 +51,14 @@ class Packet:
 
 @dataclass(frozen=True, slots=True)
 class Submit:
-    """A client's push arrives: ``txn`` creates a branch of that name."""
+    """A client's push arrives. It creates a branch named after ``txn``."""
 
     txn: TxnId
 
 
 @dataclass(frozen=True, slots=True)
 class WriteDone:
-    """The oldest running write ends, and the machines are notified. If ``refused`` is set, it failed on a full disk."""
+    """The oldest running write ends, and the state machines are notified. ``refused`` means that it failed on a full disk."""
 
     refused: bool = False
 
@@ -98,7 +98,7 @@ class Skip:
 
 @dataclass(frozen=True, slots=True)
 class Crash:
-    """The node loses its volatile state. The first ``durable`` of its running writes have reached the disk."""
+    """The node loses its volatile state. ``durable`` is the number of running writes that have reached the disk."""
 
     durable: int
 
@@ -118,7 +118,7 @@ class Wipe:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A peer has stored this node's new incarnation, and reports its own acceptor record (P14)."""
+    """A peer has stored this node's new incarnation, and replies with the peer's acceptor record (P14)."""
 
     sender: NodeId
     page: AcceptorPage
@@ -126,7 +126,7 @@ class Page:
 
 @dataclass(frozen=True, slots=True)
 class Confirm:
-    """These new voters have reached the base of the handover (P3)."""
+    """These new voters have caught up to the handover's base version (P3)."""
 
     nodes: tuple[NodeId, ...]
     base: Position
@@ -150,7 +150,7 @@ Action = Packet | Submit | WriteDone | Staged | Timer | Learn | Skip | Crash | S
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """A journal contains this commit now."""
+    """This commit has been written to a journal."""
 
     position: Position
     txns: tuple[TxnId, ...]
@@ -167,7 +167,7 @@ class Decided:
 
 @dataclass(frozen=True, slots=True)
 class Aborted:
-    """A machine declares this change certainly aborted."""
+    """A state machine declares that this change is definitely aborted."""
 
     position: Position
 
@@ -197,7 +197,7 @@ class Result:
     facts: tuple[Fact, ...]
     costs: tuple[Cost, ...]
     cut: str = ""
-    """If the node crashed before it had performed all effects, the point at which the step was interrupted."""
+    """The point within the step at which the node crashed, if it crashed before performing all effects."""
     broken: str = ""
     """The invariant that this result breaks, regardless of the other nodes' state."""
 

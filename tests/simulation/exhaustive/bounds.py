@@ -12,7 +12,7 @@ class Budget:
     crashes: int = 0
     losses: int = 0
     duplicates: int = 0
-    """Losses and duplicates are used only to check the reductions; see ``Bound.copies``."""
+    """The budgets for losses and duplicates are used only to check the reductions; see ``Bound.copies``."""
     timers: int = 0
     claims: int = 1
     refusals: int = 0
@@ -22,7 +22,7 @@ class Budget:
     leaves: int = 0
 
     def less(self, costs: tuple[Cost, ...]) -> "Budget | None":
-        """Returns the budget that remains after ``costs``, or ``None`` if it is not enough."""
+        """Returns the budget that remains after ``costs``, or ``None`` if the costs exceed the budget."""
         if not costs:
             return self
         left = {field.name: getattr(self, field.name) for field in fields(self)}
@@ -50,14 +50,14 @@ class Bound:
     """All messages between these nodes are lost, except during the check in ``settling.py``."""
     restarts: bool = True
     settlers: tuple[int, ...] = ()
-    """The nodes whose timers may fire; no other node starts a claim. An empty tuple means all nodes."""
+    """The nodes whose timers may fire. Other nodes never start a claim. An empty tuple means all nodes."""
     unsettled: tuple[str, ...] = ()
     """Timers that never fire in this search."""
     copies: bool = True
     """Whether a message may be delivered any number of times. Otherwise each loss or duplicate is charged to the budget."""
     prompt: bool = False
     """Whether a write's result is delivered before any other event on its node. Crashes are still explored, both before the
-    write is durable and before its result is delivered. Only other events on that node during the write are not explored."""
+    write is durable and before its result is delivered. The search skips only the node's other events during the write."""
     quick: bool = False
     """Whether the search completes within seconds, so that ``make test`` runs it."""
     reduced: bool = True

@@ -1,4 +1,4 @@
-"""Copies of machines, and keys that identify equal machines.
+"""Copies state machines, and computes keys that identify equal state machines.
 
 The machines are ordinary objects. A copy shares all frozen values (messages, changes, records) and duplicates the rest. It
 preserves aliasing: a coordinator's ``Doubt`` refers to the same ``Proposal`` object whose votes are being counted. A key is a
@@ -7,7 +7,7 @@ equal keys always behave alike. Keys are compared in full, not by hash, so diffe
 
 **Time.** Every step runs at ``NOW``, and afterwards every deadline is set to ``FAR``. To fire a timer, only its deadline is set
 to the past (``timers.py``). So keys contain no time, and timers may fire at any moment and in any order, whatever their real
-durations are. That covers every order that a real clock allows, and more.
+durations are. This covers at least every order that a real clock allows.
 """
 
 from collections.abc import Hashable
@@ -43,10 +43,10 @@ class Keys:
         self._number_of: dict[Hashable, int] = {}
         self._by_id: dict[int, int] = {}
         self._kept: list[object] = []
-        """Keeps every value alive, so that no other object ever gets its id."""
+        """Keeps a reference to every value, so that its ``id()`` is never reused for another object."""
 
     def of_value(self, value: Any) -> int:
-        """The number of a frozen value."""
+        """Returns the number that identifies a frozen value."""
         number = self._by_id.get(id(value))
         if number is None:
             number = self._number_of.setdefault(_plain_key(value), len(self._number_of))
@@ -161,7 +161,7 @@ def _ordered(of: dict[Any, Any]) -> list[tuple[Any, Any]]:
 
 
 def _plain_key(value: Any) -> Hashable:
-    """A chained digest is enough to identify a change or a register, because all histories in one search start alike."""
+    """A chained digest identifies a change or a register, because all histories in one search have the same start."""
     if isinstance(value, Register | Change):
         return (type(value).__name__, value.position)
     return (type(value).__name__, value.change.position if isinstance(value, SnapshotOp) else value)

@@ -2,7 +2,7 @@
 
     python -m tests.simulation.exhaustive.founding [BOUND…]
 
-The decisions are the product's own: ``recall``, ``ClusterIdentity``, ``founding``, ``has_been_member`` and the comparison of
+The search runs the product's own code: ``recall``, ``ClusterIdentity``, ``founding``, ``has_been_member`` and the comparison of
 epochs. Pushes, growth and rejoins are single steps here, because the other bounds explore their inner workings. A heartbeat
 may arrive at any time or never, and a node may act on an outdated heartbeat. To keep the space small, only the voters of a
 push witness its writes.
@@ -35,14 +35,14 @@ GROWN = NodeList(2, RECORDS, NODES[:1])
 class Bound(NamedTuple):
     what: str
     founders: int = 3
-    """With one founder, the other two nodes join in a step of growth."""
+    """The number of founders. If there is only one, the other two nodes join later, when the cluster grows."""
     founded: bool = True
     writable: bool = True
     """Whether a node can write to the folder that contains its key."""
     emptied: int = 0
     """How often a node may start on an empty directory."""
     returned: int = 0
-    """How often a node may get its previous directory back."""
+    """How often an operator may restore a node's previous data directory."""
     pushes: int = 2
 
 
@@ -80,7 +80,7 @@ class Node(NamedTuple):
     """An earlier data directory that an operator may put back."""
     heard: tuple = (None, None, None)
     confirming: tuple | None = None
-    """The verdict, and the answers of the second round."""
+    """The verdict that is awaiting confirmation, and the peers' answers in the second round."""
 
 
 class State(NamedTuple):
@@ -148,7 +148,7 @@ def _config(at, founders):
 
 
 class Explorer:
-    """Searches one bound breadth first. ``confirms=False`` removes the second round of a founding."""
+    """Searches one bound breadth first. With ``confirms=False``, founding skips its second round."""
 
     def __init__(self, bound, *, confirms=True):
         self.bound, self.confirms = bound, confirms
@@ -180,7 +180,7 @@ class Explorer:
         return State(_acquainted(nodes) if self.bound.founded and self.bound.founders > 1 else tuple(nodes))
 
     def _others(self, state, at):
-        """Returns this node's known peers. A node that joins later does not run until the cluster grows."""
+        """Returns the peers that this node knows. A node that is not a founder runs only after the cluster has grown."""
         if state.nodes[at].disk.files.grown or self.bound.founders > 1:
             return [other for other in range(3) if other != at]
         return []

@@ -1,6 +1,6 @@
 """The history variables: a global record of the past events that the invariants need.
 
-They check the invariants of ``tests/simulation/scenarios/invariants.py`` on immutable values. There is a single history. No
+They check the invariants of ``tests/simulation/scenarios/invariants.py`` using immutable values. There is a single history. No
 aborted change is committed, and no push is answered twice. A push that was answered "committed" is in the history, and a push
 that was answered "aborted" is not. Invariants about disks and reads need the nodes' state, and are in ``views.py``.
 """

@@ -1,4 +1,4 @@
-"""One node's part of a state: its disk and, while it is up, two machines and its running work.
+"""One node's part of a cluster state: its disk and, while the node is up, its two state machines and its running work.
 
 ``Step`` feeds one event at a time to the machine of ``protocol/replica.py``, and collects the node's output: messages, answers
 to clients, and facts for the invariants. It works on a copy and leaves the original unchanged. Each half of the machine (voter
@@ -7,7 +7,7 @@ or coordinator) is copied only when it receives an event.
 **The journal.** A write is *under way* from its request until the machines receive its result. Anything may happen in between,
 and a crash then chooses how many of these writes had become durable. Nothing else depends on the moment at which a write
 becomes durable, so that moment is not a separate step. A queued commit (J1) has no result: it becomes durable with the next
-write, and may or may not survive a crash. Peers may learn of it earlier, which is more permissive than J3.
+write, and may or may not survive a crash. Peers may learn of the commit before it is durable, although J3 forbids that.
 
 **A crash inside a step** can happen between any two outputs, for example between two messages, or before the answer to the
 client. Each such crash is a separate result. Two cases are omitted as redundant: a crash before the first output equals a crash
@@ -104,7 +104,7 @@ from tests.simulation.scenarios.invariants import Broken
 from tests.simulation.scenarios.values import REPOSITORY, file, genuine, pack, sign, update
 
 TIMING = Timing(hold_s=0.0, turn_s=0.0, grace_s=0.0)
-"""No delays: holding a claim back is like a slow network (C7), and waiting for more votes only postpones an answer."""
+"""All delays are zero. Delaying a claim equals a slow network (C7), and waiting for more votes only postpones an answer."""
 
 DEADLINE_S = TIMING.prepare_s
 """Every deadline in a message is normalized to this value, since any timer may fire at any time."""
@@ -128,7 +128,7 @@ class Local:
         self.record = record
         self.durable_register = register
         self.history = history
-        """All changes committed here. They are durable up to ``durable_register``."""
+        """All changes that this node has committed. They are durable up to ``durable_register``."""
         self.incarnation = FIRST
         self.enrolled: tuple[tuple[NodeId, int, str], ...] = ()
         """The newest incarnation that each other node has requested, with the ID of that attempt. Stored durably (R4)."""
@@ -179,7 +179,7 @@ class Local:
         return any(isinstance(under.op, CommitOp | SnapshotOp) for under in self.awaited)
 
     def wiped(self, by_repository: bool) -> None:
-        """Erases the disk, leaving only the mark that the node must rejoin."""
+        """Erases the disk, except for the flag that makes the node rejoin."""
         self.incarnation = self.incarnation + 1 if by_repository else FIRST
         self.enrolled, self.tried, self.rejoining, self.unrestored, self.departure = (), 0, True, by_repository, None
         self.emptied()
@@ -206,7 +206,7 @@ class Local:
         return any(one.sender == packet.sender and one.message == packet.message for one in waiting)
 
     def twin(self) -> "Local":
-        """A copy that shares everything, including the machines. A machine must be copied before it receives an event."""
+        """Returns a shallow copy. The state machines are shared, so each must be copied before it receives an event."""
         twin = Local.__new__(Local)
         twin.__dict__.update(self.__dict__)
         return twin
@@ -243,7 +243,7 @@ class Local:
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A point inside a step. It holds the node's state at that time, and how much output the node had produced."""
+    """A point inside a step. It records the node's state at that time, and how much output the node had produced."""
 
     local: Local
     out: int
@@ -530,7 +530,7 @@ class Step:
                     pass
 
     def _answer_rejoining(self, sender: NodeId, message: Enrol | AcceptorRecords) -> None:
-        """Grants an incarnation once it is durable and known to both machines. A read-only request changes nothing."""
+        """Grants an incarnation after persisting it and telling the state machines. A read-only request changes nothing."""
         local = self.local
         table = {node: (number, epoch) for node, number, epoch in local.enrolled}
         known = table.get(sender, (FIRST, ""))

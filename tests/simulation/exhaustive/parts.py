@@ -134,14 +134,14 @@ class Parts:
         return transition.results
 
     def beyond(self, local: int, action: actions.Action) -> tuple[actions.Result, ...]:
-        """Returns the results of any event, even one that the bound excludes."""
+        """Returns the results of an event, even if the bound excludes that event."""
         found = self._beyond.get((local, action))
         if found is None:
             found = self._beyond[local, action] = self._step(local, action, None)
         return found
 
     def _step(self, number: int, action: actions.Action, cost: actions.Cost | None) -> tuple[actions.Result, ...]:
-        """Runs an event at a part, and returns its possible results. The first is the one without a crash."""
+        """Applies an event to a node state, and returns the possible results. In the first result the node does not crash."""
         self.steps += 1
         local = self.locals[number]
         step = Step.on(local, prompt=self.bound.prompt)
@@ -211,7 +211,7 @@ class Parts:
         return list(pending(local.voter, local.coordinator))
 
     def learns(self, number: int, row: Iterable[int], *, gossip: bool) -> Iterator[Transition]:
-        """Yields a catch-up from every peer that is up and ahead (R2)."""
+        """Yields one catch-up event for each peer that is up and ahead of this node (R2)."""
         local = self.locals[number]
         wants = self.wants[number]
         if not local.up or local.rejoining or not (wants or gossip) or local.learning:
@@ -226,7 +226,7 @@ class Parts:
                     yield self._learn(number, other, gossip=True)
 
     def skips(self, number: int, row: Iterable[int]) -> Iterator[Transition]:
-        """Yields a snapshot from every peer that is up and at least two versions ahead (K9)."""
+        """Yields one snapshot event for each peer that is up and at least two versions ahead (K9)."""
         local = self.locals[number]
         here = local.register.position.version
         for other in row:
@@ -242,7 +242,7 @@ class Parts:
             yield transition
 
     def restores(self, number: int, row: Iterable[int]) -> Iterator[Transition]:
-        """Yields a restore from every peer that is a member, is up and has enough history (R4.3)."""
+        """Yields one restore event for each peer that is a member, is up and has enough history (R4.3)."""
         local = self.locals[number]
         if not local.restoring:
             return

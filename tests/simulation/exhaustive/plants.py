@@ -1,7 +1,7 @@
-"""Bugs to plant into the protocol core, which prove that the explorer finds them.
+"""Bugs that are planted in the protocol core to prove that the explorer can find them.
 
 Each removes one rule of ``docs/rules.md`` for the duration of a ``with`` block. ``tests/simulation/planted`` has the whole
-catalogue. These are the bugs for which the document gives a schedule, and the explorer finds them within seconds.
+catalogue. This file has only the bugs for which ``docs/rules.md`` gives a schedule. The explorer finds them within seconds.
 """
 
 from collections.abc import Callable, Iterator
@@ -170,7 +170,7 @@ def _read_what_is_committed() -> Iterator[None]:
 
 @contextmanager
 def _old_epoch_counted() -> Iterator[None]:
-    """Removes two rules, because with three voters either one is enough: a rejoining node always asks the coordinator."""
+    """Removes two rules. With three voters either rule alone suffices, because a rejoining node always asks the coordinator."""
     right = Rejoin._gathered
 
     def gathered(self: Rejoin, repository: Any) -> Restore:

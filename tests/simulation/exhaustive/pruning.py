@@ -1,14 +1,14 @@
 """Removes a message as soon as it can no longer have an effect in any future state.
 
 Every undelivered message doubles the number of states. These messages are removed:
-* replies for a ballot that their coordinator has finished counting. Ballots only increase, so it is never counted again;
+* replies for a ballot that the coordinator has finished counting. Ballots only increase, so an old one is never counted again;
 * claims, prepares and aborts to which the voter can only send a refusal or repeat an earlier answer, if the coordinator has
   permanently abandoned that ballot;
 * commits that the voter has already stored together with their certificate, or that belong to an earlier voter set;
 * all messages to or for a node that is permanently down.
 
-Each removal is verified by delivering the message to a copy of the node. It must change nothing and cause no relevant answer.
-Otherwise the message is kept, and the search reports it.
+Each removal is verified by delivering the message to a copy of the node. The delivery must change nothing and cause no relevant
+answer. Otherwise the message is kept, and the search reports it.
 """
 
 from node.protocol.consensus.coordinator_states import State
@@ -43,7 +43,7 @@ class Pruner:
             return False
         request = isinstance(message, Claim | Prepare | Abort)
         if isinstance(message, Claim | Prepare | Abort):
-            writes = isinstance(message, Claim) and (not self._prompt or bool(receiver.writes))  # its write includes a commit
+            writes = isinstance(message, Claim) and (not self._prompt or bool(receiver.writes))  # this write includes a commit
             dead = _answered_in_vain(message, receiver, parts.locals[sender], writes=writes)
         else:
             dead = _over(message, receiver)

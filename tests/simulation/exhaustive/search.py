@@ -22,20 +22,20 @@ CHECK_EVERY = 512
 
 @dataclass(slots=True)
 class Found:
-    """The results of a search. It covered all states if ``complete`` is set, and otherwise those up to ``depth_complete``."""
+    """The results of a search. If ``complete`` is false, the search covered only the states up to ``depth_complete``."""
 
     bound: str
     complete: bool = False
     states: int = 0
     transitions: int = 0
     depth_complete: int = 0
-    """Every state that can be reached by this many events was expanded."""
+    """The search has expanded every state that is reachable within this many events."""
     depth: int = 0
     """The largest distance from the initial state to any state found."""
     decided_most: int = 0
     """The largest number of changes decided in one run. If the bound is too tight, no run decides the last request."""
     at_rest: int = 0
-    """The number of states without running work. In each, every majority was shown to settle even if all messages are lost."""
+    """The number of states without running work. From each of them, every majority settles even if all messages are lost."""
     settlings: int = 0
     """The number of distinct settling runs. ``rounds_most`` is the largest number of timers that one run needed."""
     rounds_most: int = 0
@@ -130,7 +130,7 @@ class Search:
         return found
 
     def _problem(self, state: bytes) -> str:
-        """For a state at rest, describes what a majority fails to settle. The cache key ignores messages."""
+        """Describes what a majority fails to settle, starting from a state without running work. The cache ignores messages."""
         *row, _, aux = self.space.unpacked(state)
         key = (state[:-8], self.space.history_vars_of[aux])
         known = self._rest.get(key)

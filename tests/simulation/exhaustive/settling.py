@@ -1,4 +1,4 @@
-"""Checks states without running work: can every live majority settle everything that is left, without another fault?
+"""Checks that, from a state without running work, every majority can settle all pending changes if no further fault occurs.
 
 All messages in flight are dropped. Each majority of the voters then continues alone: its stopped nodes start, and all other
 nodes are gone for good. Events run one at a time, and messages arrive in the order in which they were sent. When nothing is
@@ -15,7 +15,7 @@ from tests.simulation.exhaustive.parts import Transition
 from tests.simulation.exhaustive.space import Space
 
 ROUNDS_MAX = 120
-"""How many timers may fire before a cluster counts as blocked. ``Found.rounds_most`` says how many were needed."""
+"""How many timers may fire before a cluster counts as blocked. ``Found.rounds_most`` reports how many were needed."""
 
 
 class Settling:
@@ -78,7 +78,7 @@ class _Run:
             self._known.rounds_most = max(self._known.rounds_most, turn)
             key = (turn, self._live, *self._row, self._space.history_vars_of[self._aux])
             if key in self._known.good or not self._unsettled():
-                self._known.good.update(passed)  # no work is running here, so every later run from here is the same
+                self._known.good.update(passed)  # no work is running, so any later run from this state ends the same way
                 return ""
             passed.append(key)
             if broken := self._nudge(turn):
@@ -86,7 +86,7 @@ class _Run:
         return self._unsettled()
 
     def _apply(self, n: int, results: tuple[actions.Result, ...]) -> str:
-        """Applies the first result, which is the one without a crash. Returns the invariant that it breaks, if any."""
+        """Applies the first result, in which the node does not crash. Returns the invariant that this result breaks, if any."""
         result = results[0]
         if result.broken:
             return result.broken
@@ -130,7 +130,7 @@ class _Run:
                 yield n, transition
 
     def _nudge(self, turn: int) -> str:
-        """Advances an idle cluster. A node learns of a higher version from a summary if it can. Otherwise one timer fires."""
+        """Advances an idle cluster: a lagging node learns of a higher version from a summary, or else one timer fires."""
         space = self._space
         for n in self._live:
             for transition in space.parts.learns(self._row[n], [self._row[m] for m in self._live], gossip=True):

@@ -8,11 +8,11 @@ table, so a state is a short packed row of numbers. Two states have the same byt
 
 1. *Losses and duplicates are not events* (``Bound.copies``). A sent message stays in flight, and may be delivered at any time,
    any number of times, or never. So all losses and duplicates are explored, and a state does not record which messages have
-   arrived: that shows in their effect on the receivers. Progress without these messages is checked in every state
+   arrived, except through their effect on the receivers. Progress without these messages is checked in every state
    in which no node has running work: if all messages were lost now, could every majority settle? (Without ``copies`` a
    message is delivered once, and ``losses`` and ``duplicates`` are events that a budget counts. Only the tests use that mode.)
 2. *A message that can no longer have an effect is removed* (``pruning.py``).
-3. *A message to a node that is down* is not delivered; it arrives after the start, or never.
+3. *A message to a node that is down* is not delivered. It arrives after the node restarts, or never.
 4. *A duplicate of a request that still waits at its voter* is not delivered, since both would get the same answer together.
 """
 
@@ -41,7 +41,7 @@ _OVER = -1
 
 
 class Space:
-    """Everything that one bound can reach. The tables grow during the search."""
+    """The states that are reachable within one bound. The tables grow during the search."""
 
     def __init__(self, bound: Bound) -> None:
         self.bound = bound
@@ -184,7 +184,7 @@ class Space:
                 out.append((self._pack(*nodes, flying, lost), "", (n, what, result, at, doubled)))
 
     def _in_flight(self, nodes: list[int], n: int, net: int, packets: tuple[int, ...]) -> int:
-        """Returns the messages in flight after node ``n`` has changed, except those that can no longer have an effect."""
+        """Returns the messages in flight after node ``n`` has changed. Omits messages that can no longer have an effect."""
         if packets:
             merged = self._merged.get((net, packets))
             net = self._merge(net, packets) if merged is None else merged

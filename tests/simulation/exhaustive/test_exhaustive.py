@@ -42,7 +42,7 @@ def test_a_planted_bug_is_found_and_replayed(plant: Plant) -> None:
     assert found.trace[-1] == f"     BROKEN: {found.broken}"
 
 
-def test_nothing_depends_on_the_hash_seed() -> None:
+def test_the_search_does_not_depend_on_the_hash_seed() -> None:
     counts = []
     for seed in ("1", "2"):
         done = subprocess.run(

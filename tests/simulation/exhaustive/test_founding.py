@@ -1,4 +1,4 @@
-"""Checks that no interleaving of foundings and accidents breaks an invariant, and that each rule is needed."""
+"""Checks that no interleaving of cluster founding and operator mistakes breaks an invariant, and that each rule is needed."""
 
 import pytest
 
@@ -20,7 +20,7 @@ def test_no_interleaving_within_a_small_bound_breaks_an_invariant(bound):
 
 
 @pytest.mark.slow
-def test_two_clusters_harm_each_other_if_founders_are_not_compared(monkeypatch):
+def test_two_clusters_interfere_with_each_other_unless_founders_are_compared(monkeypatch):
     for module in ("node.protocol.recovery.founding", "node.peers.identity", "node.membership.recall"):
         monkeypatch.setattr(f"{module}.foreign", lambda own, other: False)
     with pytest.raises(Broken, match=r"intact directory is fenced|two clusters vote"):
@@ -28,7 +28,7 @@ def test_two_clusters_harm_each_other_if_founders_are_not_compared(monkeypatch):
 
 
 @pytest.mark.slow
-def test_stale_answers_let_a_replaced_journal_in_if_there_is_no_second_round():
+def test_stale_answers_fence_an_intact_node_if_founding_has_no_second_round():
     with pytest.raises(Broken, match="intact directory is fenced"):
         Explorer(BOUNDS["first-start"]._replace(pushes=0), confirms=False).run()
 
@@ -45,7 +45,7 @@ def test_the_real_journal_is_fenced_if_an_empty_journal_counts_as_evidence(monke
         Explorer(LATE).run()
 
 
-def test_a_restored_founder_forks_the_history_if_no_list_is_kept_beside_the_key(monkeypatch):
+def test_a_restored_founder_forks_the_history_unless_the_node_list_is_saved_with_the_key(monkeypatch):
     async def do_nothing(*_):
         pass
 

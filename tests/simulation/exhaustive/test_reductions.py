@@ -57,7 +57,7 @@ def test_explicit_losses_and_duplicates_reach_no_new_histories(bound: Bound) -> 
 
 
 @pytest.mark.parametrize("name", ["forget-on-abort", "late-votes", "abort-alone"])
-def test_planted_bugs_take_as_many_steps_to_find_without_reductions(name: str) -> None:
+def test_disabling_reductions_does_not_change_the_steps_needed_to_find_a_bug(name: str) -> None:
     with PLANTS[name].planted():
         reduced, whole = (
             Search(replace(SMALL[2], reduced=reduced)).run(SECONDS_MAX, clock=time.process_time) for reduced in (True, False)

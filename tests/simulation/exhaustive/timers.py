@@ -19,7 +19,7 @@ from tests.simulation.exhaustive.actions import Timer
 from tests.simulation.exhaustive.copying import PAST
 
 JUST_PAST = -0.1
-"""A deadline that has passed by less than ``Timing.abort_s``, so the client does not get the outcome ``unknown`` yet."""
+"""A deadline that passed less than ``Timing.abort_s`` ago, so that the client is not yet told ``unknown``."""
 
 _UNDER_WAY = (State.PREPARING, State.ABORTING)
 

@@ -1,8 +1,8 @@
 """Checks the invariants that span nodes, using a view of each node: the changes on its disk, and its answer to a reader.
 
 Reads are checked without modelling readers. In every state, the query of R5 is sent to every majority of the running nodes. The
-resulting read barrier must be at least the highest version ever decided, because a client may have seen that version, even on a
-node that has since lost it (J1). Answers from different moments need no separate check, because a voter's accepted version
+resulting read barrier must be at least the highest version ever decided. A client may have seen that version, even on a node
+that has since lost it (J1). Answers given at different times need no separate check, because a voter's accepted version
 only grows, and a read has to see only the changes that were acknowledged before its query was sent.
 """
 
@@ -25,14 +25,14 @@ class View:
     """One node, as the invariants see it."""
 
     held: frozenset[Digest]
-    """The changes that are committed on its disk, and the change that it accepted last. Running writes do not count."""
+    """The changes that are committed on the node's disk, and the last accepted change. Running writes do not count."""
     committed: int
     rejoining: bool
-    """A rejoining node counts as part of the failed minority. Unless too many nodes have failed, others hold its lost data."""
+    """A rejoining node counts as part of the failed minority. Other nodes store its lost data, unless too many have failed."""
     status: Status | None
-    """Its answer to a reader's query (R5), or ``None`` while it is down."""
+    """The node's answer to a reader's query (R5), or ``None`` while the node is down."""
     known: Incarnations
-    """The incarnations in the envelope of that answer."""
+    """The incarnations that the node sends along with its answer to a reader."""
     departed_at: int
     """The version at which the node handed the repository over to other voters (P7)."""
 

@@ -1,11 +1,11 @@
 """Models one branch at home and at its outposts. A commit is a bit, and a value is the set of commits that it contains.
 
-Each copy of the branch is an "end". Users commit, force the branch back, and delete it, at any end and at any time. Jobs read
+Each copy of the branch is an "end". Users commit, rewind the branch, and delete it, at any end and at any time. Jobs read
 the ends one after the other, and write later or never. A job that stops, or whose push has an unknown outcome, is modeled as
 not being scheduled for a while. Clocks are arbitrary. Each end is linearizable, so a push is one compare-and-set.
 
     loss          every commit is on a branch or a conflict ref, unless a person has removed it
-    repetition    a job changes a branch only to apply a user's move that this end has not seen yet
+    repetition    a job changes a branch only to apply a user's update that this end has not seen yet
     convergence   a push that is based on current values succeeds, and the ends are equal once no such push remains
 """
 
@@ -36,7 +36,7 @@ class Bound:
     jobs: int
     """The number of jobs for each outpost. Initially the first job holds the claim on the outpost."""
     moves: int
-    """The total number of branch moves by users."""
+    """The total number of branch updates by users."""
     claims: int = 1
     exists: bool = True
     """Whether the first outpost has created the branch at the start."""
@@ -45,7 +45,7 @@ class Bound:
 class End(NamedTuple):
     refs: frozenset
     seen: int = 0
-    """The users' moves that have reached this end. Only the model tracks them; the real code cannot see them."""
+    """The users' branch updates that have reached this end. Only the model tracks them; the real code cannot see them."""
 
     @property
     def value(self):
@@ -66,7 +66,7 @@ class Job(NamedTuple):
     outpost: End | None = None
     home: End | None = None
     follows_only: bool = False
-    """Whether the job read home before the outpost, as happens between two pages of one round."""
+    """Whether the job read the home region before it read the outpost, as happens between two pages of one round."""
 
 
 class State(NamedTuple):
@@ -244,7 +244,7 @@ class Explorer:
                 yield f"{who} {what}", idle._replace(ends=ends, claims=state.claims + (what == "claims"))
 
     def _check_convergence(self, state):
-        """Every push to home increments a counter, so a search that terminates also proves that the jobs stop pushing."""
+        """Every push to the home region increments a counter, so if the search terminates, the jobs eventually stop pushing."""
         home, quiet = state.ends[HOME], True
         for number, outpost in enumerate(state.ends[1:], 1):
             for _, target, updates in self._pushes(number, "a", outpost.refs, home.refs):

@@ -15,12 +15,12 @@ LAST = "last-writer-wins"
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("policy", "count", "jobs"), [("keep-both", 1, 2), ("manual", 1, 2), (LAST, 2, 1)])
-def test_no_commit_is_lost_no_move_is_repeated_and_the_ends_converge(policy, count, jobs):
+def test_the_copies_converge_without_losing_commits_or_repeating_updates(policy, count, jobs):
     counts = Explorer(Bound(policy, count, jobs, moves=2)).run()
     assert min(counts["conflicts"], counts["rejected"], counts["quiet"]) > 0
 
 
-def test_recording_an_old_read_checks_the_common_value_even_if_it_is_unchanged():
+def test_recording_a_stale_read_checks_the_common_ref_even_when_it_is_unchanged():
     """Tested directly, because the search needs three moves and two jobs to find a violation (H8)."""
     explorer = Explorer(Bound(LAST, 1, 2, 0))
     home, outpost = explorer._first().ends

@@ -1,8 +1,8 @@
 """The catalogue: each entry removes one rule of docs/rules.md from the real core, or adds another plausible mistake.
 
 Each entry is a small change to the source of one method (``planting.py``). ``search.py`` measures how many schedules it takes
-to break an invariant. If a mutation names a scenario, that scenario fails first. Some mutations change the test cluster instead
-of the core, because ``tests/simulation/scenarios`` stands in for the code that enforces their rule: the journal,
+to break an invariant. If a mutation names a scenario, that scenario is run first. Some mutations change the test cluster, not
+the core, because ``tests/simulation/scenarios`` stands in for the code that enforces their rule: the journal,
 ``node/replica/host.py``, ``node/replica/reads.py``, ``node/membership/membership.py`` or ``node/membership/restore.py``.
 """
 # ruff: noqa: E501 - the text of a method is not wrapped
@@ -49,14 +49,14 @@ def _barrier_of_lowest(answers: list[Status]) -> Barrier:
 
 
 def _only_remember(self: Membership, peer: NodeId, epoch: JournalEpoch | None) -> bool:
-    """Accepts answers from an outdated epoch too. The real method is a second check, which would hide the planted bug."""
+    """Also accepts answers from an outdated epoch. The real method checks the epoch again, which would hide the planted bug."""
     if epoch is not None:
         self.counted(peer, epoch)
     return True
 
 
 def _both(owner: object, other: object, name: str, function: object) -> tuple[Patch, ...]:
-    """Replaces a function both in its own module and in one that has imported it by name."""
+    """Replaces a function both in its own module and in another module that has imported it by name."""
     return (replaced(owner, name, function), replaced(other, name, function))
 
 

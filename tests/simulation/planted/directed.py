@@ -1,7 +1,7 @@
 """Directed scenarios. Each is the shortest schedule that breaks an invariant without a certain rule, and passes with the rule.
 
-Other rules nearly always mask the absence of these rules, so random schedules need too many tries: two rules must be
-ineffective at once, or five voters and a specific message order are needed. ``tests/simulation/scenarios/script.py`` defines
+Other rules nearly always compensate when one of these rules is missing, so random schedules need too many tries: two rules must
+fail at once, or five voters and a specific message order are needed. ``tests/simulation/scenarios/script.py`` defines
 the commands. A scenario fails if an invariant breaks, or if a push named by ``answered`` is not committed yet. It also fails if
 a running voter is in doubt, closed, or at a different position than the others, at the end or at a ``settled`` command.
 """
@@ -143,7 +143,7 @@ SCENARIOS: dict[str, str] = {
         run 0.8
         start node-4
     """,
-    # node-3 finds t1 and proposes it to node-2, just as node-1's abort of t1 arrives there. The abort may drop objects that
+    # node-3 finds t1 and proposes it to node-2, just as node-1's abort of t1 reaches node-2. The abort may drop objects that
     # lower ballots staged, but must keep the objects of the proposal that is being accepted.
     "stage in use": """
         cluster 5
@@ -182,7 +182,7 @@ SCENARIOS: dict[str, str] = {
         run 1
         start node-1
     """,
-    # node-1 and node-2 have accepted t1, but the others committed t2 as version 2. Only node-3 informs node-1, and then dies.
+    # node-1 and node-2 have accepted t1, but the others committed t2 as version 2. Only node-3 tells node-1, then node-3 dies.
     # node-1 must not treat the change that node-2 has merely accepted as committed history.
     "history unproved": """
         cluster 5
@@ -206,7 +206,7 @@ SCENARIOS: dict[str, str] = {
         start node-4
         start node-5
     """,
-    # node-2 finds the dead node-1's t1 and sends it to node-3; that message is lost once. Only node-2 is in doubt.
+    # node-1 is dead. node-2 finds its t1 and sends t1 to node-3, but that message is lost once. Only node-2 is in doubt.
     "found and lost": """
         cluster 3
         drop prepare node-1 node-3 99
@@ -270,7 +270,7 @@ SCENARIOS: dict[str, str] = {
         supply node-3
         run 8
     """,
-    # node-3's claims fail for a while, and then the network recovers. When its next push loses to a node that proposes nothing,
+    # node-3's claims fail for a while, and then the network recovers. Its next push is outbid by a node that proposes nothing.
     # node-3 must wait only for that node's turn, and not for an extra second because of the earlier failures.
     "old contention": """
         cluster 3
@@ -377,7 +377,7 @@ SCENARIOS: dict[str, str] = {
         run 1.5
         answered h1 t1
     """,
-    # node-2 and node-3 still have the handover in doubt when node-1 and node-4 acknowledge t1.
+    # node-2 and node-3 do not know the handover's outcome yet when node-1 and node-4 acknowledge t1.
     "read across a handover": """
         placed 4 3
         hold commit node-1 node-2
@@ -424,7 +424,7 @@ SCENARIOS: dict[str, str] = {
         push node-2 t1 main - a
         run 3
     """,
-    # node-3 hands over its own vote, its commit messages are lost, and node-1 dies. Only node-3 can tell node-2 the decision.
+    # node-3 hands its voter role over, its commit messages are lost, and node-1 dies. Only node-3 can tell node-2 the decision.
     "only the replaced voter knows": """
         placed 4 3
         drop commit node-3 node-1
@@ -466,7 +466,7 @@ SCENARIOS: dict[str, str] = {
         push node-2 t2 topic - b
         run 3
     """,
-    # node-2 hands over its own vote and loses its disk. Only node-1 knows that decision, so node-1 must not lose its disk next.
+    # node-2 hands its voter role over and loses its disk. Only node-1 knows the decision, so node-1 must keep its disk.
     "replaced and lost": """
         placed 5 3 amnesia
         drop prepare node-2 node-3

@@ -46,11 +46,11 @@ class Mutation:
     """The behavior that the mutation removes."""
     patches: tuple[Patch, ...]
     schedule: str = ""
-    """A schedule that fails without the rule."""
+    """A schedule that breaks an invariant when the rule is removed."""
     profile: str = ""
     """The schedule profile (``faults.py``) in which this rule matters. An empty string selects all profiles."""
     scenario: str = ""
-    """The directed scenario (``directed.py``) that breaks without this rule, for bugs that random schedules seldom find."""
+    """The directed scenario (``directed.py``) that fails without this rule. Used for bugs that random schedules seldom find."""
 
     @contextmanager
     def planted(self) -> Iterator[None]:

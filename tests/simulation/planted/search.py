@@ -19,7 +19,7 @@ from tests.simulation.schedule import Schedule
 
 SEEDS_FILE = Path(__file__).with_name("seeds.json")
 SEEDS: dict[str, int] = json.loads(SEEDS_FILE.read_text())
-"""The seed that last found each bug. ``python -m tests.simulation.planted --record`` updates the seeds."""
+"""For each bug, the seed that most recently found it. ``python -m tests.simulation.planted --record`` updates the seeds."""
 BOUND = 20_000
 
 
@@ -75,6 +75,6 @@ def run_schedule(mutation: Mutation, seed: int) -> None:
 
 
 def search_with(options: argparse.Namespace, name: str) -> Result:
-    """Searches with the options of the command line. Worker processes cannot import a function from ``__main__``."""
+    """Searches with the command-line options. Defined here because workers cannot import a function from ``__main__``."""
     first = SEEDS.get(name, options.first) if options.record else options.first
     return search(named(name), options.bound, first=first, seconds_max=options.seconds, directed=not options.random_only)

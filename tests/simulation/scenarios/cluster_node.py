@@ -86,7 +86,7 @@ if TYPE_CHECKING:
     from tests.simulation.scenarios.simulator import Simulator
 
 TICKS_PER_SECOND_MAX = 250
-"""A state machine that requests more wake-ups per second than this is spinning."""
+"""A state machine that requests more wake-ups per second than this is considered to be in a busy loop."""
 
 PATIENCE_S = 2.0
 """How long a client keeps waiting past its deadline while other changes are being decided."""
@@ -187,7 +187,7 @@ class Node:
 
     @property
     def member(self) -> bool:
-        """Whether this node answers a rejoining node."""
+        """Whether this node may answer the requests of a rejoining node."""
         return self.open or self.restoring
 
     @property
@@ -196,7 +196,7 @@ class Node:
 
     @property
     def departure(self) -> Moved | None:
-        """The newest voter set known to this node, if it is newer than the set in the node's own copy (P7)."""
+        """The newest voter set that this node knows, if it is newer than the set stored with the node's replica (P7)."""
         return self.disk.departure if self.disk.departed > self.register.voters.number else None
 
     def clock(self) -> float:
@@ -210,7 +210,7 @@ class Node:
             self._arm(self._armed_at)
 
     def after(self, delay_s: float, what: Callable[..., None], *args: Any) -> None:
-        """Calls ``what`` later, if the node has not died by then."""
+        """Calls ``what`` after the delay, unless the node has died by then."""
         self.sim.after(delay_s, self.if_alive, self.epoch, what, args)
 
     def if_alive(self, epoch: int, what: Callable[..., None], args: tuple[Any, ...]) -> None:
@@ -251,7 +251,7 @@ class Node:
         self.submit(txn, ChangeKind.PACK, (), (pack(" ".join(replaced)),), replaces=replaced)
 
     def sweep(self, txn: TxnId) -> None:
-        """Submits a sweep if marked packs are waiting for one, and otherwise a mark (K3)."""
+        """Submits a sweep if there are marked packs to sweep. Otherwise submits a change that marks packs (K3)."""
         if marked := self.register.marked_packs:
             self.submit(txn, ChangeKind.SWEEP, (), (pack(f"swept {self.register.marked}"),), replaces=marked)
         else:
@@ -411,7 +411,7 @@ class Node:
     # ------------------------------------------------------------ timers
 
     def _perform_wake(self, effect: Wake, event: Event) -> None:
-        """Replaces the requested wake-up time. Only an earlier time needs a new timer."""
+        """Replaces the requested wake-up time. A new timer is needed only if the new time is earlier."""
         if effect.at <= self.clock() and isinstance(event, Tick):
             raise Broken(f"{self.name} was woken at {self.clock():.3f} and asks to be woken at {effect.at:.3f}")
         self._wake_at = effect.at
@@ -693,7 +693,7 @@ class Node:
         return ""
 
     def get_files(self, change: Change) -> str:
-        """Fetches a change's large files before a vote (L1). A node that learns the change without voting needs no files."""
+        """Fetches a change's large files before voting (L1). A node that learns the change without voting skips the files."""
         if missing := set(change.files) - self.disk.files:
             peers = (node for node in self.sim.nodes.values() if node is not self and missing <= node.disk.files)
             if not (self.sim.conditions.may_stage(self.name) and any(map(self.reaches, peers))):
@@ -712,7 +712,7 @@ class Node:
     # ------------------------------------------------------------ doubt
 
     def _settle_doubt(self, answers: Answers) -> None:
-        """Catches up to the version that a majority reported. If no node is ahead, claims and settles the change (R1)."""
+        """Catches up to the version that a majority reported. If no node is ahead, settles the change with a claim (R1)."""
         if not answers:
             self._settling = False
             return

@@ -75,7 +75,7 @@ class Conditions:
     journal_s = 0.001
     direct_s = 0.005
     fragile = True
-    """Whether ``crashes`` is called at all."""
+    """Whether the simulator calls the ``crashes`` method."""
     far = FAR
     """A node that is more than this many versions behind catches up from a snapshot (K9)."""
 
@@ -92,7 +92,7 @@ class Conditions:
             sim.after(delay_s, sender.deliver, to, envelope)
 
     def deliveries(self, sim: "Simulator", sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
-        """Returns one delay for each copy of the envelope that arrives. If there are no delays, the envelope is lost."""
+        """Returns one delay for each copy of the envelope that arrives. An empty result means that the envelope is lost."""
         return [self.network_s] if self.reaches(sim, sender, to) else []
 
     def absent(self, sim: "Simulator", sender: "Node", to: NodeId, envelope: Envelope) -> None:
@@ -103,7 +103,7 @@ class Conditions:
         return True
 
     def journal_delays(self, node: NodeId) -> tuple[float, float]:
-        """Returns two delays: the time until a write is in the log, and the further time until it is fsynced and reported."""
+        """Returns the delay until a write is in the log, and the additional delay until it is fsynced and reported."""
         return self.journal_s, 0.0
 
     def linger(self) -> float:
@@ -122,7 +122,7 @@ class Conditions:
         return 0.0
 
     def download_delay(self, node: NodeId) -> float:
-        """The time from receiving a snapshot's pages until its packs are requested (K9)."""
+        """The delay between receiving a snapshot's pages and requesting its packs (K9)."""
         return self.direct_s
 
     def backfill_delay(self) -> float:
@@ -134,11 +134,11 @@ class Conditions:
         return None
 
     def apply_delay(self) -> float:
-        """The time from a durable commit until its refs are on the disk (V6)."""
+        """The delay between a durable commit and the update of the refs on disk (V6)."""
         return 0.0
 
     def may_stage(self, node: NodeId) -> bool:
-        """Whether ``node`` can download objects now. If it cannot, it retries later, and eventually votes no."""
+        """Whether ``node`` can download objects now. If not, the node retries, and votes no if the retries keep failing."""
         return True
 
     def crashes(self, sim: "Simulator", node: NodeId, before: Effect | Written | Pending) -> bool:

@@ -30,7 +30,7 @@ SNAPSHOT = "snapshot"
 
 
 class Loss(Enum):
-    """What a power cut does to the tail."""
+    """How a crash affects the writes that are not fsynced yet (the tail)."""
 
     NOTHING = "nothing"
     """Only the process died: the kernel writes the whole tail."""
@@ -42,7 +42,7 @@ class Loss(Enum):
 
 @dataclass(slots=True)
 class Pending:
-    """One write that is in the log but not fsynced, with the state of the journal after it."""
+    """A write that is in the log but not fsynced yet, and the journal state that results from it."""
 
     record: AcceptorRecord
     register: Register
@@ -57,7 +57,7 @@ def new_epoch(journal: str) -> JournalEpoch:
 
 @dataclass(slots=True)
 class Disk:
-    """The data of one node that survives a crash: the durable part, and the tail."""
+    """A node's disk, which consists of the durable data and the writes that are not fsynced yet (the tail)."""
 
     register: Register
     record: AcceptorRecord = field(default_factory=AcceptorRecord)
@@ -83,15 +83,15 @@ class Disk:
     """The identity of this journal and its write count (R4)."""
     member_record: MemberRecord = field(default_factory=lambda: MemberRecord(MemberState.MEMBER))
     enrolled: dict[NodeId, tuple[int, str]] = field(default_factory=dict)
-    """For each peer, the newer incarnation that this node has granted to the peer, and the attempt that requested it."""
+    """For each peer, the new incarnation that this node has granted to that peer, and the ID of the peer's rejoin attempt."""
     set_back: bool = False
-    """Whether a fault has rolled this disk back, and no node has noticed yet. Only the simulation may read this."""
+    """Whether a fault has rolled this disk back without any node noticing yet. Simulated nodes must not read this field."""
     attempt: str = ""
     """The name of the last attempt to rejoin."""
     unrestored: bool = False
     """Whether the node has rejoined but not yet restored the repository (P6)."""
     departure: Moved | None = None
-    """The record that remains after the copy was dropped (P7)."""
+    """The record that remains after the node has dropped its copy of the repository (P7)."""
 
     @property
     def departed(self) -> int:

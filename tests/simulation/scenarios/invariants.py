@@ -9,7 +9,7 @@
   vote that a node has sent is still on its disk after any crash of that incarnation.
 * A node never reports a position older than its last commit, even if that commit is not in the journal yet (J1).
 * If the repository has any branch, HEAD points to one.
-* The value stated in a change, and the value of every serving replica, equal the value computed from the full history (K6). A
+* Each change's stated value and each serving replica's value must equal the value computed from the full history (K6). A
   repack preserves the repository's objects (K1). No sweep removes an object that is or later becomes reachable (K3).
 * A voter that votes yes has every pack that its register lists, unless the repository has since been deleted.
 * A voter accepts an upload only if it has the files (L1). The file of every reachable pointer exists (L5). No client acquires a
@@ -17,14 +17,14 @@
 * A snapshot changes neither ``promised`` nor ``accepted`` (K9). Skipped history is eventually backfilled, unless all disks that
   stored it were destroyed (K10).
 * A change is decided only by the voters in force at its base version (P1). When a handover is decided, a majority of the new
-  voters stores its base (P3). After a node drops its copy, every voter still has a copy (P13). A replaced voter that has lost
+  voters stores its base (P3). When a node drops its copy, every current voter has a copy (P13). A replaced voter that lost
   its disk counts as restored only when a majority of the new voters stores the handover (P8).
 * Labels only increase. No request commits if it was checked against a repository list older than the preceding label (N5).
 * A read serves a committed version that is no older than any version acknowledged or read before the read began. Versions are
   totally ordered and every change is one version, so the whole history is linearizable.
 * A bounded read is no older than the age that it reports, and that age is within the requested bound (B1 to B5).
 
-A disk that a fault destroyed still counts as storing its former content, because the guarantees allow a minority to lose data.
+A disk destroyed by a fault still counts as storing its former content, because the guarantees allow a minority to lose data.
 """
 
 from collections.abc import Iterable
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 
 
 SLOWEST_CLOCK = 0.8
-"""The rate of the slowest clock. A slow clock understates an age by this factor."""
+"""The rate of the slowest clock. A node with that clock reports ages that are too low by this factor."""
 
 
 class Broken(AssertionError):
@@ -81,7 +81,7 @@ class Invariants:
         self.reads = 0
         self.reference = ReferenceModel(sim.voters)
         self.skipped: set[str] = set()
-        """Requests that were in doubt when their node's snapshot skipped their version. Their final outcome is ``unknown``."""
+        """Requests that were in doubt when their node skipped their version by snapshot. Their final outcome is ``unknown``."""
         self.judged: dict[str, int] = {}
         """For each request, the version of the repository list that it was checked against (N5)."""
         self.spoilt = False
@@ -123,8 +123,8 @@ class Invariants:
             self._voted[key] = max(self._voted.get(key, NO_BALLOT), reply.ballot)
 
     def woken(self, node: NodeId, incarnation: int, record: AcceptorRecord, departed: int) -> None:
-        """Checks that the record with which ``node`` restarts contains every promise and vote that it sent in this incarnation.
-        Voter sets that the node has left are exempt."""
+        """Checks that a restarted node's record contains every promise and vote that the node sent in this incarnation.
+        Promises and votes in voter sets that the node has left are exempt."""
         key = (node, incarnation)
         if (told := self._promised.get(key, NO_BALLOT)) > record.promised and told.set_number >= departed:
             raise Broken(f"{node} promised {told}, and wakes with {record.promised}: a promise fell")
@@ -165,7 +165,7 @@ class Invariants:
             raise Broken(f"{node} counts as restored, and only {having} of the new voters know of their handover")
 
     def _holders(self, position: Position, voters: VoterSet | None = None) -> int:
-        """Counts the ``voters`` whose disks store ``position``. The default is the voter set that decides this version."""
+        """Counts the ``voters`` whose disks store ``position``. ``voters`` defaults to the set that decides this version."""
         voters = voters or self.reference.in_force[position.version - 1]
         return sum(self._holds(name, self._sim.nodes[name].disk, position) for name in voters.nodes)
 
@@ -173,7 +173,7 @@ class Invariants:
         if disk.record.committed.version >= position.version:
             return True
         if disk.departure and disk.departure.committed.version >= position.version:
-            return True  # ``left`` has verified the departure
+            return True  # the method ``left`` has already checked this departure
         held = disk.record.accepted
         if held is not None and held.change is not None and held.change.position == position:
             return True

@@ -1,4 +1,4 @@
-"""Catches up a test node (R2), like ``replica/catch_up.py``. It fetches objects and then verified history from any peer that
+"""Runs a test node's catch-up (R2), like ``replica/catch_up.py``. Fetches objects and then verified history from any peer that
 has them. If a peer is ahead but offers no usable history, the node installs a snapshot (K9).
 
 The node sees only a peer's durable state, because readers of a WAL see a commit only after its fsync.
@@ -116,7 +116,7 @@ class Learner:
         return any(not any(node.disk.holds((pack,)) for node in self._node.sim.nodes.values()) for pack in packs)
 
     def _learned(self, before: Position) -> None:
-        """Continues with the next page. Pauses first if the last page did not advance the journal."""
+        """Fetches the next page of history. Pauses first if the previous page did not advance the journal."""
         if self._node.register.position == before:
             self._node.after(0.5, self._page, 1)
         else:

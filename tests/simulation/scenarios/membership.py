@@ -1,13 +1,13 @@
-"""Decides whether a test node may answer, and rejoins it after a lost disk, like ``node/membership/`` (R4). The state machine
-is the real one (``node/protocol/recovery/rejoin.py``).
+"""Decides whether a test node may answer, and runs its rejoin after disk loss, like ``node/membership/`` (R4). The state
+machine is the real one (``node/protocol/recovery/rejoin.py``).
 
 All of this applies only if ``Simulator.amnesia`` is set. Before a starting node sends anything else, it asks each peer for the
-latest journal state that the peer has seen from it. A node with a new journal learns that its cluster was founded without that
-journal. If a peer has seen a newer state than the node's journal now has, the node marks itself as rejoining.
+node's latest journal state as recorded by that peer. A node with a new journal learns that its cluster was founded without
+that journal. If a peer has seen a newer state than the node's journal now has, the node marks itself as rejoining.
 
 Every message, including a request, carries the sender's state. The receiver remembers that state until its process ends (a real
 node writes it to disk every few seconds). The simulation checks that a rollback is detected whenever an answering peer has
-received a message from the lost period. If no reachable peer has such a message, nothing is guaranteed, and the operator runs
+received a message sent after the restored state. Otherwise nothing is guaranteed, and the operator runs
 ``rejoin`` as the manual requires (``Simulator.unnoticed`` counts these cases). The only heartbeats that are simulated are those
 that tell a node why its messages are refused.
 """
@@ -56,9 +56,9 @@ if TYPE_CHECKING:
 
 HELLO_S = 1.0
 HEARTBEAT_S = 0.5
-"""The time within which a node is told that its messages are refused as outdated."""
+"""How soon a heartbeat tells a node that its messages are refused as outdated."""
 KNOCK_S = 0.5
-"""The pause between the hello messages of a node whose new journal knows nothing about its cluster yet."""
+"""The pause between hello messages, which a node sends while its new journal has no record of the cluster."""
 RESTORE_PAUSE_S = 0.5
 
 
@@ -70,7 +70,7 @@ class Membership:
         self._seen: dict[NodeId, JournalEpoch] = {}
         self._reported: Incarnations = ()
         self._arrived: dict[NodeId, JournalEpoch] = {}
-        """For each sender, the highest epoch in any of its messages. Only the invariant check uses this, not the node."""
+        """For each sender, the highest epoch in any of its messages. Only the invariant check reads this field."""
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
         self.machine: Rejoin | None = None
         self._timer = 0
@@ -95,7 +95,7 @@ class Membership:
             node.after(HELLO_S, self._consider)
 
     def _hello(self) -> None:
-        """Asks each peer once for the peer's member record, and for the latest epoch that the peer has seen from this node."""
+        """Asks each peer once for its member record, and for this node's latest epoch as recorded by that peer."""
         sim, node = self._node.sim, self._node
         for peer in self._others:
             sim.after(sim.conditions.direct_delay(), self._greet, peer, node.epoch)
@@ -149,7 +149,7 @@ class Membership:
             node.begin()
 
     def lose(self, reason: str) -> None:
-        """Durably marks the node as rejoining. From now on it answers nothing."""
+        """Durably marks the node as rejoining. The node then stops answering requests."""
         node, disk = self._node, self._node.disk
         node.sim.log(node.name, f"must rejoin: {reason}")
         was_open = node.member
@@ -178,7 +178,7 @@ class Membership:
 
     @property
     def known(self) -> Incarnations:
-        """The newest incarnations that this node has granted or was told of."""
+        """The newest incarnations that this node has granted or has heard of from peers."""
         return merged(self._node.disk.incarnations, self._reported) if self._reported else self._node.disk.incarnations
 
     def refused(self, peer: "Node") -> bool:
@@ -212,7 +212,7 @@ class Membership:
     # ------------------------------------------------------------ answers to a rejoining node
 
     def enrol(self, sender: NodeId, message: Enrol) -> Enrolment:
-        """Grants an incarnation once it is durable and known to every state machine. A read-only request changes nothing."""
+        """Grants an incarnation after persisting it and telling the state machines. A read-only request changes nothing."""
         node, disk = self._node, self._node.disk
         known = disk.enrolled.get(sender, (FIRST, ""))
         if message.incarnation > known[0]:
@@ -299,7 +299,7 @@ class Membership:
             self._feed(Answered(peer.name, answer))
 
     def believes(self, peer: "Node", answer: Enrolment | AcceptorPage) -> bool:
-        """Records the other nodes' epochs from the answer. Returns False if the answer is lost or comes from an older epoch."""
+        """Records the epochs in a peer's answer. Returns False if the answer is lost or comes from an outdated epoch."""
         if not self.in_reach(peer):
             return False
         if isinstance(answer, AcceptorPage):
@@ -386,7 +386,7 @@ class Membership:
         return ""
 
     def keep(self, incarnations: Incarnations) -> None:
-        """Adopts the incarnations that the source nodes report, including any that this node granted before it lost data."""
+        """Adopts the incarnations that the source nodes report, including any that this node granted before its data loss."""
         disk = self._node.disk
         for peer, number in incarnations:
             if peer != self._node.name and number > disk.enrolled.get(peer, (FIRST, ""))[0]:

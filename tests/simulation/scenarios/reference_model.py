@@ -1,6 +1,6 @@
 """Computes the repository's value at every version from the full history, with plain dictionaries (K1, K3, K6, L5).
 
-It shares no arithmetic with ``Register.applied``. The tables are rebuilt for each value, so no running sum is carried over.
+It shares no arithmetic with ``Register.applied``. Each value is computed from scratch, without a running sum.
 """
 
 from collections.abc import Iterable, Mapping
@@ -35,13 +35,13 @@ class ReferenceModel:
         self._stays: dict[int, set[str]] = {}
         """For each mark, the objects that were reachable from refs when the mark was made."""
         self._had: set[str] = set()
-        """Every object added since the repository was created. Ref values outside this set do not represent objects."""
+        """Every object added since the repository was created. Ref values outside this set are not treated as objects."""
         self._files: dict[Digest, ListedFile] = {}
         self._dropped = 0
         self._locks: dict[str, Lock] = {}
 
     def apply(self, change: Change) -> str:
-        """Applies a change, and returns what is wrong with it, if anything."""
+        """Applies a change. Returns a description of the problem if the change is invalid."""
         position, before = change.position, self.objects(self._packs)
         if change.kind is ChangeKind.CREATE:
             self._name, self._head = change.name, change.requests[0].head or DEFAULT_HEAD

@@ -50,7 +50,7 @@ from tests.simulation.scenarios.values import REPOSITORY, creation, oid, pack, u
 
 @dataclass(slots=True)
 class Rule:
-    """What happens to the next ``left`` messages of one kind between two nodes."""
+    """A fault to apply to the next messages of one kind between two nodes. ``left`` is the number of messages remaining."""
 
     what: str
     kind: str
@@ -60,7 +60,7 @@ class Rule:
 
 
 class ScriptedConditions(Conditions):
-    """Conditions without faults, except those in the script."""
+    """Conditions in which only the script causes faults."""
 
     def __init__(self) -> None:
         self.rules: list[Rule] = []
@@ -178,7 +178,7 @@ class Script:
         self.sim.nodes[NodeId(node)].mover.leave()
 
     def _do_wipe(self, name: str) -> None:
-        """The node dies and loses its disk. The next start finds an empty one."""
+        """Kills the node and erases its disk, so that the node restarts with an empty disk."""
         sim, node = self.sim, self.sim.nodes[NodeId(name)]
         if node.up:
             node.crash()

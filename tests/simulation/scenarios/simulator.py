@@ -59,9 +59,9 @@ class Simulator:
         self.forgers = False
         """Whether messages may be forged. If so, an invalid certificate is refused instead of failing the test."""
         self.amnesia = amnesia
-        """Whether disks may be lost. If so, a starting node asks its peers for the last epoch they saw in its messages (R4)."""
+        """Whether disks may be lost. If so, a starting node asks each peer which of its epochs that peer saw last (R4)."""
         self.unnoticed = self.rejoined = self.attempts = 0
-        """Counts of rollbacks that no reachable node noticed, of nodes that rejoined, and of requested incarnations."""
+        """Three counters: rollbacks that no reachable node noticed, nodes that rejoined, and requested incarnations."""
         self._heap: list[tuple[float, int, Callable[..., object], tuple[Any, ...]]] = []
         self._count = 0
         self._values: dict[tuple[int, int], tuple[Register, Change, Register]] = {}

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def history_of(peer: "Node", since: int) -> HistoryPage:
-    """Returns a peer's history up to its first gap. The page is empty if the caller needs a snapshot instead."""
+    """Returns a peer's history up to the first missing version. The page is empty if the caller needs a snapshot instead."""
     sim, register, rows = peer.sim, peer.disk.register, peer.disk.history[since:]
     entries = tuple(filter(None, takewhile(bool, rows)))
     sim.occasions[Occasion.HISTORY_MISSING] += len(entries) < len(rows)

@@ -89,7 +89,7 @@ class Crowd:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "clients", "hop_s"), [(3, 2, 0.02), (3, 9, 0.002), (3, 9, 0.02), (5, 10, 0.02)])
-def test_no_push_is_refused_and_none_waits_for_many_turns(nodes: int, clients: int, hop_s: float) -> None:
+def test_every_push_is_accepted_within_a_few_turns(nodes: int, clients: int, hop_s: float) -> None:
     crowd = Crowd(nodes, clients, hop_s).run()
     assert crowd.refused == 0
     assert crowd.waits_s[len(crowd.waits_s) * 95 // 100] < 10 * nodes * hop_s, "a turn takes five or six hops"

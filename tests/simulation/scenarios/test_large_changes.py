@@ -1,4 +1,4 @@
-"""A change that takes longer to prepare than the usual deadline still gets an outcome, whatever other clients do (C1, C7)."""
+"""A change whose prepare phase exceeds the usual deadline still gets an outcome, whatever other clients do (C1, C7)."""
 
 import re
 from functools import partial
@@ -13,7 +13,7 @@ from tests.simulation.scenarios.script import Script, ScriptedConditions
 from tests.simulation.scenarios.simulator import Simulator
 
 LARGE = "branches node-1 large 40"
-"""A push of eight times as many refs as can be prepared within the normal deadline, like 20,000 refs in production."""
+"""A push with eight times more refs than the normal deadline allows for. In production that would be 20,000 refs."""
 READS = "; ".join(["run 0.5; read node-2; run 0.5; read node-3"] * 20)
 
 
@@ -58,7 +58,7 @@ def test_a_large_change_commits_within_its_extended_deadline(meanwhile: str) -> 
     assert re.search(r"ANSWER large\S* committed", transcript)
 
 
-def test_constant_reads_cause_an_abort_if_a_large_change_reaches_voters_too_late(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_constant_reads_abort_a_large_change_that_reaches_the_voters_too_late(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
     transcript = played(f"{LARGE}; {READS}; run 20; push node-2 small x - a; run 1")
     assert re.search(r"ANSWER large\S* aborted", transcript)
@@ -70,5 +70,5 @@ def test_other_nodes_finish_a_large_change_when_its_coordinator_dies(monkeypatch
     assert "decided large" in played(f"{LARGE}; run 3.025; crash node-1; run 30")
 
 
-def test_a_node_that_yielded_accepts_pushes_once_the_large_change_is_decided() -> None:
+def test_a_node_accepts_pushes_again_after_its_large_change_is_decided() -> None:
     assert "ANSWER small committed" in played(f"{LARGE}; run 0.1; read node-2; run 12; push node-1 small x - a; run 1")

@@ -23,7 +23,7 @@ def test_a_scenario_matches_its_transcript(path: Path, request: pytest.FixtureRe
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-def test_a_scenario_ends_with_equal_journals_and_nothing_in_doubt(path: Path) -> None:
+def test_every_scenario_ends_with_equal_journals_and_no_undecided_change(path: Path) -> None:
     lines = path.read_text().splitlines()
     ending = [line for line in lines if "; promised " in line][-3:]
     positions = {line.split("committed version ")[1].split(";")[0] for line in ending}

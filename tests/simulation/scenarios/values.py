@@ -21,7 +21,7 @@ def genuine(node: NodeId, message: bytes, signature: bytes) -> bool:
 
 
 def founding_certificate(change: Change, voters: VoterSet) -> Certificate:
-    """Returns a certificate for the initial history, in which all nodes voted yes and the first node decided."""
+    """Returns a certificate for the initial history. The first node is the coordinator, and all nodes have voted yes."""
     ballot, quorum = Ballot(1, voters.nodes[0], 1), voters.majority
 
     def signed(kind: StatementKind, node: NodeId) -> SignedVote:

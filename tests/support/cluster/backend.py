@@ -1,4 +1,4 @@
-"""The ordinary server that gitquorum is compared with: ``git http-backend`` behind nginx and fcgiwrap, with git's defaults."""
+"""The baseline server for comparisons: ``git http-backend`` behind nginx and fcgiwrap, with git's default settings."""
 
 import os
 import shutil
@@ -60,12 +60,12 @@ class Backend:
     """The URL that requires the user ``bench`` and ``PASSWORD``."""
 
     def create(self, name: str) -> str:
-        """Returns the URL of the new repository."""
+        """Creates a repository, and returns its URL."""
         git(self.root, self.root, "init", "--quiet", "--bare", "--initial-branch=main", f"{name}.git")
         return f"{self.url}/{name}.git"
 
     def create_mirrored(self, name: str) -> str:
-        """Like ``create``, with a hook that pushes to two more repositories in parallel before the client gets its response."""
+        """Like ``create``, but adds a hook that mirrors each push to two more repositories in parallel before responding."""
         pushes = "".join(f"git push --quiet {self.create(f'{name}-{copy}')} $refs &\n" for copy in ("second", "third"))
         url, hook = self.create(name), self.root / f"{name}.git/hooks/post-receive"
         hook.write_text(f'#!/bin/sh\nwhile read old new ref; do refs="$refs +$new:$ref"; done\n{pushes}wait\n')
@@ -95,7 +95,7 @@ def http_backend(root: Path, workers: int) -> Iterator[Backend]:
 
 @contextmanager
 def _running(home: Path, name: str, *arguments: str) -> Iterator[None]:
-    """Runs a program in its own session, as nodes are run."""
+    """Runs a program in its own session, in the same way as a node."""
     binary = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
     if binary is None:
         raise SystemExit(f"{name} is missing; on Debian or Ubuntu run: sudo apt-get install nginx-light fcgiwrap")

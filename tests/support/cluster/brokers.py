@@ -24,7 +24,7 @@ from tests.support.cluster.management import Management, word
 
 ONE, TWO, THREE, GHOST = (NodeId(name) for name in ("node-1", "node.2", "node-3", "ghost"))
 MEMBERS = (ONE, TWO, THREE, GHOST)
-"""The ghost is a member that was never started, so it has no listener and no queues. ``node.2`` tests a dot in a node id."""
+"""``GHOST`` is a member that never starts, so it has no listener and no queues. ``node.2`` tests a dot in a node id."""
 ADMIN = "gitquorum-test-admin"
 PASSWORDS = {**{str(node): f"password of {node}" for node in MEMBERS}, OPERATOR: "look", ADMIN: "admin"}
 START_TIMEOUT_S = 180.0
@@ -75,7 +75,7 @@ class Broker(ABC):
 
     @abstractmethod
     def close(self) -> None:
-        """Stops the broker, or removes what the tests added to it."""
+        """Stops the broker. For an external broker, only removes what the tests added."""
 
     def kill(self) -> None:
         """Kills the broker with SIGKILL."""
@@ -108,7 +108,7 @@ class Broker(ABC):
         return found
 
     def purge(self, queue_type: QueueType = "classic") -> None:
-        """Resets the queues to ``broker_definitions`` and empties them, whatever a test did."""
+        """Resets the queues to ``broker_definitions`` and empties them, undoing any changes by a test."""
         wanted = broker_definitions(queue_type)
         arguments = {queue["name"]: queue["arguments"] for queue in wanted["queues"]}
         for queue in self.api(f"queues/{VHOST}?columns=name,arguments"):
@@ -128,7 +128,7 @@ class Broker(ABC):
             try:
                 if speaks_amqp(self.host, self.amqp_port, 1.0) and self.version:
                     return
-            except OSError as error:  # it is not listening yet, or (HTTPError) has not loaded its users
+            except OSError as error:  # the broker is not listening yet, or has not loaded its users (HTTPError)
                 last: object = error
             else:
                 last = "no AMQP"

@@ -1,4 +1,4 @@
-"""Uses an external broker that was given by URL, and leaves it as it was found.
+"""Uses an external broker that was given by URL, and restores its original state afterwards.
 
 ``GivenBroker`` creates the vhost ``gitquorum`` and the nodes' users, and removes them afterwards. It refuses to run if they
 exist and were not created by a test. ``GivenVhost`` hosts a whole cluster, whose nodes all log in as the user in the URL.
@@ -38,7 +38,7 @@ class GivenBroker(Broker):
         self.load(broker_definitions())
 
     def load(self, data: dict[str, Any]) -> None:
-        # The vhost exists already, and must keep the description that marks it as ours.
+        # The vhost already exists. Keep its description, which marks it as created by a test.
         self._master.api("definitions", "POST", {name: value for name, value in data.items() if name != "vhosts"})
 
     def close(self) -> None:

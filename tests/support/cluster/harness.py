@@ -46,13 +46,13 @@ ABORT_S = 0.6
 NODES = (1, 2, 3)
 READY_TIMEOUT_S = 60.0
 PATIENCE_S = 60.0
-"""The timeout for things that only have to happen eventually. Time limits that the product promises are asserted separately."""
+"""The timeout for events that have no promised time limit. Limits that the product promises are asserted separately."""
 UP_TIMEOUT_S = 300.0
-"""Longer than the timeouts of ``up`` itself, so that ``up`` reports what went wrong."""
+"""Longer than the internal timeouts of ``gitquorum up``, so that the command can report what went wrong."""
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 
 GIT = os.environ.get("GITQUORUM_TEST_GIT", "git")
-"""The git that clients run. The nodes run the git on ``PATH``."""
+"""The git executable that clients use. The nodes use the git on ``PATH``."""
 
 
 _TXN = re.compile(r"\b\d{8}-[0-9a-f]{20}(?:\.\d+)?\b")
@@ -117,7 +117,7 @@ def run_gitquorum(arguments: list[str], env: Mapping[str, str], cwd: Path, timeo
 
 
 def _may_run_in_process(arguments: list[str]) -> bool:
-    """Whether the command can run in this process. It changes global state, so nothing else may be running here."""
+    """Whether the command can run in this process. Commands change global state, so no other thread or loop may be running."""
     while arguments[0] == "-C":
         arguments = arguments[2:]
     if arguments[0] not in _CLIENT_COMMANDS or _SPAWNING_SUBCOMMANDS.intersection(arguments):
@@ -211,14 +211,14 @@ class Cluster:
     broker: str
     """``rabbitmq`` or ``direct``."""
     source: Source | None = None
-    """The source of RabbitMQ."""
+    """Where the RabbitMQ broker comes from."""
     base_port: int = 0
     settings: Mapping[str, str] = field(default_factory=dict)
     """Environment variables for every command, which the nodes inherit."""
     broken: bool = False
     """Whether ``heal`` has failed."""
     _tainted: dict[int, str] = field(default_factory=dict)
-    """The nodes that a test has disturbed since ``up``, and what it did to each."""
+    """The nodes that a test has disturbed since ``up``, each with the kind of disturbance."""
     _broker_tainted: bool = False
     _vhost: GivenVhost | None = None
     _marks: dict[int, int] = field(default_factory=dict)
@@ -240,7 +240,7 @@ class Cluster:
         return ran
 
     def _broker_options(self) -> tuple[str, ...]:
-        """Returns the broker options for ``up``. They are explicit, so that ``up`` never falls back to another broker."""
+        """Returns explicit broker options for ``up``, so that the command never falls back to another broker."""
         if self.source is None:
             return ("--broker", "direct")
         if self.source.kind == "url":
@@ -277,7 +277,7 @@ class Cluster:
         assert not left, f"gitquorum down left {left}"
 
     def heal(self) -> None:
-        """Restores the cluster to the state it had right after ``up``, whatever a test did."""
+        """Undoes a test's faults, and restores the state that the cluster had right after ``up``."""
         for node, how in list(self._tainted.items()):
             if how == "paused":
                 self.resume(node)
@@ -330,7 +330,7 @@ class Cluster:
         """Runs ``gitquorum …`` on this cluster. The cluster has no access control, so that tests need no accounts."""
         kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
         given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # a broker URL may be remote
-        given["GITQUORUM_JOIN_PACKS"] = "0"  # a repack left by one test would trigger a later test's fault point
+        given["GITQUORUM_JOIN_PACKS"] = "0"  # a repack caused by an earlier test could trigger a later test's fault point
         given["GITQUORUM_TRASH_DAYS"] = "0"  # tests expect a deletion to free the disk
         environment = {**kept, **given, **self.settings, **(env or {})}
         return run_gitquorum(["-C", str(self.home), *arguments], environment, self.folder, timeout_s, ok)
@@ -395,7 +395,7 @@ class Cluster:
         self._tainted.pop(node, None)
 
     def unread_connections(self, node: int) -> int:
-        """Counts the connections on which this process has sent bytes that the node has not read. Peers do not count."""
+        """Counts this process's connections to the node that have bytes the node has not read. Ignores peer connections."""
         port, mine = self.base_port + node - 1, {each.laddr.port for each in psutil.Process().net_connections("tcp")}
         rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
         return sum(
@@ -429,7 +429,7 @@ class Cluster:
         config = str(self.home / f"node-{node}" / "node.toml")
         found = [process for process in _processes() if config in _command(process)]
         pids = {process.pid for process in found}
-        # A forked child has the node's command line until it executes git. Such a child may also have exited by now.
+        # A forked child shows the node's command line until it executes git, and may already have exited.
         own = [process.pid for process in found if _parent(process) not in {0, *pids}]
         assert len(own) == 1, f"node-{node} runs {len(own)} times"
         return own[0]
@@ -479,7 +479,7 @@ class Cluster:
         return refs_of(git("ls-remote", self.url(node, name), cwd=self.folder).out)
 
     def refs(self, node: int, name: str) -> dict[str, str]:
-        """The refs in the API's answer, from this node's own state."""
+        """Returns the refs that the API reports from this node's local state."""
         found: dict[str, str] = {}
         path: str | None = f"/repos/{name}/refs?limit=1000"
         while path is not None:
@@ -545,7 +545,7 @@ class Cluster:
     # ------------------------------------------------------------ the disk
 
     def bare(self, node: int, name: str) -> Path:
-        """Returns the repository's folder. The folder may lag by a second (F2), so a size query first forces an update."""
+        """Returns the repository's folder. It may lag by a second (F2), so this first forces an update by querying the size."""
         if self._tainted.get(node) != "paused":
             with suppress(NodeSilent):
                 self.local(node, f"/repos/{name}")
@@ -574,8 +574,8 @@ class Cluster:
 
     @contextmanager
     def leaving_nothing(self, *, stage: bool = True, timeout_s: float = 20.0) -> Iterator[None]:
-        """Checks that the block leaves no file on any node, except in the repositories. The timeout is well below one minute,
-        because after a minute the stage drops leftover packs anyway."""
+        """Checks that the ``with`` block leaves no file on any node outside the repositories. The timeout is under a minute,
+        because after a minute a node removes leftover staged packs anyway."""
         before = {node: self.leftovers(node, stage=stage) for node in NODES}
         yield
         for node in NODES:
@@ -619,7 +619,7 @@ def tail(path: Path, lines_max: int) -> str:
 def free_port_range(count_: int) -> int:
     """Returns the first of ``count_`` consecutive free ports, below the kernel's ephemeral range.
 
-    Node ports lie in even thousands (such as 20xxx), so the metrics ports (1000 higher) never collide with another test's
+    Node ports have an even thousands digit (as in 20xxx), so metrics ports (1000 higher) never collide with another test's
     nodes. A port is unbound while its node is starting or killed, so this process locks each port that it hands out."""
     chance = random.SystemRandom()
     while True:

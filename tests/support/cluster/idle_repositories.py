@@ -1,7 +1,7 @@
 """Makes idle repositories in the data directory of a stopped node: each is created, pushed to once, and synced.
 
 All data is written by the journal's own functions, but without votes and without an fsync per change. The store creates the
-first repository's folder, and the others are copies. The changes depend only on the repository's number, so they are identical
+first repository's folder, and the other folders are copies. The changes depend only on the repository's number, so they match
 on all nodes. Signatures are zeros, since no node has to learn these changes from a peer.
 """
 
@@ -47,7 +47,7 @@ def seed(cluster: Lab) -> None:
 
 
 async def list_idlers(config: Config, numbers: range) -> None:
-    """Adds the idle repositories to the repository list. Like real entries with equal voters, they share ``SEED``'s blob."""
+    """Adds the idle repositories to the repository list. All share ``SEED``'s blob, like real entries with equal voters."""
     journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
     try:
         register = (await journal.load(REGISTER.key, config.voters)).register

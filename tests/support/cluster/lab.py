@@ -1,7 +1,7 @@
 """A cluster of any size for benchmarks and long runs. It calls the functions behind ``gitquorum up`` and ``start`` directly and
 pushes without running git, so that timings measure only the nodes. Other tests run the command, through ``harness.Cluster``.
 
-Everything is in a temporary folder and on free loopback ports; leaving the context ends every process.
+The cluster uses a temporary folder and free loopback ports. Leaving the ``with`` block stops every process.
 """
 
 import json
@@ -162,7 +162,7 @@ def peak_mib(pid: int) -> int:
 
 
 def machine() -> dict[str, object]:
-    """Returns the machine's properties that affect the figures."""
+    """Returns the core count and load average, which affect the measurements."""
     return {"cores": os.cpu_count(), "load_average": [round(load, 2) for load in os.getloadavg()]}
 
 

@@ -1,6 +1,6 @@
 """Chooses the RabbitMQ for cluster tests: an external broker's URL, a Docker engine, or this machine's rabbitmq-server.
 
-The source is chosen once per run, in that order, and printed. An unusable URL is an error, whereas another unusable source is
+The source is chosen once per run, in that order, and printed. An unusable URL is an error. Any other unusable source is
 skipped with a reason. Some tests kill the broker or inspect it as an administrator. If the URL does not allow that, those tests
 use the next source, which is printed too.
 
@@ -30,7 +30,7 @@ URL = "GITQUORUM_TEST_BROKER_URL"
 MANAGEMENT_URL = "GITQUORUM_TEST_BROKER_MANAGEMENT_URL"
 IMAGE = "GITQUORUM_TEST_RABBITMQ_IMAGE"
 IMAGES = (docker.IMAGE, "local/rabbitmq:3-management")
-"""The first available image is used. The first is the product's default; the second is for machines without a registry."""
+"""Images in order of preference: the product's default, then a local image for machines that cannot reach a registry."""
 
 REGISTRY = "https://registry-1.docker.io/v2/"
 REGISTRY_TIMEOUT_S = 2.0
@@ -72,11 +72,11 @@ class Sources:
 
     @property
     def users(self) -> Source | None:
-        """The source for tests that need an administrator, to create users and inspect queues."""
+        """The source for tests that need administrator rights to create users and inspect queues."""
         return self.first if self.first and (self.first.killable or self.first.management) else self.own
 
     def missing(self) -> str:
-        """Returns why there is no source, as the reason for skipping a test."""
+        """Returns a skip message that explains why no source is available."""
         return "no RabbitMQ: " + "; ".join(self.passed_over)
 
     def lines(self) -> list[str]:
@@ -101,7 +101,7 @@ def find(environ: Mapping[str, str]) -> Sources:
     """Tries each source in order, until it finds one whose broker may be killed.
 
     Raises:
-        SourceRefused: a URL is given that cannot be used.
+        SourceRefused: the given URL cannot be used.
     """
     given = _given(environ) if environ.get(URL) else None
     passed_over: list[str] = []

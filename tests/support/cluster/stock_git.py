@@ -27,7 +27,7 @@ def run(
     31.5 and 63.5 ms, then every 50 ms, which would distort the measurements.
 
     Raises:
-        CalledProcessError: it failed, or was killed because it took too long.
+        CalledProcessError: the command failed, or was killed because it took too long.
     """
     with subprocess.Popen(
         command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=subprocess.PIPE

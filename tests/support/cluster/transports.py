@@ -39,7 +39,7 @@ def codec(node: NodeId, cluster: str = "test", epoch: JournalEpoch | None = None
 
 
 def yes(sender: NodeId, message: TransportRequest) -> TransportReply:
-    """Refuses every request, and echoes its round so that the reply can be matched."""
+    """Refuses every request. The reply repeats the request's round, so that the sender can match the two."""
     return refused(message.ballot.round if hasattr(message, "ballot") else 0)
 
 
@@ -182,8 +182,8 @@ class DirectCluster:
 
 @asynccontextmanager
 async def direct_cluster() -> AsyncIterator[DirectCluster]:
-    """Yields a cluster whose message timeouts are longer than any test. So a test that depends on a timeout always fails, and a
-    stall of the machine cannot change the result."""
+    """Yields a cluster whose message timeouts are longer than any test. A test that relies on a timeout therefore always fails,
+    and a stalled machine cannot change the result."""
     ports = free_ports(len(MEMBERS))
     cluster = DirectCluster(urls={node: f"http://127.0.0.1:{port}" for node, port in zip(MEMBERS, ports, strict=True)})
     with patch.multiple("broker.direct", HOLD_S=2 * PATIENCE_S, SEND_TIMEOUT_S=3 * PATIENCE_S):

@@ -17,7 +17,7 @@ Rows = Callable[[], Iterable[tuple[RepoId, AcceptorRecord, VoterSet | None, bool
 
 
 class MemoryEpochs:
-    """Writes await ``turn``, which yields to other tasks as a real write would, and raises any injected disk error."""
+    """Each write awaits ``turn``, a callback that yields to other tasks and raises any injected disk error."""
 
     def __init__(self, journal: str, rows: Rows, turn: Callable[[], Awaitable[None]], drop: Callable[[RepoId], None]) -> None:
         self.epoch = JournalEpoch(FIRST, journal, 1, f"{journal}, start 1", 0)

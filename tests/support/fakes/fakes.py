@@ -127,7 +127,7 @@ class _RunningNode:
     download: DownloadHandler | None = None
     origins: Origins | None = None
     senders: Container[NodeId] | None = None
-    """The nodes whose public keys this node has. ``None`` means that it has the keys of all nodes."""
+    """The nodes whose public keys this node knows. ``None`` means all nodes."""
     voucher: Callable[[bytes], Awaitable[bytes | None]] | None = None
 
     def refuses(self, sender: NodeId, origin: Origin | None, message: Message) -> bool:
@@ -160,7 +160,7 @@ class Network:
                 place.transport.changed.set()
 
     def attach(self, node: NodeId, direct: DirectHandler, download: DownloadHandler, origins: Origins | None = None) -> None:
-        """Registers a node's handlers. ``origins`` supplies its journal epoch; without it, every answer is accepted."""
+        """Registers a node's handlers. ``origins`` supplies the node's journal epoch. If omitted, every answer is accepted."""
         place = self.places.setdefault(node, _RunningNode())
         place.direct, place.download, place.origins = direct, download, origins
 
@@ -283,7 +283,7 @@ class FakePeers:
         return answer
 
     async def query_batch(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
-        """Sends each query separately. Fails only if all of them fail."""
+        """Sends each query separately. Raises an error only if every query fails."""
         ends = await asyncio.gather(
             *(self.request(to, query, timeout_s=timeout_s) for query in queries), return_exceptions=True
         )
@@ -310,7 +310,7 @@ class FakePeers:
                 raise NoAnswer(f"{to} stalled") from error
             left -= len(chunk)
             yield chunk
-        if left and isinstance(message, DownloadFile):  # only for files, since fake packs are shorter than their declared size
+        if left and isinstance(message, DownloadFile):  # files only: fake packs are shorter than their declared size
             raise NoAnswer(f"{to} sent {left} bytes too few")
 
     async def stop(self) -> None:
@@ -354,7 +354,7 @@ class FakeQuarantine:
         return tuple(updates), {}
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
-        """Compares IDs as numbers: an object descends from all lower IDs. ``old`` exists only if a ref points to it."""
+        """Treats an object as a descendant of all objects with lower IDs. ``old`` exists only if a ref points to it."""
         self._store.check("descends")
         repository = self._store.repositories.get(self._name)
         return old <= new if repository and old in repository.refs.values() else None
@@ -481,7 +481,7 @@ class FakeObjects:
         return tuple(self.small[pack.sha256] for pack in packs if pack.sha256 in self.small)
 
     def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
-        """Returns ``None`` for injected failures and wrong checksums, so that the slow path reports them."""
+        """Returns ``None`` after an injected failure or a wrong checksum, so that the slow path reports the error."""
         if self.failures or any(sha256(inline.pack).hexdigest() != inline.sha256 for inline in along):
             return None
         self.small |= {inline.sha256: inline for inline in along}
@@ -648,7 +648,7 @@ class FakeObjects:
         return [Finding("pack", f"{pack.name} is not here", pack) for pack in packs if pack.sha256 not in here]
 
     async def intact_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-        """Returns no packs, so that every pack goes through ``verify_pack``, whose calls the tests observe."""
+        """Reports no pack as intact, so that every pack goes through ``verify_pack``, which the tests observe."""
         return frozenset()
 
     async def verify_index(self, name: str) -> Finding | None:

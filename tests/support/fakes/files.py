@@ -13,7 +13,7 @@ PIECE_BYTES = 1024**2
 
 
 class MemoryFiles:
-    """Stores large files in a dictionary. Each write takes ``write_s`` seconds, and raises ``failure`` if that is set."""
+    """Stores large files in a dictionary. Each write takes ``write_s`` seconds. If ``failure`` is set, writes raise it."""
 
     def __init__(self) -> None:
         self.whole: dict[str, bytes] = {}

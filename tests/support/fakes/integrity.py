@@ -1,4 +1,4 @@
-"""Implements ``ports.JournalIntegrity`` in memory. The only damage is what a test puts into ``MemoryJournal.damaged``."""
+"""Implements ``ports.JournalIntegrity`` in memory. It reports only the damage that a test adds to ``MemoryJournal.damaged``."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -37,7 +37,7 @@ class MemoryIntegrity:
         self.repaired: list[DamagedPart] = []
         self.untouched = False
         self.torn = ""
-        """The corruption that SQLite reports for the file, until the file is rewritten."""
+        """The corruption message that SQLite reports for the file. Rewriting the file clears the message."""
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
         return [repository for repository in sorted(self._journal._rows) if repository > after][:limit]

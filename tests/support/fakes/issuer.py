@@ -20,7 +20,7 @@ def jwk(key: Any, key_id: str, **more: Any) -> dict[str, Any]:
 
 
 class FakeIssuer:
-    """Publishes ``keys``, or returns ``answer`` instead if that is set. ``asked`` counts the requests for the keys."""
+    """Serves ``keys``, or the override ``answer`` if one is set. ``asked`` counts the requests for the keys."""
 
     def __init__(self) -> None:
         self.url = ""

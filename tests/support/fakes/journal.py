@@ -2,7 +2,7 @@
 
 It is simple rather than fast: values are computed with ``Register.applied``, and the packs in use are recomputed on each call.
 It outlives its node: after a simulated crash, pass the same object to the next node. ``crash`` drops what the real journal may
-lose, namely notes, and commits that no caller has awaited.
+lose: notes, and any commit that no caller has awaited.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ class _Write:
 
 
 class MemoryJournal:
-    """Data is lost only by ``crash``. If ``failure`` is set, every write raises it."""
+    """Only ``crash`` loses data. If ``failure`` is set, every write raises that exception."""
 
     def __init__(
         self, node: NodeId, cluster: str = "gitquorum", *, transactions_max: int = TRANSACTIONS_MAX, journal: str = ""
@@ -301,7 +301,7 @@ class MemoryJournal:
         return sorted(found, reverse=True)[:limit]
 
     async def recent(self, limit: int) -> Sequence[Committed]:
-        """Orders changes by time, because only a repository's last change has a sequence number here."""
+        """Orders changes by time, because this fake stores a sequence number only for each repository's last change."""
         self._read_history()
         found = [
             Committed(key, row.register.name or key, entry.change.position.version, entry.committed_at_ms)

@@ -6,7 +6,7 @@ from node.protocol.levels import INITIAL, Levels
 
 
 class MemoryLevels:
-    """Writes await ``turn``, which yields to other tasks as a real write would, and raises any injected disk error."""
+    """Each write awaits ``turn``, a callback that yields to other tasks and raises any injected disk error."""
 
     def __init__(self, turn: Callable[[], Awaitable[None]]) -> None:
         self.current = INITIAL

@@ -131,7 +131,7 @@ class FakeService:
     """Raised by every call, if set."""
     calls: list[str] = field(default_factory=list)
     clients: set[str] = field(default_factory=set)
-    """The clients that have made a read."""
+    """The clients that have sent a read request."""
     registers: dict[RepoId, Register] = field(default_factory=dict)
     entries: dict[RepoId, list[HistoryEntry]] = field(default_factory=dict)
     records: dict[TxnId, TransactionRecord] = field(default_factory=dict)

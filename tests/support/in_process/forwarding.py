@@ -67,7 +67,7 @@ class ForwardingSite(WebSite):
         return self.cluster.config(node).urls[node]
 
     async def places(self, name):
-        """Returns the node that has no copy, and the voters in the order in which that node tries them."""
+        """Returns the node that has no copy of the repository, and the voters in the order in which that node tries them."""
         location, *_ = await self.service.directory.where(
             await self.service.access.resolve(RepositoryName.parse(name), OPERATOR)
         )

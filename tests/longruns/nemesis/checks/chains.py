@@ -2,7 +2,7 @@
 
 A repository's history is a chain of compare-and-swaps: each change names the values that it replaces. This module replays the
 chain from the start and locates every operation in it, which identifies lost, duplicated, resurrected and invented writes. It
-trusts version numbers, which are part of the server's guarantees; ``linearizability.py`` ignores them.
+trusts version numbers, which the server guarantees. In contrast, ``linearizability.py`` ignores version numbers.
 """
 
 from collections import Counter
@@ -30,11 +30,11 @@ class Fault(Enum):
     BROKEN = "broken chain"
     """A history has a gap, or a change that does not apply to the state before it."""
     STALE = "stale"
-    """A strong read or a write is ordered before an operation that had finished before it began."""
+    """A strong read or a write is ordered before another operation, although it began after that operation had finished."""
     FUTURE = "future"
     """A read saw a write that had not begun yet."""
     WRONG_VALUE = "wrong value"
-    """A read returned a value that does not match the version that it reported."""
+    """The value that a read returned does not match the version that the read reported."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,12 +144,12 @@ def _applied(state: Value, change: Change) -> tuple[bool, Value]:
 
 
 def base_of(transaction: str) -> str:
-    """Strips the counter that a push's transaction ID gets when it is retried after a definite abort."""
+    """Strips the counter that is appended to a transaction ID when a push is retried after a definite abort."""
     return transaction.partition(".")[0]
 
 
 def _owners(operations: Sequence[Operation], chain: Sequence[Change]) -> tuple[dict[int, list[Operation]], list[Violation]]:
-    """Maps each version to its operations, and reports operations whose position differs from what their clients were told."""
+    """Maps each version to its operations. Reports operations whose version differs from the one reported to the client."""
     found: list[Violation] = []
     named = {base_of(each.transaction): each for each in operations if each.writes and each.transaction}
     nameless: dict[tuple[str, tuple[Update, ...]], list[Operation]] = {}
@@ -182,7 +182,7 @@ def _content(operation: Operation) -> tuple[str, tuple[Update, ...]]:
 
 def _claim(candidates: list[Operation], version: int) -> Operation | None:
     """Picks the operation that best explains a version. It prefers acknowledged operations to unknown ones, and unknown ones to
-    failed ones. Each candidate is used once, except that the last one can be reused."""
+    failed ones. The chosen operation is removed from ``candidates``, unless it is the only one left."""
     if not candidates:
         return None
     best = max(candidates, key=lambda each: (each.version == version, each.outcome is Outcome.COMMITTED, each.may_have_effect))
@@ -204,7 +204,7 @@ def _misplaced(owner: Operation, change: Change, request: Request, time: int) ->
 
 
 def _in_time(operations: Sequence[Operation]) -> list[Violation]:
-    """Checks real-time order: if one operation finishes before another begins, it must come first in the history."""
+    """Checks real-time order: an operation that finishes before another one begins must come earlier in the history."""
     strong = [each for each in operations if each.outcome is Outcome.COMMITTED and each.version is not None]
     ended = sorted((each for each in strong if each.kind is not Kind.LOCAL_READ), key=lambda each: each.end)
     found: list[Violation] = []

@@ -3,14 +3,14 @@
 The algorithm is that of Wing and Gong ("Testing and verifying concurrent objects", 1993) as improved by Lowe ("Testing for
 linearizability", 2017). It is *just in time*: an operation is linearized only when that is needed to explain the result of a
 returning operation. It is *memoized*: a configuration is (the bit set of pending operations already linearized, the state), and
-none is visited twice. A history of many objects is linearizable exactly if its part on each object is (Herlihy and Wing 1990;
+none is visited twice. A history is linearizable if and only if each object's subhistory is (Herlihy and Wing 1990;
 for testing, Horn and Kroening 2015, "P-compositionality"), so ``check_each`` checks one object at a time. An object here is a
 repository, the protocol's unit of replication.
 
 An operation with an unknown outcome never returns: it may be linearized at any time after its start, or never. A read whose
-result matches the current state is linearized at once, which changes no state and can only help.
+result matches the current state is linearized at once. That is safe, because a read changes no state.
 
-The search is not recursive. ``CONFIGURATIONS_MAX`` bounds the work at each return, and beyond it the verdict is ``UNDECIDED``.
+The search is not recursive. If one return needs more than ``CONFIGURATIONS_MAX`` configurations, the verdict is ``UNDECIDED``.
 A ``Model`` defines the sequential behavior, so this module knows nothing about Git.
 """
 
@@ -21,7 +21,7 @@ from enum import Enum
 from typing import Generic, Protocol, TypeVar
 
 CONFIGURATIONS_MAX = 200_000
-"""The limit on configurations visited for one return. Real histories need a few hundred. Reaching the limit takes seconds."""
+"""The most configurations visited per returning call. Real histories need a few hundred; reaching the limit takes seconds."""
 
 State = TypeVar("State", bound=Hashable)
 Action = TypeVar("Action", contravariant=True)
@@ -34,7 +34,7 @@ class Model(Protocol[State, Action]):
     initial: State
 
     def step(self, state: State, action: Action) -> tuple[State, ...]:
-        """Returns the states that ``action`` can lead to, or none if its result is impossible in ``state``."""
+        """Returns the states that ``action`` can lead to. Returns () if the action's result is impossible in ``state``."""
 
     def reads(self, action: Action) -> bool:
         """Whether the action never changes the state."""
@@ -58,11 +58,11 @@ class Verdict(Enum):
 
 @dataclass(frozen=True)
 class Finding(Generic[Act]):
-    """A verdict. ``stuck`` is the call that cannot be explained; ``states`` and ``pending`` describe the moment before."""
+    """A verdict. ``stuck`` is the call that cannot be explained. ``states`` and ``pending`` are from just before it returns."""
 
     verdict: Verdict
     configurations: int
-    """The largest number of configurations visited for one return."""
+    """The largest number of configurations visited for any one returning call."""
     stuck: Call[Act] | None = None
     states: tuple[object, ...] = ()
     pending: tuple[Call[Act], ...] = ()
@@ -81,7 +81,7 @@ def check_each(
 
 
 class _Search(Generic[State, Act]):
-    """All configurations that explain what has returned so far."""
+    """Tracks all configurations that are consistent with the calls that have returned so far."""
 
     def __init__(self, model: Model[State, Act], configurations_max: int) -> None:
         self._model = model
@@ -135,7 +135,7 @@ class _Search(Generic[State, Act]):
         return done
 
     def _return(self, bit: int) -> bool:
-        """Keeps the configurations in which this call can return. Returns False if there are too many."""
+        """Keeps only the configurations in which this call can return. Returns False if the search visits too many."""
         kept: set[tuple[State, int]] = set()
         todo = list(self._configurations)
         seen = set(todo)

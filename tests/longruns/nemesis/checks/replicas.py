@@ -26,10 +26,10 @@ from tests.longruns.nemesis.history import ZERO, Operation, Outcome
 from tests.support.cluster.harness import GIT, git_environment, refs_of
 
 SETTLED_TIMEOUT_S = 60.0
-"""The time to settle after the last fault. Settling a change takes two deadlines; detecting a dead broker takes up to 18 s."""
+"""The timeout for settling after the faults. A change takes two deadlines, and detecting a dead broker takes up to 18 s."""
 
 HISTORY_TIMEOUT_S = 150.0
-"""The additional time for history to be filled in. A node whose downloads have failed pauses for up to 30 s."""
+"""The additional time allowed for fetching missing history. After failed downloads, a node pauses for up to 30 s."""
 
 FSCK = [
     word for sin in ("badTimezone", "missingSpaceBeforeDate", "zeroPaddedFilemode") for word in ("-c", f"fsck.{sin}=ignore")
@@ -143,8 +143,8 @@ async def _replica(cluster: FaultyCluster, number: int, name: str) -> Replica | 
 def _certified(
     seen: FinalChecks, keys: Mapping[str, Sequence[str]], name: str, number: int, replica: Replica, last: VoterSet
 ) -> None:
-    """Verifies certificates offline with only public keys, using OpenSSL, whereas nodes use libsodium. A change that was
-    learned by inference has no certificate until one is needed."""
+    """Verifies certificates offline, using only public keys. It uses OpenSSL, whereas nodes use libsodium. If a node has
+    only inferred that a change committed, the change has no certificate until one is needed."""
     voters = next((each.old for each in replica.handovers.values()), last)
 
     def verify(node: NodeId, message: bytes, signature: bytes) -> bool:
@@ -210,12 +210,12 @@ def look_at_disks(cluster: FaultyCluster, seen: FinalChecks, acknowledged: Mappi
 
 
 def _look_at_read_replicas(cluster: FaultyCluster, seen: FinalChecks, name: str, acknowledged: set[str]) -> None:
-    """Each repository has been read in the second region since its last change, so a copy there must match the voters."""
+    """Checks that a read replica matches the voters. The repository was read in the second region after its last change."""
     folders = {number: cluster.nodes[number].place.data / seen.folders[name] for number in cluster.far}
     voter = next(iter(seen.replicas[name].values()))
     flaws = {number: list(_flaws(bare, voter, acknowledged)) for number, bare in folders.items() if bare.is_dir()}
     seen.read_replicas += len(flaws)
-    if all(flaws.values()):  # one correct copy is enough: a second one, made during an outage, may be stale
+    if all(flaws.values()):  # one correct copy is enough, because an extra copy made during an outage may be stale
         seen.corrupt.append(f"{name} has no correct read replica: {flaws}")
 
 
@@ -243,7 +243,7 @@ def _git(bare: Path, *arguments: str, text: str = "") -> "subprocess.CompletedPr
 
 
 def acknowledged(operations: Sequence[Operation], chain: Sequence[Change]) -> set[str]:
-    """Returns the oids of acknowledged pushes since the repository was last created. Earlier ones were deleted with it."""
+    """Returns the oids of the pushes acknowledged since the repository was last created. A deletion removes earlier pushes."""
     since = max((change.version for change in chain if change.kind == "create"), default=0)
     return {
         update.new

@@ -1,4 +1,4 @@
-"""The sequential model of a repository (a ref table, or nothing), and a run's operations as calls on it.
+"""Models a repository sequentially, as a ref table or ``None``, and converts a run's operations into calls on that model.
 
 Aborted, rejected and unsent operations change nothing and are left out, so a read that returns one of their values is
 a violation. A refusal is never a violation: the server may refuse for its own reasons, such as being behind.
@@ -43,7 +43,7 @@ def pushed(state: Value, updates: Sequence[Update]) -> Value:
 
 
 def _fits(state: Refs, update: Update) -> bool:
-    """Whether the update's old value matches. It builds no table, because it is called repeatedly for every pending push."""
+    """Whether the update's old value matches the ref. For speed it builds no table, as it runs often for each pending push."""
     if update.old != ZERO:
         return (update.ref, update.old) in state
     return all(ref != update.ref for ref, _ in state)

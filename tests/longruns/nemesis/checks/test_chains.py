@@ -43,7 +43,7 @@ def test_a_good_run_has_no_violation() -> None:
     assert faults(EPOCH, CHAIN, CHAIN, CHAIN) == []
 
 
-def test_acknowledged_pushes_must_be_in_the_history_and_unknown_ones_are_optional() -> None:
+def test_a_push_with_an_unknown_outcome_may_be_missing_from_the_history() -> None:
     told = EPOCH + "D 2–3 push main:none→c =unknown\nD 4–5 push main:a→e =aborted\nD 4–5 push main:q→f =rejected"
     assert faults(told, CHAIN) == []
     assert faults(EPOCH.replace("push main:a→b =committed v3", "push main:a→b =unknown"), CHAIN) == []
@@ -122,7 +122,7 @@ def named(operation: Operation, transaction: str) -> Operation:
     return replace(operation, transaction=transaction)
 
 
-def test_an_unknown_and_an_acknowledged_push_with_equal_updates_are_distinguished() -> None:
+def test_two_pushes_with_equal_updates_but_different_outcomes_are_distinguished() -> None:
     """Two clients delete the same ref, and only one of the deletions takes effect."""
     lines = """
     A 0–1 create =committed v1

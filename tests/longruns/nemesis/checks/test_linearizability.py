@@ -1,4 +1,4 @@
-"""Tests the checker with fixed bad histories, and good ones that look bad, and compares it with a brute-force checker."""
+"""Tests the checker on fixed valid and invalid histories, and compares its verdicts with those of a brute-force checker."""
 
 import math
 from collections.abc import Sequence
@@ -36,7 +36,7 @@ def test_a_good_history_is_accepted(history: Written) -> None:
 
 @pytest.mark.parametrize("history", BAD, ids=lambda history: history.name)
 def test_removing_one_operation_makes_a_bad_history_linearizable(history: Written) -> None:
-    """This shows that each history contains only the violation that it is meant to show."""
+    """This proves that each history contains only the intended violation."""
     operations = history.operations
     without = [verdict([each for each in operations if each is not left_out]) for left_out in operations]
     assert Verdict.LINEARIZABLE in without
@@ -50,7 +50,7 @@ def test_the_finding_names_the_call_that_cannot_be_explained() -> None:
     assert finding.states == ((("main", "a"),),)
 
 
-def test_too_many_configurations_give_the_verdict_undecided() -> None:
+def test_the_verdict_is_undecided_when_there_are_too_many_configurations() -> None:
     """Twelve pushes to different refs have unknown outcomes. Each may or may not have happened, which gives 4,096 states."""
     lines = ["A 0–1 create =committed", *(f"B 2–3 push r{number}:none→x{number} =unknown" for number in range(12))]
     operations = parse("\n".join([*lines, "C 4–5 push last:none→y =committed"]))
@@ -86,7 +86,7 @@ def test_one_stale_read_is_found_in_a_long_history_of_many_clients() -> None:
 
 
 def by_brute_force(calls: Sequence[Call[Operation]]) -> bool:
-    """Whether any order of the calls, with any subset of the unknown ones, fits the model and respects real time."""
+    """Whether some order of the calls fits the model and real time. Calls with an unknown outcome may be omitted."""
     known = [call for call in calls if not math.isinf(call.end)]
     unknown = [call for call in calls if math.isinf(call.end)]
     for count in range(len(unknown) + 1):

@@ -4,7 +4,7 @@
     python -m tests.longruns.nemesis.standalone.busy_day --pushes 500 --repack-packs 8 --keep 1 --quiet 2
 
 One more client repeatedly deletes a branch and pushes it again with the same pack (K4). No read may fail, unless its node was
-killed meanwhile. In the end all nodes must have identical packs, at most 20 each, and no other files beside them.
+killed meanwhile. In the end all nodes must have the same packs, at most 20 of them, and no stray files next to the packs.
 """
 
 import argparse
@@ -35,7 +35,7 @@ from tests.support.waiting import wait
 PACKS_MAX = 20
 MAINTENANCE = ("packs joined", "packs swept", "replaced packs deleted", "bitmap made")
 AROUND_S = 0.1
-"""A push that begins this close to maintenance work counts as overlapping it."""
+"""A push counts as overlapping maintenance work if it begins within this many seconds of that work."""
 
 
 @dataclass(frozen=True)
@@ -46,7 +46,7 @@ class LoadOptions:
     pause: float = 0.0
     """Seconds between two pushes of a client."""
     again: int = 1
-    """Set to 0 to disable the client that re-pushes a branch. That client switches nodes each time, which delays the others."""
+    """0 disables the client that re-pushes a branch. It uses a different node for each push, which delays the other clients."""
     kill_every: float = 0.0
     sweep_every: float = 0.0
     join_packs: int = 128
@@ -72,7 +72,7 @@ class LoadRun:
         return Client(f"node-{(node := NODES[number % len(NODES)])}", self.cluster.url(node), self.name, 60.0)
 
     def read(self, number: int) -> None:
-        """Repeats a clone followed by three fetches. git checks that it has every object that the refs reach."""
+        """Repeatedly clones and then fetches three times. git verifies that it has every object that the refs reach."""
         node, copy = NODES[number % len(NODES)], self.cluster.folder / f"reader-{number}"
         for turn in count():
             if self.over.is_set():
@@ -143,7 +143,7 @@ class LoadRun:
     def run(self) -> dict[str, Any]:
         load, began_at = self.load, time.monotonic()
         lanes = [Lane([self.client(number)], f"b{number}", load.pause) for number in range(load.pushers)]
-        lanes[0].once()  # the default branch, which cannot be deleted
+        lanes[0].once()  # create the default branch, which cannot be deleted
         with ThreadPoolExecutor(load.readers + 3) as pool:
             jobs = [pool.submit(job) for job in (self.again, self.kill, self.sweep)]
             jobs += [pool.submit(self.read, number) for number in range(load.readers)]

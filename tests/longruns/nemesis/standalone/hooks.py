@@ -2,9 +2,9 @@
 
     python -m tests.longruns.nemesis.standalone.hooks --pushes 1000 --repositories 50 --kills 10 --away 60 --json
 
-Bob's hook covers all repositories of a group, which he then leaves. He keeps a grant on each, except for some secret ones that
-also get pushes. The receiver redirects some events to a trap, which is also the nodes' proxy and an imported hook's URL. The
-trap is not in ``hook_targets``, so nothing may connect to it. The receiver is down at the end of the run.
+Bob's hook covers all repositories of a group, which he then leaves. He keeps a grant on each repository except a few secret
+ones, which also get pushes. The receiver redirects some events to a trap, which is also the nodes' proxy and an imported hook's
+URL. The trap is not in ``hook_targets``, so nothing may connect to it. The receiver is down at the end of the run.
 """
 
 import argparse
@@ -35,7 +35,7 @@ from tests.support.waiting import wait
 SECRET = [f"acme/secret-{number}" for number in range(3)]
 CLIENTS = 4
 FATES = {"taken": 24, "failed": 6, "redirected": 2, "taken, answer lost": 2, "hung": 1}
-"""What the receiver does with an event, and how often."""
+"""The receiver's possible reactions to an event, with their relative frequencies."""
 
 
 class Judge:
@@ -73,7 +73,7 @@ class Judge:
         return (204 if fate == "taken" else 500), {}
 
     def _fate(self) -> str:
-        """Picks a response. Each kind is used once first, so that even a short run covers them all."""
+        """Picks a response. The first picks go through every kind of response, so that even a short run covers all kinds."""
         return next((fate for fate in FATES if not self.faults[fate]), self._chance.choices([*FATES], [*FATES.values()])[0])
 
     def _check(self, posted: Posted) -> None:
@@ -86,7 +86,7 @@ class Judge:
 
     def _take(self, event: dict[str, Any]) -> None:
         name = event["repository"]
-        if event["from"] > max(1, self.highest[name]):  # version 1 is the creation, before the hook
+        if event["from"] > max(1, self.highest[name]):  # version 1 (the creation) predates the hook
             self.violations.append(f"{name}: from {event['from']} is above {self.highest[name]}")
         self.repeated += event["from"] < self.highest[name]
         self.last[name] = event["to"]
@@ -127,7 +127,7 @@ class Run:
                 wait(lambda name=name: self._pushed(name), 120, f"a push to {name}")  # type: ignore[misc]
 
     def disturb(self, receiver: HttpReceiver) -> None:
-        """Injects the faults. Returns once the receiver has been down for long enough, and leaves it down."""
+        """Injects the faults. Returns after the receiver has been down for long enough, without restarting the receiver."""
         options = self._options
         share = options.pushes // (options.kills + 2)
         for _ in range(options.kills):

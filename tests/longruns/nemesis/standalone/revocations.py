@@ -1,9 +1,9 @@
-"""Revokes tokens while nodes are cut off, frozen and killed. After ``access_max_age_s``, no node may accept them.
+"""Revokes tokens while nodes are cut off, frozen and killed. After ``access_max_age_s``, no node may accept a revoked token.
 
     python -m tests.longruns.nemesis.standalone.revocations --count 1000 --seed 1 --json
 
 Each client creates a token, uses it, revokes it, and keeps trying to read and push with it on every node. A request is judged
-by its start time. ``served_after_s`` reports how long revoked tokens still worked, proving that the test detects such use.
+by its start time. ``served_after_s`` reports how long revoked tokens still worked, which shows that the test can detect them.
 """
 
 import argparse
@@ -127,7 +127,7 @@ class Client:
 
 
 def disturb(cluster: Lab, seen: Seen, seed: int, over: threading.Event) -> None:
-    """Injects faults into one node at a time. Some last longer than cached permissions stay valid."""
+    """Injects faults into one node at a time. Some faults outlast the node's cached permissions."""
     chance = random.Random(seed)
     while not over.is_set():
         node, fault = chance.choice(cluster.nodes), chance.choice(FAULTS)

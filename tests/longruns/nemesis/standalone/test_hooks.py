@@ -9,7 +9,7 @@ import pytest
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_despite_faults_a_receiver_learns_every_ref_and_nothing_about_secret_repositories() -> None:
+def test_webhooks_report_every_ref_and_no_secret_repository_despite_faults() -> None:
     small = ["--pushes", "60", "--repositories", "6", "--kills", "1", "--away", "2", "--within", "60", "--json"]
     command = [sys.executable, "-m", "tests.longruns.nemesis.standalone.hooks", *small]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=280)

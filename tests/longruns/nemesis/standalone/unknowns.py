@@ -6,8 +6,8 @@ In each round one node receives a push to each of a few repositories, and answer
     killed     they are frozen, and then killed: they never see the push
     accepting  they die after accepting the first push, before they vote
 
-Then that node is killed and loses its disk. In every other round another client pushes first. Each client queries the address
-that it was given, on a random node, and retries only while the answer is ``unknown``. Later another push advances each
+Then that node is killed and loses its disk. In every other round another client pushes first. Each client polls its status
+address on a random node, and retries only while the answer is ``unknown``. Later another push advances each
 repository. All nodes must then give the same answer, and must have the pushed ref if and only if that answer is ``committed``.
 """
 
@@ -34,7 +34,7 @@ PATIENCE_S = 60.0
 
 
 class Rounds:
-    """The rounds on one cluster, and what they counted."""
+    """Runs the rounds on one cluster, and counts their results."""
 
     def __init__(self, cluster: Lab, seed: int) -> None:
         self.counts = Counter[str]()
@@ -111,7 +111,7 @@ class Rounds:
                 )
 
     def _ask(self, node: int, address: str) -> tuple[str, str]:
-        """Returns the outcome, and where it came from."""
+        """Returns the outcome of a push and the source of that information."""
         told: list[tuple[str, str]] = []
 
         def answered() -> bool:

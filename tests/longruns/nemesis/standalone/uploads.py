@@ -2,8 +2,8 @@
 
     python -m tests.longruns.nemesis.standalone.uploads [--uploads 200] [--mb 50] [--kill-every 8] [--seed 1] [--bucket]
 
-Every third kill also erases the node's disk, once all nodes have all files (L6). In the end every node must serve every
-acknowledged file. If ``GITQUORUM_LFS_STORE`` and the other bucket settings are in the environment, the files go to that bucket.
+Every third kill also erases the node's disk, after waiting until all nodes have all files (L6). In the end every node must
+serve every acknowledged file. If ``GITQUORUM_LFS_STORE`` and the other bucket variables are set, the files go to that bucket.
 ``--bucket`` starts an in-memory bucket, which suffers one fault after another: a kill, slowness, lack of space and corruption.
 """
 
