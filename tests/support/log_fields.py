@@ -26,7 +26,7 @@ def flaws(log: Path) -> Iterator[str]:
         try:
             line = json.loads(text)
         except ValueError:
-            continue  # a dying process's output, or half a line on a full disk
+            continue  # skip the output of a crashing process, or a line truncated by a full disk
         for name, value in line.items() if isinstance(line, dict) else ():
             found = {_NAMES[type(each)] for each in (value if isinstance(value, list) else [value]) if each is not None}
             if found - {wanted := TYPES.get(name, "text")}:

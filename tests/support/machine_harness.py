@@ -29,7 +29,7 @@ from tests.support.values.machines import BASE, RECORD, REGISTER, TIMING, VOTERS
 
 
 class Harness:
-    """Holds ``machine`` and its journal. If ``slow`` is set, writes are queued until ``write`` is called."""
+    """Wraps ``machine`` and its journal. If ``slow`` is set, writes are queued until ``write`` is called."""
 
     def __init__(self, machine: Voter | Coordinator, record: AcceptorRecord = RECORD) -> None:
         self.machine = machine
@@ -85,7 +85,7 @@ class Harness:
     def receive(
         self, message: TransportReply, sender: NodeId = B, now: float | None = None, *, known: Incarnations = ()
     ) -> list[Effect]:
-        """Delivers a reply. ``known`` holds the incarnations in its envelope."""
+        """Delivers a reply. ``known`` lists the incarnations that the reply's envelope reports."""
         return self.feed(Received(sender, message, known), now)
 
     def tick(self, now: float) -> list[Effect]:

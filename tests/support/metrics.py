@@ -10,7 +10,7 @@ from node.telemetry.text import Text
 
 
 class Figures:
-    """One scrape."""
+    """The metrics from one scrape."""
 
     def __init__(self, text: bytes) -> None:
         self.text = text.decode()
@@ -27,7 +27,7 @@ class Figures:
             return cls(answer.read())
 
     def __call__(self, name: str, **labels: str) -> float:
-        """Returns the sum of the series that have these labels. At least one must exist."""
+        """Returns the sum of the series that have these labels. At least one such series must exist."""
         found = [each.value for each in self.samples if each.name == PREFIX + name and labels.items() <= each.labels.items()]
         assert found, f"no series {name} {labels}"
         return sum(found)

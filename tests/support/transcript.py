@@ -66,7 +66,7 @@ _QUIET = r"(?!.*Traceback|\s*(?:warning|error):)"
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A command and the lines below it."""
+    """A command in a transcript, and its expected output."""
 
     command: str
     words: tuple[str, ...]
@@ -125,7 +125,7 @@ class Comparer:
         self.transactions.update({name: found[group] for name, group in names.items()})
 
     def _pattern(self, words: list[str]) -> tuple[str, dict[str, str]]:
-        """Returns a regular expression for the lines, and the name of the group for each of the page's transaction IDs."""
+        """Returns a regular expression for the lines, and the capture group name for each transaction ID in the page."""
         parts: list[str] = []
         names: dict[str, str] = {}
         for line in words:

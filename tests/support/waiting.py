@@ -9,7 +9,7 @@ Value = TypeVar("Value")
 
 
 async def until(condition: Callable[[], object], timeout_s: float = 30.0, every_s: float = 0.0005) -> None:
-    """Waits on the event loop's clock until ``condition`` holds. Raises ``TimeoutError`` at the deadline."""
+    """Waits until ``condition`` is true, using the event loop's clock. Raises ``TimeoutError`` at the deadline."""
     async with asyncio.timeout(timeout_s):
         while not condition():  # noqa: ASYNC110
             await asyncio.sleep(every_s)

@@ -37,7 +37,7 @@ class Reply:
 
 @dataclass(frozen=True)
 class Report:
-    """The response to a push: the ``unpack`` line, ``ok`` or a reason for each ref, and the lines shown to the user."""
+    """The response to a push: the ``unpack`` line, each ref's status (``ok`` or a reason), and messages for the user."""
 
     unpack: str
     refs: Mapping[str, str]
@@ -88,7 +88,7 @@ def push(
 
 
 def push_body(commands: Iterable[tuple[str, str, str]], pack: bytes = EMPTY_PACK, capabilities: str = CAPABILITIES) -> bytes:
-    """``commands`` are (old, new, ref)."""
+    """Builds the body of a push request. Each command is a tuple (old, new, ref)."""
     lines = [f"{old} {new} {ref}" for old, new, ref in commands]
     lines[0] += f"\0 {capabilities}"
     return b"".join(pkt(line.encode()) for line in lines) + FLUSH_PKT + pack

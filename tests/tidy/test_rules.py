@@ -17,7 +17,7 @@ def defined() -> set[str]:
 
 @cache
 def cited(folder: str) -> dict[str, str]:
-    """Maps each rule that a comment or a string cites to one place that cites it."""
+    """Maps each rule cited in a comment or string to the location of one citation."""
     found = {}
     for path in sorted((ROOT / folder).rglob("*.py")):
         if not RULE.search(text := path.read_text()):

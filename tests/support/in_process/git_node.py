@@ -37,9 +37,9 @@ class GitNode:
         self.cluster = cluster
         self.calls: list[str] = []
         self.asked: dict[str, dict[str, Any]] = {}
-        """Per method, the named arguments of its last call."""
+        """Maps each method to the named arguments of its last call."""
         self.fails: dict[str, Exception] = {}
-        """Per method, an exception to raise instead of returning a result."""
+        """Maps a method to the exception that it raises instead of returning a result."""
         self.consistencies: list[Consistency] = []
         """The consistency level of each read."""
         self.queue: tuple[int, ...] = ()

@@ -1,4 +1,4 @@
-"""Accessors for the private parts of a running node. No other test code should know how to reach them.
+"""Accessors for the private parts of a running node. No other test code should access those parts directly.
 
 Most tests use only what a client or peer can use, but some must inspect or damage an internal part. When the internals are
 refactored, only this file has to change. A unit test of one part may still use that part's private names.

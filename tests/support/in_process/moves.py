@@ -18,7 +18,7 @@ def node_ids(count):
 
 
 class Placed(InProcessCluster):
-    """``first``, ``second`` and ``leaver`` vote on the repository, and ``first`` moves it. ``spare`` has no copy."""
+    """``first``, ``second`` and ``leaver`` are the repository's voters. ``first`` runs the move, and ``spare`` has no copy."""
 
     def __init__(self, count=4, **settings):
         super().__init__(node_ids(count), **{"replicas": 3, **settings})

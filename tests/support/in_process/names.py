@@ -103,7 +103,7 @@ async def main():
     parser = argparse.ArgumentParser(description=race.__doc__)
     parser.add_argument("--rounds", type=int, default=1000)
     rounds, wins = parser.parse_args().rounds, Counter()
-    for first in range(0, rounds, 10):  # short runs, because the fake disk reads all packs for each record
+    for first in range(0, rounds, 10):  # keep each run short, because the fake disk reads all packs for each record
         with capture_logs():
             wins += await race(min(10, rounds - first), seed=first)
     sys.stdout.write(f"{wins.total()} races, each with one winner: {dict(sorted(wins.items()))}\n")

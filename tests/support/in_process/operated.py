@@ -1,4 +1,4 @@
-"""A node with access control on loopback, for commands that run as its operator."""
+"""A node on loopback with access control enabled, for testing commands that an operator runs."""
 
 import asyncio
 from contextlib import contextmanager

@@ -83,7 +83,7 @@ class OutpostRegions:
         return await ask(self.site.apps[node], method, path, body, sent, then="silence")
 
     def register(self, region="us"):
-        """Returns the applied register of a home voter or, if ``region`` is another region, the register of its outpost."""
+        """Returns the applied register of a home voter, or of the outpost in ``region`` if that is not the home region."""
         key = WEB if region == "us" else self.outpost(region).id
         node = self.cluster[A].runtime.cluster.catalog.wanted(key)[0] if region == "us" else self.leader(region)
         return registry(self.cluster[node].runtime).peek(key).applied_register
@@ -109,7 +109,7 @@ class OutpostRegions:
 
     @contextmanager
     def paused(self, region="eu"):
-        """Makes the home region appear unreachable to the outpost's job, without waiting for a partition to be detected."""
+        """Makes the outpost's job treat the home region as unreachable immediately, without detecting a partition."""
         require_home = Reconciler._require_home
 
         def unless_paused(reconciler):

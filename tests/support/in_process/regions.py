@@ -1,4 +1,4 @@
-"""Three nodes at home and two in another region, in one process, with a link between them that a test can cut."""
+"""An in-process cluster with three nodes in the home region and two in another. Tests can cut the link between regions."""
 
 from node.protocol.consensus.outcome import OutcomeKind
 from node.service.cluster.nodes import PlacementUpdate
@@ -38,5 +38,5 @@ class Regions(Placed):
         await self[A].service.nodes.set_placement("operator", PlacementUpdate(**update))
 
     async def advance(self, new, name=NAME):
-        """Pushes at home, moving the branch from ``new - 1`` to ``new``."""
+        """Pushes in the home region, moving the branch from ``new - 1`` to ``new``."""
         assert (await self.push(self.first, new, new - 1, name=name)).kind is OutcomeKind.COMMITTED

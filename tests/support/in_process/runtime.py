@@ -70,7 +70,7 @@ class _Jumping(selectors.DefaultSelector):
 
 
 class SimulatedLoop(asyncio.SelectorEventLoop):
-    """An event loop whose time jumps."""
+    """An event loop that skips ahead to the next timer instead of sleeping."""
 
     def __init__(self) -> None:
         self._jumping = _Jumping()
@@ -205,7 +205,7 @@ class Box:
         await runtime.start()
 
     def release(self) -> Runtime:
-        """Hands the runtime over to a test that stops it. The cluster will no longer stop it."""
+        """Returns the runtime and makes the caller responsible for stopping it."""
         runtime, self._runtime = self.runtime, None
         return runtime
 

@@ -111,7 +111,7 @@ class WebSite:
     async def commit(
         self, name: str, files: Files, message: str = "Work", branch: str = "main", *, onto: str = "", more: bytes = b""
     ) -> str:
-        """Creates and pushes one commit. ``more`` holds additional lines for ``git fast-import``."""
+        """Creates and pushes one commit. ``more`` contains additional lines for ``git fast-import``."""
         client, ref = self.client(name), f"refs/heads/{branch}"
         parent = onto or git("for-each-ref", "--format=%(objectname)", ref, cwd=client).decode().strip()
         script = b"commit %b\ncommitter Ada <ada@example.org> 1700000000 +0000\n%b" % (ref.encode(), _data(message))
@@ -124,7 +124,7 @@ class WebSite:
         return git("rev-parse", ref, cwd=client).decode().strip()
 
     async def push(self, name: str, by: Credential = OPERATOR) -> Outcome:
-        """Pushes every ref of the client that differs from the server's."""
+        """Pushes every ref whose value differs between the client and the server."""
         client, repository = self.client(name), RepositoryName.parse(name)
         old = {ref: found.oid for ref, found in (await self.service.reads.read(repository, Consistency.LOCAL)).refs.items()}
         lines = git("for-each-ref", "--format=%(refname) %(objectname)", cwd=client).decode().splitlines()

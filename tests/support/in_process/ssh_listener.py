@@ -27,7 +27,7 @@ PATIENCE_S = 60.0
 WEB = "ada/web"
 
 wait_for = partial(until, timeout_s=PATIENCE_S, every_s=0.01)
-"""Polls less often and for longer than ``until``, because the condition depends on other processes."""
+"""Like ``until``, but with a longer interval and timeout, because the condition depends on other processes."""
 
 
 def children() -> list[psutil.Process]:

@@ -1,11 +1,11 @@
-"""An event loop clock that leaves out the periods in which a busy machine stalls the test's process."""
+"""An event loop clock that does not advance while the test's process is stalled on a busy machine."""
 
 import asyncio
 import time
 
 TICK_S = 0.02
 STEP_S_MAX = 0.05
-"""The most that the clock advances between two ticks."""
+"""The maximum time by which the clock advances between two ticks."""
 
 
 def ignore_stalls() -> None:

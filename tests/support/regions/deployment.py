@@ -1,4 +1,4 @@
-"""Three nodes at home and two in Europe, with accounts. Leaving the context ends every process."""
+"""A cluster with three nodes in the home region, two in Europe, and accounts. All processes stop when the context exits."""
 
 import os
 import shutil
@@ -68,7 +68,7 @@ class Deployment(Lab):
         return name
 
     def read_replica(self, name: str) -> ClusterNode:
-        """The node in Europe that has a copy on its disk."""
+        """Returns the node in Europe that stores a copy of the repository."""
         folder = f"{request(self.at_home[0].url, 'GET', f'/repos/{name}/voters').body['id']}.git"
 
         def found() -> ClusterNode | None:
@@ -88,7 +88,7 @@ class Deployment(Lab):
             self.set_cut(False)
 
     def set_clock(self, node: ClusterNode, offset_s: int) -> None:
-        """Shifts the node's wall clock through a file that its process has mapped. Requires ``clocks=True``."""
+        """Shifts the node's wall clock by writing to a memory-mapped file. Requires ``clocks=True``."""
         with (node.folder / "clock").open("r+b") as file:
             file.write(offset_s.to_bytes(8, sys.byteorder, signed=True))
 

@@ -29,7 +29,7 @@ class Ledger:
         self.headers = headers
         self.acknowledged: set[str] = set()
         self.counts: Counter[str] = Counter()
-        """Pushes by outcome: ``home``, ``outpost``, ``refused`` and ``failed``."""
+        """The number of pushes with each outcome: ``home``, ``outpost``, ``refused`` or ``failed``."""
         self._commits = Commits(repository, Random(repository))
 
     def at(self, url: str) -> str:
@@ -52,7 +52,7 @@ class Ledger:
         return outcome
 
     async def unmet(self, home_url: str, far_url: str, timeout_s: float = MEET_TIMEOUT_S) -> list[str]:
-        """After the last push, waits until the outpost equals home and home has every commit. Returns any problems left."""
+        """Waits until the outpost matches the home region and no acknowledged commit is missing. Returns remaining problems."""
         give_up_at = time.monotonic() + timeout_s
         async with GitSession(self.headers) as session:
             while (wrong := await self._difference(session, home_url, far_url)) and time.monotonic() < give_up_at:  # noqa: ASYNC110

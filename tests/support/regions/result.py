@@ -1,4 +1,4 @@
-"""The result of a check: its figures and its violations."""
+"""The result of a check: the measurements taken and the violations found."""
 
 from dataclasses import dataclass, field
 

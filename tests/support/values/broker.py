@@ -83,7 +83,7 @@ def keyrings(*names: str) -> dict[NodeId, Keyring]:
 def codec(
     node: NodeId, rings: Mapping[NodeId, Keyring], cluster: str = "test", epoch: JournalEpoch | None = None, **options: Any
 ) -> Codec:
-    """Returns the codec of a node whose journal is at ``epoch``, and which has not yet seen any peer."""
+    """Returns the codec of a node that has not seen any peer yet. The node's journal is at ``epoch``."""
     epochs: Any = SimpleNamespace(
         epoch=epoch or JournalEpoch(1, f"journal of {node}", 1, f"{node}", 1),
         incarnations=(),

@@ -1,4 +1,4 @@
-"""Builders for raw git objects, packs, registers and changes, and real git to compare with."""
+"""Builders for raw git objects, packs, registers and changes, and helpers that run real git for comparison."""
 
 import os
 import struct
@@ -168,7 +168,7 @@ async def receive(objects: DiskObjects, pack: bytes, txn: str = "", shallow: Seq
 
 
 async def pushed(objects: DiskObjects, before: Register, pack: bytes, refs: Mapping[str, Oid | None], txn: str) -> Register:
-    """Performs a push without a quorum: receives, examines, promotes and applies it."""
+    """Performs a push without a quorum: receives, examines and promotes the pack, then applies the change."""
     async with await receive(objects, pack, txn) as received:
         change = moved(before, refs, txn=txn)
         updates, refused = await received.examine(change.requests[0].updates)

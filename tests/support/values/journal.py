@@ -14,7 +14,7 @@ from node.protocol.model.quorum import VoterSet
 ME = NodeId("node-1")
 MEMBERS = VoterSet.of([ME, NodeId("node-2"), NodeId("node-3")])
 OTHERS = VoterSet.of([NodeId("node-7"), NodeId("node-8")])
-"""A voter set other than the configured members, to show that a register takes its voters from the change that created it."""
+"""A voter set that differs from the configured members. It shows that a register's voters come from its creation change."""
 REPO = RepoId("alice/project")
 MAIN = RefName("refs/heads/main")
 

@@ -17,7 +17,7 @@ FILTER = {
     "GIT_CONFIG_KEY_1": "filter.lfs.required",
     "GIT_CONFIG_VALUE_1": "true",
 }
-"""The settings that ``git lfs install`` makes, as environment variables for git."""
+"""The settings that ``git lfs install`` writes, as environment variables for git."""
 
 
 def file_of(content: bytes) -> LargeFile:

@@ -105,7 +105,7 @@ def test_unchanged_records_are_left_out_of_an_edit() -> None:
         ),
     ],
 )
-def test_an_invalid_edit_is_refused_with_its_reason(patch: dict[str, Any], words: str) -> None:
+def test_an_invalid_edit_is_refused_with_a_reason(patch: dict[str, Any], words: str) -> None:
     with pytest.raises(RecordRefused) as refused:
         edited(WORLD, patch)
     assert words in str(refused.value)
@@ -216,7 +216,7 @@ def test_the_amount_of_data_that_one_request_changes_is_limited() -> None:
         edited(world, {"eve/new": {"protect": {f"refs/heads/{number}": {} for number in range(101)}}})
 
 
-def test_a_new_job_records_who_added_it_and_existing_jobs_are_unchanged() -> None:
+def test_the_creator_is_recorded_only_for_new_jobs() -> None:
     job = {"issuer": "github", "sub": "repo:octo/web"}
     first = stamped(WORLD, edited(WORLD, {"acme/web": {"jobs": {"ci": job}}}), "bob/laptop")["acme/web"]
     assert isinstance(first, RepositoryRecord)

@@ -66,7 +66,7 @@ def test_url_libraries_agree_with_the_parsed_target(pieces: list[str]) -> None:
     [{"repos": []}, {"repos": ["acme/w*"]}, {"repos": ["*/web"]}, {"repos": ["Acme/*"]}, {"by": "*"}, {"since": -1}, {"x": 1}],
     ids=str,
 )
-def test_an_invalid_hook_record_is_unreadable_and_defines_no_hook(fields: dict[str, object]) -> None:
+def test_an_invalid_hook_record_is_treated_as_unreadable(fields: dict[str, object]) -> None:
     snapshot = access({"hook:ci": {**HOOK, **fields}})
     assert (snapshot.hooks, list(snapshot.unreadable)) == ({}, ["refs/tags/hook/ci"])
 

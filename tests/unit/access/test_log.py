@@ -28,7 +28,7 @@ def written(*updates: tuple[str, bytes | None, bytes | None]) -> Change:
     return Change(RepoId("gitquorum/access"), ORIGIN, ChangeKind.UPDATE, (request,))
 
 
-def test_each_record_is_shown_before_and_after() -> None:
+def test_each_record_is_shown_before_and_after_the_change() -> None:
     change = written((tag_of("ada"), ADA, ADMIN), (tag_of("acme/web"), b"{}", None), ("refs/tags/keys", None, b"any"))
     assert blobs_of(change) == {oid(ADA), oid(ADMIN), oid(b"{}"), oid(b"any")}
     ada, web = changes_of(change, {oid(blob): blob for blob in (ADA, ADMIN, b"{}")})

@@ -95,7 +95,7 @@ def test_a_rule_refuses_only_the_updates_that_it_restricts(protect: dict[str, An
     assert told(protect, who, wanted) == answer
 
 
-def test_one_push_of_many_refs_is_judged_ref_by_ref() -> None:
+def test_each_ref_of_a_push_is_checked_separately() -> None:
     found = judged({}, "bob-all", "push heads/main", "push heads/topic", "create tags/v2", "delete tags/v1")
     assert found == RefusedUpdates({RefName("refs/tags/v1"): ADMIN}, {MAIN: ADMIN})
 

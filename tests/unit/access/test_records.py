@@ -36,7 +36,7 @@ FULL: dict[str, Any] = {
 
 
 @pytest.mark.parametrize("name", FULL)
-def test_a_record_is_stored_as_it_was_written(name: str) -> None:
+def test_a_record_round_trips_unchanged(name: str) -> None:
     assert json.loads(encode(decode(name, json.dumps(FULL[name]).encode()))) == FULL[name]
 
 
@@ -107,7 +107,7 @@ def test_other_refs_are_not_records(tag: str) -> None:
         name_of(tag)
 
 
-def test_no_owner_may_be_named_like_a_route_or_a_role() -> None:
+def test_route_names_and_role_names_cannot_be_owner_names() -> None:
     """Otherwise ``/repos/web`` could be either a repository's page or a REST resource."""
     something: Any = SimpleNamespace(public_url=None)
     app = create_app(something, something, integrity=something, rejoins=something, isolation=something)

@@ -93,7 +93,7 @@ def test_each_client_has_exactly_its_expected_rights(
         ("ada-all", Right.ADMIN, "health", "forbidden", "the name health is reserved: choose another one"),
     ],
 )
-def test_a_refusal_says_what_to_do(who: Credential | str, right: Right, on: str, answer: str, reason: str) -> None:
+def test_a_refusal_explains_how_to_get_access(who: Credential | str, right: Right, on: str, answer: str, reason: str) -> None:
     credential = who if isinstance(who, Credential) else shows(who)
     decision = decide(WORLD, credential, NOW, right, CLUSTER if on == CLUSTER else check_name(on))
     assert (decision.answer.value, decision.reason) == (answer, reason)
@@ -175,7 +175,7 @@ def test_repo_access_agrees_with_the_slow_model(world: World, repository: str) -
 
 
 def lesser(world: World) -> Iterator[World]:
-    """Yields every variant of the world that lacks one record, one grant or one member."""
+    """Yields every variant of ``world`` with one record, grant or member removed."""
     for name, record in world.items():
         yield {other: world[other] for other in world if other != name}
         for field in record.keys() & {"grants", "members"}:
@@ -220,7 +220,7 @@ def test_a_linked_login_acts_as_its_account() -> None:
         assert asked(stranger, Right.FETCH, "bob/x", LOGINS) is Ruling.UNIDENTIFIED
 
 
-def test_refusing_an_unlinked_login_shows_the_commands_that_an_admin_must_run() -> None:
+def test_an_unlinked_login_is_refused_with_instructions_for_an_admin() -> None:
     told = decide(LOGINS, signed("corp", "auth0|5; rm"), NOW, Right.FETCH, RepoId("bob/x")).reason
     assert "gitquorum user link NAME corp 'auth0|5; rm'" in told
     assert "gitquorum repo job bob/x NAME corp 'auth0|5; rm'" in told

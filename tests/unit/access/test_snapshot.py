@@ -47,7 +47,7 @@ def test_the_keys_tag_is_not_treated_as_a_record() -> None:
 
 
 @pytest.mark.parametrize("tag", ["refs/tags/owner/eve", "refs/tags/repo/acme/api", "refs/tags/hook/ci"])
-def test_a_refusal_becomes_unknown_if_the_node_has_an_unreadable_record(tag: str) -> None:
+def test_an_unreadable_record_changes_a_refusal_to_an_unknown_ruling(tag: str) -> None:
     world = access(WORLD).updated({RefName(tag): b'{"kind":"user","from":"a newer version"}'})
     assert list(world.unreadable) == [tag]
     for secret in ("wrong", "bob-read"):
@@ -56,7 +56,7 @@ def test_a_refusal_becomes_unknown_if_the_node_has_an_unreadable_record(tag: str
     assert access(WORLD) == world.updated({RefName(tag): None} | blobs({"eve": user("eve")}))
 
 
-def test_an_unreadable_record_blocks_access_to_what_it_describes() -> None:
+def test_access_that_depends_on_an_unreadable_record_is_not_granted() -> None:
     world = access(WORLD).updated({tag_of("acme/web"): b"{", tag_of("bob"): b""})
     for secret, right, answer in (
         ("ada-all", Right.READ, Ruling.ALLOWED),

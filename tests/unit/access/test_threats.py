@@ -23,7 +23,7 @@ def after(world: Snapshot, patch: dict[str, object]) -> Snapshot:
 
 
 def test_only_a_secret_authenticates() -> None:
-    """A hash, a public key, a subject, a name or anything else that a record shows must not work as a password."""
+    """No value stored in a record, such as a hash, public key, subject or name, may work as a password."""
     key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5"
     records = {
         "ada": user("ada", admin=True, keys={"desk": {"key": key}}, links={"corp": "00u1"}),
@@ -72,7 +72,7 @@ def test_a_reused_name_does_not_inherit_old_rights() -> None:
     st.sampled_from(["read", "write", "all"]),
 )
 def test_a_token_cannot_create_a_token_with_more_rights(world: World, maker: str, holder: str, may: str) -> None:
-    """A client that may create a token for ``holder`` already has every right that the token gives."""
+    """A client may create a token for ``holder`` only if the client already has all of the new token's rights."""
     before = access(world)
     if decide(before, shows(maker), NOW, Right.ADMIN, check_name(holder)).answer is not Ruling.ALLOWED:
         return

@@ -139,7 +139,7 @@ BAD_JSON: list[tuple[bytes, int]] = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("body", "status"), BAD_JSON, ids=range(len(BAD_JSON)))
-async def test_json_of_any_wrong_shape_or_depth_is_4xx_and_touches_nothing(
+async def test_malformed_or_deeply_nested_json_is_4xx_and_has_no_effect(
     app: Any, service: FakeService, body: bytes, status: int
 ) -> None:
     answer = await ask(app, "POST", "/repos", body=body, headers={"Content-Type": "application/json"})
@@ -160,7 +160,7 @@ async def test_json_of_any_wrong_shape_or_depth_is_4xx_and_touches_nothing(
         {"Content-Type": "multipart/form-data; boundary=x"},
     ],
 )
-async def test_another_media_type_is_415(app: Any, service: FakeService, headers: dict[str, str]) -> None:
+async def test_an_unsupported_media_type_is_415(app: Any, service: FakeService, headers: dict[str, str]) -> None:
     answer = await ask(app, "POST", "/repos", body=b'{"repo_id": "a/b"}', headers=headers)
     assert (answer.status, service.calls) == (415, [])
 
@@ -185,7 +185,7 @@ async def test_a_stalled_body_gets_408(service: FakeService, tmp_path: Path) -> 
     assert (await ask(app, "POST", "/repos", [], {"Content-Type": "application/json"}, then="stall")).status == 408
 
 
-async def test_a_client_that_leaves_is_not_answered_and_nothing_is_created(app: Any, service: FakeService) -> None:
+async def test_a_request_has_no_effect_if_its_client_disconnects(app: Any, service: FakeService) -> None:
     answer = await ask(app, "POST", "/repos", [], {"Content-Type": "application/json"}, then="hang up")
     assert (answer.events, service.calls) == ([], [])
 
@@ -271,7 +271,7 @@ class FakeDirect:
             self.closed = True
 
 
-async def test_envelopes_reach_the_direct_endpoint_and_answers_come_back(service: FakeService, tmp_path: Path) -> None:
+async def test_the_direct_endpoint_receives_envelopes_and_returns_replies(service: FakeService, tmp_path: Path) -> None:
     direct = FakeDirect()
     app = create_app(service, make_config(tmp_path), direct=direct)
     answer = await ask(app, "POST", "/replicate/mail", body=b"envelope")

@@ -161,7 +161,7 @@ TABLE = {
 
 
 class NotReached(Exception):
-    """The authorizer has admitted a request that the fake cannot serve."""
+    """Raised when an authorized request needs a part of the node that the fake does not implement."""
 
 
 class Anything:
@@ -256,7 +256,7 @@ async def test_git_paths_admit_exactly_the_expected_callers(
 async def test_a_fetch_fails_if_access_is_revoked_before_its_request_ends(
     service: FakeService, tmp_path: Path, secret: str, repository: str
 ) -> None:
-    """Access is rechecked at the end of the body. Otherwise a body that arrives hours late would still get the current refs."""
+    """Access is rechecked when the body ends. Otherwise a client could delay the body for hours and still get current refs."""
 
     def body() -> Iterator[bytes]:
         yield pkt(b"command=ls-refs")
@@ -280,7 +280,7 @@ async def test_a_fetch_fails_if_access_is_revoked_before_its_request_ends(
 
 
 async def test_private_and_absent_repositories_are_indistinguishable(service: FakeService, tmp_path: Path) -> None:
-    """The timing must not differ either, so the API may ask the node for nothing but the access decision."""
+    """The timing must be the same too, so the API's only call to the node must be the access check."""
     watched = Mock(wraps=service, access=service.access)
     app = app_of(watched, tmp_path)
     for secret in ("", "bob-all"):
@@ -296,7 +296,7 @@ async def test_private_and_absent_repositories_are_indistinguishable(service: Fa
 
 
 async def test_a_foreign_web_page_can_neither_read_nor_write(service: FakeService, tmp_path: Path) -> None:
-    """A page in a developer's browser tries a form, a stored password, and a host name that resolves to this node."""
+    """A malicious page in a developer's browser attacks the node with a form post, a stored password and DNS rebinding."""
     app, form = (
         app_of(service, tmp_path),
         [("Content-Type", "application/x-www-form-urlencoded"), ("Origin", "http://evil.example")],
@@ -329,7 +329,7 @@ async def test_paged_lists_show_only_readable_repositories(service: FakeService,
     assert seen["revoked"] == []
 
 
-async def test_health_shows_an_anonymous_client_only_readiness(service: FakeService, tmp_path: Path) -> None:
+async def test_anonymous_clients_see_only_readiness_in_the_health_response(service: FakeService, tmp_path: Path) -> None:
     app = app_of(service, tmp_path)
     assert json.loads((await ask(app, "GET", "/health")).body).keys() == {"status", "ready", "write_ready", "timestamp"}
     root = json.loads((await ask(app, "GET", "/health", headers=[("Authorization", "Bearer root-all")])).body)
@@ -353,7 +353,7 @@ async def log_of(service: FakeService, folder: Path, secret: str, query: str = "
 
 
 @pytest.mark.slow
-async def test_the_access_log_shows_only_records_that_its_reader_may_edit(service: FakeService, tmp_path: Path) -> None:
+async def test_the_access_log_shows_only_records_that_the_caller_may_edit(service: FakeService, tmp_path: Path) -> None:
     def changed(version: int, name: str, at_ms: int = NOW_MS + 1) -> RecordChange:
         record = WORLD.records[check_name(name)]
         return RecordChange(version, at_ms, "root/all", ME, check_name(name), None, record)
@@ -401,7 +401,7 @@ async def test_operator_requests_are_logged_except_for_probes(service: FakeServi
     assert await logged(service, tmp_path, "root-all", *asked) == []
 
 
-async def test_the_log_has_one_line_when_git_lists_refs(service: FakeService, tmp_path: Path) -> None:
+async def test_listing_private_refs_is_logged_once(service: FakeService, tmp_path: Path) -> None:
     refs, fetch = ("GET", "/acme/web.git/info/refs?service=git-upload-pack"), ("POST", "/acme/web.git/git-upload-pack")
     line, typed = ("bob/read", "git-upload-pack", "acme/web"), {"Content_Type": "application/x-git-upload-pack-request"}
     assert await logged(service, tmp_path, "bob-read", refs, fetch, Git_Protocol="version=2", **typed) == [line]
@@ -455,7 +455,7 @@ async def test_only_the_client_above_the_rate_limit_gets_429(
 
 @pytest.mark.parametrize("path", ["/repos", "/repos/acme/web/refs", "/acme/web.git/info/refs?service=git-upload-pack"])
 async def test_unidentified_clients_are_rate_limited_by_address(service: FakeService, tmp_path: Path, path: str) -> None:
-    """Refused requests must count too, not only admitted ones."""
+    """Refused requests must also count toward the rate limit."""
     config = make_config(tmp_path, client_requests_per_s=1)
     app = create_app(service, config, smart_http=SmartHttp(service, config))
     statuses = [(await ask(app, "GET", path, headers={"Authorization": "Bearer what"})).status for _ in range(12)]

@@ -80,7 +80,7 @@ def test_only_our_headers_and_those_that_rabbitmq_adds_are_allowed() -> None:
                 headers.validate(spoilt)
 
 
-def test_a_dead_letter_may_have_any_payload() -> None:
+def test_a_dead_letter_message_may_have_any_payload() -> None:
     assert list(document()["channels"]["deadLetters"]["messages"]) == ["anything"]
     for payload in (None, "bytes", {"v": 2}):
         validator("anything", "payload").validate(payload)
@@ -93,7 +93,7 @@ def envelope(*messages: Message) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("word", [kind.word for kind in KINDS])
-def test_a_sealed_message_matches_the_document_and_a_corrupted_one_does_not(word: str) -> None:
+def test_the_schema_accepts_sealed_messages_and_rejects_corrupted_ones(word: str) -> None:
     payload = validator(word, "payload")
     good = envelope(SAMPLES[word])
     payload.validate(good)

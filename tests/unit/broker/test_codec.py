@@ -53,7 +53,7 @@ def test_every_message_kind_round_trips(message: Message) -> None:
     assert (opened.sender, opened.messages) == (ONE, (tagged,))
 
 
-def test_the_samples_and_the_table_cover_every_message() -> None:
+def test_every_message_kind_has_a_sample_and_a_table_entry() -> None:
     assert {type(message) for message in EVERY_KIND} == set(get_args(Message)) == set(BY_MESSAGE)
     assert {kind.message for kind in TRANSPORT_REQUESTS} == set(get_args(TransportRequest))
     assert {kind.message for kind in TRANSPORT_REPLIES} == set(get_args(TransportReply))
@@ -94,7 +94,7 @@ def test_an_envelope_holds_at_most_64_messages() -> None:
     assert [len(each.messages) for each in found] == [64, 64, 1]
 
 
-def test_an_envelope_holds_at_most_a_mebibyte_and_a_larger_message_is_sent_alone() -> None:
+def test_messages_are_batched_up_to_one_mebibyte_per_envelope() -> None:
     third, larger = prepare(pack_bytes=MESSAGES_BYTES_MAX // 4), prepare(pack_bytes=MESSAGES_BYTES_MAX)
     found = envelopes(third, claim(), third, third, larger, claim(), claim())
     assert [len(each.messages) for each in found] == [3, 1, 1, 2]
@@ -120,7 +120,7 @@ SPOILERS: dict[str, Callable[[dict[str, Any]], dict[str, Any]]] = {
 
 @pytest.mark.parametrize("reason", SPOILERS)
 def test_one_bad_message_does_not_affect_the_others(reason: str, caplog: pytest.LogCaptureFixture) -> None:
-    """A member may sign a bad message because of a bug in one replica, or send a kind that is not known yet (M3)."""
+    """A member may sign an invalid message because of a bug, or send a kind that the receiver does not support yet (M3)."""
     envelope = json.loads(sealed(claim(round_=1), claim(round_=2), claim(round_=3)))
     envelope["letters"][1] = SPOILERS[reason](envelope["letters"][1])
     receiver = codec(TWO)
@@ -173,7 +173,7 @@ def test_an_envelope_carries_the_journal_epoch_at_the_time_of_sealing() -> None:
         ("letters", [{"kind": "gitquorum.query.v1", "id": "2", "body": {"repository": "alice/project"}}]),
     ],
 )
-def test_every_field_is_bound_by_the_signature(field: str, value: object) -> None:
+def test_every_field_is_covered_by_the_signature(field: str, value: object) -> None:
     data = sealed(QUERY)
     assert changed(data) == data
     assert reason_of(codec(TWO), changed(data, **{field: value})) == "bad signature"
@@ -220,7 +220,7 @@ def test_a_signature_has_only_one_valid_encoding_and_position() -> None:
 
 
 def test_an_injected_duplicate_field_breaks_the_signature() -> None:
-    """Some parsers read the first occurrence and some the last, so the signature covers all of them."""
+    """Parsers differ in whether they use the first or last duplicate of a field, so the signature covers every duplicate."""
     data = sealed(QUERY)
     messages = data[data.index(b'"letters":') : data.index(b',"signature"')]
     for again in (b'"sender":"node-3"', messages, b'"signature":"x"', b'"signature":"' + b"A" * 86 + b'=="'):
@@ -290,7 +290,7 @@ def test_unknown_and_missing_fields_are_refused() -> None:
     ],
     ids=["empty", "array", "path", "long", "no utf-8", "deep"],
 )
-def test_a_signed_body_still_has_to_be_a_legal_message(body: bytes) -> None:
+def test_a_correctly_signed_but_invalid_message_is_refused(body: bytes) -> None:
     before = sealed(QUERY).partition(b',"signature"')[0]
     assert codec(TWO).open(signed_bytes(before)).messages == tuple(tag_all(QUERY))
     changed_body = before.replace(b'{"repository":"alice/project"}', body)

@@ -19,7 +19,7 @@ async def never(session: Session) -> None:
     raise AssertionError("nobody listens")
 
 
-async def test_brokers_are_tried_in_turn_and_only_a_failed_round_makes_the_wait_longer(
+async def test_the_retry_delay_grows_only_after_all_brokers_have_failed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     pauses: list[float] = []
@@ -132,7 +132,7 @@ async def test_a_handshake_that_is_never_answered_times_out_on_every_attempt(
     assert not problems
 
 
-async def test_a_link_stopped_during_a_handshake_ends_and_closes_its_socket() -> None:
+async def test_stopping_a_link_during_a_handshake_closes_its_socket() -> None:
     problems: list[object] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: problems.append(context.get("exception")))
     async with silent() as (url, ended):
@@ -163,7 +163,7 @@ async def test_an_immediate_reset_is_treated_as_a_refusal(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("turns", range(8))
-async def test_closing_just_as_the_name_lookup_ends_starts_no_connection(turns, monkeypatch) -> None:
+async def test_no_connection_is_opened_if_the_session_closes_as_the_dns_lookup_ends(turns, monkeypatch) -> None:
     loop = asyncio.get_running_loop()
     problems: list[object] = []
     loop.set_exception_handler(lambda _, context: problems.append(context.get("exception")))

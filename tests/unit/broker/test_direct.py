@@ -110,7 +110,7 @@ async def test_a_response_waits_up_to_a_second_for_outgoing_messages() -> None:
 
 @simulated
 async def test_a_message_posted_just_as_a_response_times_out_is_not_lost() -> None:
-    """Both orders of the two events are tested."""
+    """The message is posted just before the timeout in one run, and just after the timeout in the other."""
     line = Line()
     transport, loop = await transport_over(line), asyncio.get_running_loop()
     for earlier in (True, False):
@@ -140,7 +140,7 @@ async def test_a_cancelled_response_carries_no_messages() -> None:
 
 
 @simulated
-async def test_the_oldest_response_ends_when_too_many_responses_are_waiting() -> None:
+async def test_the_oldest_held_response_is_sent_when_too_many_are_held() -> None:
     transport = await transport_over(Line())
     waiting = [asyncio.create_task(transport.receive(REQUEST)) for _ in range(HELD_MAX + 2)]
     await asyncio.sleep(0.1)

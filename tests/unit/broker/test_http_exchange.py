@@ -83,7 +83,7 @@ async def test_a_connection_is_kept_and_used_again() -> None:
         ("http://[::1]:3001", "[::1]:3001"),
     ],
 )
-async def test_the_authority_has_the_encoded_host_and_the_port(url: str, authority: str) -> None:
+async def test_the_url_authority_contains_the_encoded_host_and_the_port(url: str, authority: str) -> None:
     assert HttpPeer(url, 1)._authority == authority
 
 
@@ -164,7 +164,7 @@ async def test_unsolicited_data_on_an_idle_connection_is_not_used_as_a_response(
         (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 4\r\n\r\nyes", "not valid HTTP/1.1"),
     ],
 )
-async def test_an_invalid_or_oversized_response_is_malformed_and_closes_the_connection(answer: bytes, said: str) -> None:
+async def test_an_invalid_or_oversized_response_closes_the_connection(answer: bytes, said: str) -> None:
     server = Server(answer, OK)
     async with peer_of(server) as peer:
         with pytest.raises(MalformedAnswer, match=said):
@@ -246,7 +246,7 @@ async def test_cancelling_a_large_request_leaves_no_unhandled_exception() -> Non
     assert not said
 
 
-async def test_a_large_request_is_written_as_fast_as_it_is_read() -> None:
+async def test_a_large_request_is_sent_at_the_speed_of_the_reader() -> None:
     server = Server(OK)
     body = bytes(range(256)) * 40_000
     async with peer_of(server) as peer:

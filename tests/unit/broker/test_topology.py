@@ -44,7 +44,7 @@ def emitted() -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("queue_type", ["classic", "quorum"])
-def test_definitions_hold_exactly_what_the_nodes_declare(queue_type: QueueType) -> None:
+def test_the_definitions_match_the_declarations_of_the_nodes(queue_type: QueueType) -> None:
     parts = [for_node(node, 1000, queue_type) for node in MEMBERS]
     queues = {q.name: dict(q.arguments) for part in parts for q in (*part.queues, part.inspect) if q}
     bindings = {(b.source, b.queue, b.key) for part in parts for b in (*part.bindings, *part.inspect_bindings)}
@@ -65,7 +65,7 @@ def test_every_queue_has_the_requested_type_and_limits_on_length_bytes_and_age(q
         assert arguments["x-overflow"] == "drop-head"
 
 
-def test_quorum_queues_rely_on_no_defaults_and_inspection_consumes_no_message() -> None:
+def test_quorum_queues_have_explicit_settings_and_inspection_consumes_no_message() -> None:
     for queue in definitions(MEMBERS, PASSWORDS, 1000, queue_type="quorum")["queues"]:
         arguments, shelf = queue["arguments"], queue["name"] in (INSPECT_QUEUE, DEAD_QUEUE)
         assert arguments["x-delivery-limit"] == (INSPECTIONS_MAX if shelf else DELIVERIES_MAX)
@@ -93,7 +93,7 @@ def test_every_queue_that_nodes_consume_has_a_dead_letter_exchange() -> None:
         assert data[inbox(node)]["x-dead-letter-exchange"] == data[replies(node)]["x-dead-letter-exchange"] == DEAD_EXCHANGE
 
 
-def test_the_inspect_queues_length_is_configurable_and_zero_omits_the_queue() -> None:
+def test_the_inspect_queue_can_be_resized_or_disabled() -> None:
     (inspect,) = (q for q in definitions(MEMBERS, PASSWORDS, 42)["queues"] if q["name"] == INSPECT_QUEUE)
     assert inspect["arguments"]["x-max-length"] == 42
     without = definitions(MEMBERS, PASSWORDS, 0)
@@ -129,7 +129,7 @@ def test_every_dead_letter_is_routed_to_the_dead_letter_queue() -> None:
                 assert [b.queue for b in dead if matches(b.key, routing_key(sender, receiver, word))] == [DEAD_QUEUE]
 
 
-def test_a_receiver_without_queues_has_no_inspect_binding_so_mandatory_publishing_fails() -> None:
+def test_a_message_for_a_node_without_queues_matches_no_binding() -> None:
     topology = for_cluster(MEMBERS[:2], 1000)
     key = routing_key(MEMBERS[0], MEMBERS[2], REQUESTS)
     every = (*topology.bindings, *topology.inspect_bindings)
@@ -160,7 +160,7 @@ def test_a_dot_in_a_node_id_is_not_a_wildcard() -> None:
     assert routing_key(NodeId("a.b"), NodeId("c"), REQUESTS).count(".") == 2
 
 
-def test_topic_permissions_let_a_node_publish_and_bind_in_its_own_name_only() -> None:
+def test_a_node_may_publish_and_bind_only_under_its_own_name() -> None:
     for node in MEMBERS:
         topics = {exchange: (write, read) for exchange, write, read in permissions(node).topics}
         write, read = topics[EXCHANGE]
@@ -176,7 +176,7 @@ def test_topic_permissions_let_a_node_publish_and_bind_in_its_own_name_only() ->
         assert not re.search(topics[DEAD_EXCHANGE][1], "#")
 
 
-def test_passwords_are_salted_hashes_that_verify() -> None:
+def test_passwords_are_stored_as_valid_salted_hashes() -> None:
     for user in emitted()["users"]:
         raw = b64decode(user["password_hash"])
         assert raw[4:] == sha256(raw[:4] + PASSWORDS[user["name"]].encode()).digest()
@@ -184,7 +184,7 @@ def test_passwords_are_salted_hashes_that_verify() -> None:
     assert not any(secret in str(emitted()) for secret in PASSWORDS.values())
 
 
-def test_only_the_operator_may_read_the_inspect_queue_and_the_operator_is_read_only() -> None:
+def test_the_operator_is_read_only_and_has_sole_access_to_the_inspect_queue() -> None:
     (entry,) = (p for p in emitted()["permissions"] if p["user"] == OPERATOR)
     assert re.search(entry["read"], INSPECT_QUEUE)
     assert not re.search(entry["read"], inbox(MEMBERS[0]))

@@ -33,7 +33,7 @@ def source(node: str, how: str, holding: Holding | None) -> Source:
     return Source(node, how, holds={"alice/one": holding} if holding else {})
 
 
-def test_refs_that_exist_only_on_the_disk_of_a_silent_node_are_listed() -> None:
+def test_refs_stored_only_on_an_unreachable_node_are_listed() -> None:
     assert lost(source("node-1", "answers", OLD), source("node-2", "disk", NEW)) == [
         ("node-2", "refs/heads/main", "3", "1"),
         ("node-2", "refs/heads/new", "4", None),
@@ -51,11 +51,11 @@ def test_a_different_digest_at_the_same_version_counts_as_a_loss() -> None:
     ]
 
 
-def test_a_repository_on_no_reachable_node_is_lost_entirely() -> None:
+def test_a_repository_without_a_reachable_copy_is_reported_as_entirely_lost() -> None:
     assert len(lost(source("node-1", "answers", None), source("node-2", "disk", NEW))) == 2
 
 
-async def test_a_dead_nodes_journal_is_read_from_a_copy_and_left_as_it_is(tmp_path: Path) -> None:
+async def test_reading_the_journal_of_a_dead_node_does_not_modify_it(tmp_path: Path) -> None:
     place = ClusterNode("node-1", 3001, tmp_path)
     place.data.mkdir()
     journal = SqliteJournal.open(place.data, node=ME, cluster="test")
@@ -91,8 +91,8 @@ def run(monkeypatch: pytest.MonkeyPatch, *sources: Source) -> tuple[dict[str, An
     return said[0], ""
 
 
-def test_a_change_accepted_on_a_silent_disk_may_have_been_acknowledged(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The lost coordinator may have counted this vote and acknowledged the push."""
+def test_a_change_accepted_by_an_unreachable_node_is_reported_as_possibly_acknowledged(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The lost coordinator may have counted the unreachable node's vote and acknowledged the push."""
     silent = Holding(3, "a" * 64, OLD.refs, in_doubt=True, accepted=(("refs/heads/main", "7"),))
     sources = source("node-1", "answers", OLD), source("node-2", "disk", silent), source("node-3", "nothing", None)
     result, said = run(monkeypatch, *sources)
@@ -104,7 +104,7 @@ def test_a_change_accepted_on_a_silent_disk_may_have_been_acknowledged(monkeypat
     assert (result["undecided"], said) == (False, ""), "version 4 is decided, whatever it is"
 
 
-async def test_all_pages_are_read_but_refs_are_read_only_for_repositories_that_would_lose_data(
+async def test_all_pages_are_read_but_refs_are_fetched_only_for_repositories_at_risk(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """Stopping after one page would wrongly report that nothing would be lost."""
@@ -133,7 +133,7 @@ def test_a_recreated_journal_makes_the_result_uncertain(monkeypatch: pytest.Monk
     assert "only node-2, node-3 held cannot be listed" in said
 
 
-async def test_the_journal_of_a_silent_node_shows_whether_it_has_lost_data(tmp_path: Path) -> None:
+async def test_the_journal_of_an_unreachable_node_reveals_earlier_data_loss(tmp_path: Path) -> None:
     place = ClusterNode("node-1", 3001, tmp_path)
     place.data.mkdir()
     journal = SqliteJournal.open(place.data, node=ME, cluster="test")
@@ -172,7 +172,7 @@ def test_a_log_that_is_reset_during_the_copy_is_copied_again(monkeypatch: pytest
     ("voters", "proposed", "unrestored", "certain"),
     [("125", "", "", True), ("156", "", "", False), ("125", "156", "", False), ("125", "", "2", False)],
 )
-def test_the_result_is_certain_only_if_every_majority_includes_a_known_node(voters, proposed, unrestored, certain):
+def test_the_result_is_certain_only_if_every_majority_includes_an_inspected_node(voters, proposed, unrestored, certain):
     held = replace(OLD, voters=VoterSet.of(f"node-{n}" for n in voters))
     held.next_voters = held.voters.successor((f"node-{n}" for n in proposed), 1) if proposed else None
     known = [

@@ -1,4 +1,4 @@
-"""Which cluster doctor recommends keeping when two were founded."""
+"""Tests which cluster ``doctor`` recommends keeping if two clusters were founded separately."""
 
 from pathlib import Path
 

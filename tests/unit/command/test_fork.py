@@ -1,4 +1,4 @@
-"""``gitquorum repo fork`` gets 404 for a hidden parent and for another owner's namespace, and reports the right cause."""
+"""``gitquorum repo fork`` reports the actual cause of a 404: a hidden parent, or another owner's namespace."""
 
 import pytest
 

@@ -50,7 +50,7 @@ def git_password(url):
     return done.stdout.partition("password=")[2].strip()
 
 
-def test_git_gets_the_token_for_this_cluster_only_and_until_logout(node, login, tmp_path, capsys):
+def test_git_receives_the_token_only_for_this_cluster_until_logout(node, login, tmp_path, capsys):
     settings = "[credential]\n\thelper = store\n"
     (tmp_path / ".gitconfig").write_text(settings)
     assert login(f"{node.url}/") == login(f"{node.url}/ada/web.git") == Exit.OK
@@ -68,7 +68,7 @@ def test_git_gets_the_token_for_this_cluster_only_and_until_logout(node, login, 
     assert "gitquorum login URL" in capsys.readouterr().err
 
 
-def test_a_failed_login_keeps_the_previous_one(node, login):
+def test_a_failed_login_preserves_the_previous_login(node, login):
     assert login(node.url) == Exit.OK
     assert login(node.url, token="gqt_bad") == Exit.FAILED
     assert login(node.url, token="") == Exit.USAGE
@@ -83,7 +83,7 @@ def test_plain_http_to_another_machine_needs_a_flag(node, login, monkeypatch):
     assert login(node.url, "--plaintext") == Exit.OK
 
 
-def test_commands_fail_over_to_another_node_of_the_login(node, login):
+def test_commands_fail_over_to_another_node_saved_at_login(node, login):
     with answering(Server(answers=dict(node.answers), otherwise=node.otherwise)) as first:
         assert login(f"{first.url}/git", node.url) == Exit.OK
     assert main(["whoami"]) == Exit.OK
@@ -99,7 +99,7 @@ def test_a_mistyped_folder_does_not_fall_back_to_the_login(node, login):
     "command",
     ["status", "verify", "doctor", "selfcheck", "dataloss", "repair a/b --node 2", "rejoin --node 2", "ssh known-hosts"],
 )
-def test_commands_for_the_whole_cluster_use_the_node_in_the_environment(node, monkeypatch, capsys, command):
+def test_cluster_wide_commands_use_the_node_url_from_the_environment(node, monkeypatch, capsys, command):
     monkeypatch.setenv("GITQUORUM_NODE", node.url)
     monkeypatch.setenv("GITQUORUM_TOKEN", "\ufeffgqt_good\r")
     assert main(command.split()) != Exit.OK

@@ -44,7 +44,7 @@ def test_a_missing_repository_is_reported_as_not_found(monkeypatch: pytest.Monke
 
 
 @pytest.mark.parametrize("status", [200, 503], ids=["served", "set aside"])
-def test_without_yes_only_the_plan_is_printed(
+def test_repair_only_prints_its_plan_without_the_yes_flag(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], status: int
 ) -> None:
     asked = answers(monkeypatch, NodeAnswer(status, {}), ("pack: p is corrupt",), "the whole node would rejoin")
@@ -56,7 +56,7 @@ def test_without_yes_only_the_plan_is_printed(
     assert not any(path.startswith("POST") for path in asked)
 
 
-def test_with_yes_the_repair_runs(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_repair_runs_with_the_yes_flag(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     asked = answers(monkeypatch, NodeAnswer(200, {}), ("pack: p is corrupt",))
     command.repair(HOME, "alice/one", "node-2", Output(), yes=True)
     assert "pack fetched" in capsys.readouterr().out

@@ -41,7 +41,7 @@ def test_create_sends_the_name_and_an_idempotency_key(server: Server) -> None:
     assert len(headers["Idempotency-Key"]) == 32
 
 
-def test_an_existing_repository_is_a_failure(server: Server) -> None:
+def test_creating_an_existing_repository_fails(server: Server) -> None:
     server.answer("POST /repos", 409, {"title": "Repository exists"})
     with refused(Exit.FAILED, "exists already"):
         repos.create(server.url, "alice/project", Recorder())
@@ -133,7 +133,7 @@ def test_the_next_page_is_read_from_the_link_header(link: str | None, path: str 
     assert repos.next_page(link) == path
 
 
-def test_tx_show_returns_what_the_node_knows(server: Server) -> None:
+def test_tx_show_returns_the_transaction_record(server: Server) -> None:
     record: dict[str, Any] = {
         "transaction_id": "tx-1",
         "node_id": "node-1",
@@ -147,7 +147,7 @@ def test_tx_show_returns_what_the_node_knows(server: Server) -> None:
     assert transactions.show(server.url, "tx-1", Recorder()) == record
 
 
-def test_tx_show_accepts_the_url_of_an_unknown_outcome_and_asks_its_own_node(server: Server) -> None:
+def test_tx_show_accepts_a_transaction_url_but_queries_the_configured_node(server: Server) -> None:
     record = {"outcome": "aborted"}
     server.answer("GET /transactions/tx-1.2?repo=a/b&base=0", 200, record)
     assert transactions.show(server.url, "http://gone:1/transactions/tx-1.2?repo=a/b&base=0", Recorder()) == record
@@ -166,7 +166,7 @@ def test_tx_show_reports_a_bad_or_unknown_id(server: Server) -> None:
         transactions.show(server.url, "tx-9", Recorder())
 
 
-def test_the_first_node_that_answers_is_asked(server: Server) -> None:
+def test_the_first_reachable_node_is_used(server: Server) -> None:
     server.answer("GET /livez", 200, {"status": "alive"})
     dead = f"http://127.0.0.1:{free_ports(1)[0]}"
     assert client.first_alive([dead, server.url]) == server.url

@@ -48,7 +48,7 @@ class Killed(BaseException):
 
 
 class Machines:
-    """Three dedicated machines. Each node learns of a removal only when it asks a majority."""
+    """Three dedicated machines. A node learns that a member was removed only by querying a majority."""
 
     def __init__(self, parent, monkeypatch, capsys):
         made = init_machines(parent, list(URLS.values()), "test", Recorder())["made"]
@@ -170,7 +170,7 @@ def test_a_rotation_killed_at_any_write_can_be_continued_on_another_machine(mach
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_finish_refuses_until_a_node_that_was_down_has_the_new_key(machines, kind):
+def test_a_rotation_cannot_finish_until_every_node_has_the_new_key(machines, kind):
     machines.down = {3}
     assert machines.run(1, f"{kind} rotate") == Exit.UNAVAILABLE
     assert "except on node-3" in machines.said
@@ -188,7 +188,7 @@ def test_finish_refuses_until_a_node_that_was_down_has_the_new_key(machines, kin
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_doctor_repairs_a_node_that_missed_an_immediate_replacement(machines, kind):
+def test_doctor_repairs_a_node_that_missed_an_immediate_key_replacement(machines, kind):
     machines.down = {1}
     assert machines.run(2, f"{kind} rotate --now --yes") == Exit.UNAVAILABLE
     machines.down, wanted = set(), machines.keys(kind)[1]
@@ -199,7 +199,7 @@ def test_doctor_repairs_a_node_that_missed_an_immediate_replacement(machines, ki
     assert machines.all_trust_each_other()
 
 
-def test_a_removed_machine_gets_no_key_although_every_stored_list_still_names_it(machines):
+def test_a_removed_machine_gets_no_key_even_if_stored_node_lists_are_stale(machines):
     machines.removed, before = {3}, machines.keys("hook")
     assert machines.run(1, "hook rotate") == Exit.OK
     assert {number for number, _, _ in machines.wire} == {1, 2}
@@ -209,7 +209,7 @@ def test_a_removed_machine_gets_no_key_although_every_stored_list_still_names_it
         machines.exchange(2, question.signed(read_private(machines.configs[3].private_key).sign))
 
 
-def test_no_secret_leaves_a_machine_whose_node_cannot_confirm_the_members(machines):
+def test_a_node_sends_no_secrets_unless_it_can_confirm_the_member_list(machines):
     machines.down = {1}
     assert machines.run(1, "ssh rotate --json") == Exit.UNAVAILABLE
     assert '"copy_to": [\n    "node-2",\n    "node-3"\n  ]' in machines.said
@@ -225,7 +225,7 @@ def test_rotating_in_a_copy_of_a_folder_changes_no_running_node(machines, monkey
     assert (machines.folders[4] / "ssh.key").read_bytes() != (machines.folders[1] / "ssh.key").read_bytes()
 
 
-def test_messages_are_unreadable_and_bound_to_their_sender_and_recipient(machines):
+def test_messages_are_encrypted_and_bound_to_their_sender_and_recipient(machines):
     assert machines.run(1, "hook rotate") == Exit.OK
     secret = (machines.folders[1] / "hook.key.next").read_bytes().strip()
     for _, question, sealed in machines.wire:
@@ -292,7 +292,7 @@ def test_a_damaged_file_stops_a_rotation_until_it_is_overwritten(machines):
     assert machines.run(1, "ssh rotate") == Exit.OK
 
 
-def test_keys_of_a_stopped_local_cluster_can_be_rotated_and_a_new_folder_gets_both_keys(tmp_path):
+def test_keys_of_a_stopped_local_cluster_can_be_rotated(tmp_path):
     home = Home(tmp_path / "home")
     folders = [node.folder for node in init(home).nodes]
     running = HookKeys(folders[2] / "hook.key")
@@ -327,7 +327,7 @@ def test_docker_compose_folders_are_rotated_on_the_host(tmp_path, monkeypatch, c
     assert (len(successors), len(set(successors))) == (3, 1)
 
 
-def test_the_ca_of_a_helm_release_is_rotated_in_its_folder_with_a_new_tls_key(tmp_path, capsys):
+def test_rotating_the_ca_of_a_helm_release_also_replaces_its_tls_key(tmp_path, capsys):
     init_helm(tmp_path, "dev/git", 3, [], "test", Recorder())
     keys, old = tmp_path / "git-helm/keys", tmp_path / "old"
     shutil.copytree(keys, old)

@@ -36,7 +36,7 @@ def test_finalize_fails_even_if_an_old_node_reports_the_cluster_as_finalized(mon
 
 
 @pytest.mark.parametrize(("urls", "state"), [(["old", "new"], "finalizing"), (["old", "old"], "finalized")])
-def test_status_asks_a_new_node_if_there_is_one(monkeypatch, capsys, urls, state):
+def test_status_prefers_a_node_that_runs_the_new_release(monkeypatch, capsys, urls, state):
     answers = {"old": answer("finalized", OLD, None), "new": answer("finalizing", HIGHEST, OLD)}
     monkeypatch.setattr(upgrade, "get", lambda url, _: answers[url])
     upgrade.status(urls, Output(as_json=True))

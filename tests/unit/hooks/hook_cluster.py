@@ -63,7 +63,7 @@ class HookCluster(InProcessCluster):
         self._tips = Counter({key: tip for key, tip in self._tips.items() if key[0] != name})
 
     async def move(self, name: str, branches: Sequence[str] = ("main",), by: Credential = ADA) -> int:
-        """Moves each branch to the next object number in one push. Returns the new version."""
+        """Advances each branch to the next numbered test object in a single push. Returns the new version."""
         tips = self._tips
         commands = [Command(RefName(f"refs/heads/{b}"), oid(tips[name, b]), oid(tips[name, b] + 1)) for b in branches]
         outcome = _committed(await self.service.pushes.push(RepositoryName.parse(name), commands, stream(b""), by=by))

@@ -14,7 +14,7 @@ from tests.unit.hooks.hook_cluster import ADA, BOB, URL, HookCluster
 
 
 @simulated
-async def test_a_push_produces_one_signed_event_and_pushes_before_the_hook_produce_none() -> None:
+async def test_only_pushes_after_a_hook_is_added_produce_signed_events() -> None:
     async with HookCluster() as world:
         await world.make("bob/Web", "bob/idle", "eve/other")
         for name in ("bob/Web", "bob/Web", "bob/idle"):
@@ -44,7 +44,7 @@ async def test_a_push_produces_one_signed_event_and_pushes_before_the_hook_produ
 
 
 @simulated
-async def test_a_hook_that_is_added_on_a_node_whose_clock_is_ahead_misses_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hook_added_on_a_node_with_a_fast_clock_misses_no_events(monkeypatch: pytest.MonkeyPatch) -> None:
     async with HookCluster() as world:
         await world.make("bob/web")
         with monkeypatch.context() as patch:
@@ -57,8 +57,8 @@ async def test_a_hook_that_is_added_on_a_node_whose_clock_is_ahead_misses_nothin
 
 
 @simulated
-async def test_a_first_push_is_not_hidden_by_a_later_change_with_an_earlier_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A later push can have an earlier time if it is large and was checked before the hook was added, or if a clock is slow."""
+async def test_a_push_is_reported_even_if_the_next_change_has_an_earlier_timestamp(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A later push can have an earlier timestamp if a clock is slow, or if the push was checked before the hook was added."""
     async with HookCluster() as world:
         await world.make("bob/web")
         before_ms = world[A].clock.wall_ms()

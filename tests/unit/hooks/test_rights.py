@@ -17,7 +17,7 @@ from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, TARGET, URL, HookCluste
 
 
 @simulated
-async def test_a_hook_requires_admin_on_everything_it_covers() -> None:
+async def test_adding_a_hook_requires_admin_rights_on_all_its_repositories() -> None:
     async with HookCluster() as world:
         await world.make("eve/web", "eve/api")
         await world.edit({"eve/web": {"grants": {"bob": "write"}}, "eve/api": {"grants": {"bob": "admin"}}})
@@ -34,7 +34,7 @@ async def test_a_hook_requires_admin_on_everything_it_covers() -> None:
 
 
 @simulated
-async def test_only_its_creator_and_cluster_admins_can_see_test_and_remove_a_hook() -> None:
+async def test_only_the_creator_and_cluster_admins_can_manage_a_hook() -> None:
     async with HookCluster() as world:
         first, hooks = await world.hook("bob/*"), world[B].service.hooks
         assert [len(await hooks.states(by)) for by in (BOB, ADA, OPERATOR, EVE)] == [1, 1, 1, 0]
@@ -92,7 +92,7 @@ async def test_hooks_and_concurrent_test_deliveries_are_limited_per_account() ->
 @pytest.mark.parametrize("patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}])
 @simulated
 async def test_a_hook_receives_nothing_once_its_creator_loses_read_access(patch: dict[str, Any]) -> None:
-    """This includes events that were already pending."""
+    """Events that were already pending are not delivered either."""
     async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
@@ -133,7 +133,7 @@ async def test_no_hook_receives_events_of_the_access_register() -> None:
 
 
 @simulated
-async def test_a_sender_that_missed_a_revocation_sends_nothing_about_a_new_repository() -> None:
+async def test_a_sender_with_stale_rights_sends_no_events_for_a_new_repository() -> None:
     async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
@@ -151,8 +151,8 @@ async def test_a_sender_that_missed_a_revocation_sends_nothing_about_a_new_repos
 
 
 @simulated
-async def test_rights_on_a_new_repository_reveal_nothing_of_an_earlier_one() -> None:
-    """The sender has the new rights, but its pending delivery is for a version of the old repository."""
+async def test_access_to_a_recreated_repository_reveals_no_events_of_the_deleted_one() -> None:
+    """The sender sees the rights on the new repository, but has a pending event from the deleted repository."""
     async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
@@ -171,7 +171,7 @@ async def test_rights_on_a_new_repository_reveal_nothing_of_an_earlier_one() -> 
 
 
 @simulated
-async def test_a_target_off_the_allowlist_is_refused_and_delisting_a_target_pauses_its_hook() -> None:
+async def test_hooks_deliver_only_to_targets_on_the_allowlist() -> None:
     async with HookCluster() as world:
         for url in ("http://ci.example.org/", "https://ci.example.org:8443/", "https://ci.example.org.evil.org/"):
             with pytest.raises(RecordRefused, match="is not in hook_targets"):
@@ -194,7 +194,7 @@ async def test_a_target_off_the_allowlist_is_refused_and_delisting_a_target_paus
 
 
 @simulated
-async def test_no_hook_is_written_until_every_node_is_known_to_support_hooks() -> None:
+async def test_adding_a_hook_requires_hook_support_on_every_node() -> None:
     async with HookCluster() as world:
         await world[C].crash()
         await world.hook("bob/*")  # the crashed node reported its version earlier
@@ -207,7 +207,7 @@ async def test_no_hook_is_written_until_every_node_is_known_to_support_hooks() -
 
 
 @simulated
-async def test_an_open_cluster_explains_why_it_has_no_hooks() -> None:
+async def test_an_open_cluster_explains_why_hooks_are_unavailable() -> None:
     async with InProcessCluster(hook_targets=(TARGET,)) as cluster:
         with pytest.raises(RecordRefused, match='set access = "tokens"'):
             await cluster[A].service.hooks.add(Credential(), "ci", URL, ["*"])

@@ -71,7 +71,7 @@ async def test_a_partitioned_sender_sends_nothing_and_another_node_takes_over() 
 @pytest.mark.slow
 @pytest.mark.parametrize(("lost", "repeated"), [(0, False), (1, False), (3, True)])
 @simulated
-async def test_events_are_repeated_only_if_several_nodes_lose_their_marks(
+async def test_events_are_repeated_only_if_several_nodes_lose_their_delivery_marks(
     lost: int, repeated: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(marks, "PAGE", 7)
@@ -141,7 +141,7 @@ async def test_failing_events_of_some_repositories_do_not_delay_other_repositori
 
 @pytest.mark.slow
 @simulated
-async def test_receivers_that_hang_delay_no_push_and_no_other_hook() -> None:
+async def test_hanging_receivers_do_not_delay_pushes_or_other_hooks() -> None:
     async with HookCluster() as world:
         mine = [name for name in MANY if world.sender(name) == A]
         other = next(name for name in (f"eve/r{number}" for number in range(30)) if world.sender(name) == A)
@@ -208,7 +208,7 @@ async def test_nothing_is_read_or_queried_without_hooks_or_new_changes(monkeypat
 
 
 async def pause_by(world, status):
-    """Answers one event with ``status``, then pushes to repositories of every sender. The receiver accepts later events."""
+    """Responds to one event with ``status``, then pushes so that every sender has an event. Later events are accepted."""
     await world.make(*MANY[:9])
     assert len({world.sender(name) for name in MANY[:9]}) == 3
     await world.hook("bob/*")
@@ -231,7 +231,7 @@ async def test_retry_after_pauses_the_hook_on_every_node():
 
 
 @simulated
-async def test_status_410_pauses_the_hook_without_losing_events_until_a_test_event_succeeds():
+async def test_status_410_pauses_the_hook_until_a_test_event_succeeds():
     async with HookCluster() as world:
         await pause_by(world, 410)
         box = world[world.sender(MANY[0])]

@@ -1,4 +1,4 @@
-"""One of three nodes has a real journal. It compresses old history on its own, and repairs a block from its peers (K7)."""
+"""A node compresses old history automatically, and repairs damaged blocks from its peers (K7). Only its journal is real."""
 
 from pathlib import Path
 from typing import Any

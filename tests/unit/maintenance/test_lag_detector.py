@@ -43,7 +43,7 @@ class Peer:
 
 
 @simulated
-async def test_a_peer_that_has_rejoined_is_followed_from_the_beginning() -> None:
+async def test_the_journal_of_a_rejoined_peer_is_read_from_the_beginning() -> None:
     """A rejoined journal reuses the sequence numbers of dropped rows, so it may not appear to have grown."""
     peer, nobody_is_loaded = Peer(), None
     lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
@@ -86,7 +86,7 @@ async def test_a_busy_peer_is_asked_once_per_heartbeat() -> None:
 
 
 @simulated
-async def test_summaries_in_a_heartbeat_apply_only_to_the_journal_they_were_requested_from() -> None:
+async def test_heartbeat_summaries_are_ignored_if_the_peer_has_a_new_incarnation() -> None:
     peer = Peer()
     lag_detector = LagDetector(peer, None, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     for peer.sequence, incarnation, asked in ((5, 1, [0]), (7, 1, [0]), (9, 2, [0, 0])):
@@ -99,7 +99,7 @@ async def test_summaries_in_a_heartbeat_apply_only_to_the_journal_they_were_requ
 @pytest.mark.slow
 @pytest.mark.parametrize("read_s", [0, 4])
 @simulated
-async def test_a_missed_push_is_detected_by_heartbeats_and_a_slow_disk_does_not_delay_them(read_s: float) -> None:
+async def test_heartbeats_detect_a_missed_push_and_are_not_delayed_by_a_slow_disk(read_s: float) -> None:
     async with Placed(6, anti_entropy_interval_s=3600.0) as cluster:
         await cluster.settle(2)
         asked = []
@@ -136,7 +136,7 @@ async def test_a_heartbeat_that_reveals_a_rollback_gets_no_summaries() -> None:
 
 
 @simulated
-async def test_a_node_is_no_longer_considered_behind_a_peer_once_that_peer_is_removed() -> None:
+async def test_a_removed_peer_no_longer_counts_as_being_ahead() -> None:
     async with Placed() as cluster:
         await cluster.settle(2)
         lost = cluster.lose(lambda sender, to, message: isinstance(message, Summaries) and to == cluster.leaver)
@@ -154,7 +154,7 @@ async def test_a_node_is_no_longer_considered_behind_a_peer_once_that_peer_is_re
 
 
 @simulated
-async def test_a_failed_first_query_does_not_leave_an_up_to_date_node_marked_as_behind() -> None:
+async def test_a_node_is_not_marked_as_behind_because_its_first_query_failed() -> None:
     peer, followed = Peer(), MemoryJournal(B).followed
     lag_detector = LagDetector(peer, None, None, followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
@@ -169,10 +169,10 @@ async def test_a_failed_first_query_does_not_leave_an_up_to_date_node_marked_as_
 
 
 @pytest.mark.parametrize("fault", [JournalDamaged(NAME.key, DamagedPart.REFS, "a test says so"), ValueError("a fault of ours")])
-def test_an_unreadable_repository_does_not_block_following_the_others(
+def test_an_unreadable_repository_does_not_block_lag_detection_for_other_repositories(
     fault: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """If it did, every heartbeat would request the same page, and no repository on that page or a later one would catch up."""
+    """Otherwise every heartbeat would request the same page, and repositories from that page onward would never catch up."""
     monkeypatch.setattr("node.service.cluster.peer_requests.SUMMARY_PAGE", 4)
 
     @simulated

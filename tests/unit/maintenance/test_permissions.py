@@ -1,4 +1,4 @@
-"""A file that a node cannot access affects only one repository and is reported. Fixing it requires no restart."""
+"""An inaccessible file is reported and affects only one repository. Fixing its permissions requires no restart."""
 
 import asyncio
 import errno

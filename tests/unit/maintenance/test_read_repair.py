@@ -1,4 +1,4 @@
-"""An operation that hits damage reports it and waits for the repair. Unconfirmed client reports cause only a few checks."""
+"""An operation that finds damage reports it and waits for the repair. Unconfirmed client reports trigger only a few checks."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
@@ -63,7 +63,7 @@ async def test_a_fetch_waits_for_the_repair_of_a_modified_file_while_voting_cont
 
 
 @simulated
-async def test_a_push_waits_for_the_repair_and_an_intact_file_is_trusted_again() -> None:
+async def test_a_push_waits_for_the_repair_and_an_undamaged_file_is_trusted_again() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damaged_pack(cluster, noticed=True)
@@ -112,8 +112,8 @@ async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
 
 
 @simulated
-async def test_a_folder_deleted_during_a_repair_is_found_by_the_next_check() -> None:
-    """Treating this as a failing disk would set the replica aside until every pack had been read."""
+async def test_a_folder_deleted_during_a_repair_is_detected_by_the_next_check() -> None:
+    """Treating the deletion as a disk failure would set the replica aside until every pack had been read."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
@@ -171,7 +171,7 @@ async def test_a_replica_that_cannot_be_repaired_yet_is_set_aside_and_reported()
 
 @pytest.mark.slow
 @simulated
-async def test_many_requests_for_unknown_objects_cause_few_checks_and_hide_no_damage() -> None:
+async def test_repeated_requests_for_unknown_objects_trigger_few_checks() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box, read = cluster[B], list[str]()
@@ -203,7 +203,7 @@ async def test_many_requests_for_unknown_objects_cause_few_checks_and_hide_no_da
 
 
 @simulated
-async def test_damage_that_only_a_client_could_notice_is_found_in_the_background() -> None:
+async def test_damage_visible_only_to_clients_is_found_by_a_background_check() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damaged_pack(cluster, noticed=False)
@@ -240,7 +240,7 @@ async def test_a_client_that_retries_after_a_corrupt_response_gets_correct_data(
 
 @pytest.mark.slow
 @simulated
-async def test_a_read_waits_for_a_replica_that_is_set_aside_while_it_is_repaired() -> None:
+async def test_a_read_waits_for_the_repair_of_a_set_aside_replica() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -279,13 +279,13 @@ async def test_client_input_echoed_by_git_is_not_mistaken_for_damage() -> None:
 
 
 @simulated
-async def test_checks_caused_by_disk_errors_never_wait_for_checks_caused_by_clients() -> None:
-    """If they did, repeating a fetch in each of 64 large repositories would block all checks for damage."""
+async def test_checks_after_disk_errors_never_wait_for_client_triggered_checks() -> None:
+    """Otherwise a client could block all damage checks by repeating a fetch in each of 64 large repositories."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         value = await applied(cluster)
         name = damaged_pack(cluster, noticed=False)
-        async with read_repair(cluster)._client.turn:  # held as during a full check of a large repository
+        async with read_repair(cluster)._client.turn:  # simulates a full check of a large repository
             for repository in (KEY, *(RepoId(f"mallory/{number}") for number in range(CHECKS_MAX))):
                 read_repair(cluster).doubt(replace(value, repository=repository), "the same fetch again")
             assert await read_repair(cluster).failed(value, f"packed object 12 (stored in {name}.pack) is corrupt")
@@ -293,7 +293,7 @@ async def test_checks_caused_by_disk_errors_never_wait_for_checks_caused_by_clie
 
 
 @simulated
-async def test_quickly_detected_damage_is_repaired_before_all_packs_are_read() -> None:
+async def test_a_damaged_ref_is_repaired_before_the_slow_pack_check_finishes() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
 
@@ -311,11 +311,11 @@ async def test_quickly_detected_damage_is_repaired_before_all_packs_are_read() -
 
 
 @simulated
-async def test_a_pack_reported_by_git_does_not_wait_for_a_full_check_of_another_repository() -> None:
+async def test_repairing_a_corrupt_pack_does_not_wait_for_a_check_of_another_repository() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         name = damaged_pack(cluster, noticed=False)
-        async with read_repair(cluster)._disk.turn:  # held as during a full check of a large repository
+        async with read_repair(cluster)._disk.turn:  # simulates a full check of a large repository
             assert await read_repair(cluster).failed(
                 await applied(cluster), f"packed object 12 (stored in {name}.pack) is corrupt"
             )
@@ -323,7 +323,7 @@ async def test_a_pack_reported_by_git_does_not_wait_for_a_full_check_of_another_
 
 
 @simulated
-async def test_requests_that_hit_unrepairable_damage_do_not_postpone_the_next_attempt() -> None:
+async def test_failing_requests_do_not_postpone_the_next_repair_attempt() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damaged_pack(cluster, noticed=True)
@@ -356,8 +356,8 @@ async def test_damage_found_by_two_checks_is_repaired_once() -> None:
 
 
 @simulated
-async def test_a_pack_of_a_deleted_repository_is_not_put_into_its_successor() -> None:
-    """With that pack, this node would accept a push that depends on objects which no other node has."""
+async def test_a_pack_of_a_deleted_repository_is_not_restored_into_the_recreated_repository() -> None:
+    """If the old pack were restored, this node would accept a push that depends on objects that no other node has."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
@@ -381,7 +381,7 @@ async def test_a_pack_of_a_deleted_repository_is_not_put_into_its_successor() ->
 
 @simulated
 async def test_a_refusal_for_unknown_objects_does_not_wait_for_a_full_check() -> None:
-    """Waiting for the check would give the client "is being repaired" for an intact repository."""
+    """If the request waited for the check, the client would be told that an intact repository "is being repaired"."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
 
@@ -409,7 +409,7 @@ async def test_a_bug_in_a_check_does_not_cause_requests_to_be_refused() -> None:
 
 @simulated
 async def test_a_fetch_is_served_even_if_the_folder_was_just_removed() -> None:
-    """With thousands of files, a node does not check them all before each fetch. The client must not get a 404."""
+    """A node does not check thousands of files before each fetch. Even so, the client must not get a 404."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         del cluster[B].store.repositories[str(NAME)]
@@ -439,7 +439,7 @@ async def test_a_damaged_ref_is_repaired_without_checking_every_pack() -> None:
 
 
 @simulated
-async def test_fetches_share_a_file_comparison_only_if_it_began_after_they_arrived() -> None:
+async def test_a_fetch_reuses_only_file_checks_that_began_after_it_arrived() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
 
@@ -528,7 +528,7 @@ async def test_data_that_git_read_from_a_damaged_pack_never_reaches_a_client() -
 
 @simulated
 async def test_damage_right_after_a_repair_is_detected_too() -> None:
-    """A new failure must not be blamed on the earlier damage, or git would run again without a repair."""
+    """If the new failure were attributed to the earlier damage, git would be rerun without another repair."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         for repaired in (1, 2):

@@ -23,7 +23,7 @@ OTHER = RepositoryName("alice", "other")
 
 @pytest.mark.slow
 @simulated
-async def test_one_node_of_the_other_region_follows_each_repository_and_never_votes():
+async def test_each_repository_has_one_non_voting_replica_in_the_other_region():
     async with Regions() as cluster:
         assert cluster.holders() == {*HOME, cluster.replica}
         assert set(cluster.voters().nodes) == set(cluster.voters(REGISTER).nodes) == HOME
@@ -54,7 +54,7 @@ async def test_heartbeats_announce_a_change_whose_commit_message_was_lost():
 
 
 @simulated
-async def test_a_linearizable_read_sees_the_push_that_was_just_acknowledged_at_home():
+async def test_a_linearizable_read_sees_a_push_just_acknowledged_in_the_home_region():
     async with Regions() as cluster:
         for number in range(2, 12):
             await cluster.advance(number)
@@ -62,7 +62,7 @@ async def test_a_linearizable_read_sees_the_push_that_was_just_acknowledged_at_h
 
 
 @simulated
-async def test_a_bounded_read_is_local_within_its_bound_and_is_refused_beyond_it():
+async def test_a_bounded_read_is_served_locally_only_within_its_staleness_bound():
     async with Regions() as cluster:
         assert await cluster.main(cluster.replica, first := Bounded(10)) == 1
         assert first.age_s == 0
@@ -113,7 +113,7 @@ async def test_reads_are_routed_to_the_nearest_copy_and_writes_to_the_voters():
 
 
 @simulated
-async def test_read_replicas_adapt_to_changes_in_their_count_in_the_nodes_and_in_the_repository():
+async def test_read_replicas_are_updated_after_a_count_change_a_drain_or_a_deletion():
     async with Regions() as cluster:
         for count, holders in ((2, cluster.far), (0, []), (1, [cluster.replica])):
             await cluster.place(read_replicas=count)
@@ -130,7 +130,7 @@ async def test_read_replicas_adapt_to_changes_in_their_count_in_the_nodes_and_in
 
 
 @simulated
-async def test_a_node_with_a_full_disk_starts_no_copy_even_after_a_push_and_routes_reads_to_the_home_region():
+async def test_a_node_with_a_full_disk_routes_reads_to_the_home_region_instead_of_copying():
     async with Regions() as cluster:
         full = cluster[cluster.neighbor]
         full.store.free_bytes = lambda: 0
@@ -158,7 +158,7 @@ async def test_a_read_replica_that_has_lost_its_disk_is_recreated():
 
 
 @simulated
-async def test_a_dead_read_replica_is_replaced_but_the_nodes_of_a_partitioned_region_are_not():
+async def test_a_read_replica_is_replaced_if_it_dies_but_not_if_its_region_is_partitioned():
     async with Regions(replace_after_s=8) as cluster:
         cluster.linked = False
         await cluster.settle(30)
@@ -170,7 +170,7 @@ async def test_a_dead_read_replica_is_replaced_but_the_nodes_of_a_partitioned_re
 
 @pytest.mark.slow
 @simulated
-async def test_a_repository_can_have_another_home_region_and_the_cluster_home_can_move():
+async def test_the_home_region_can_be_changed_for_a_repository_or_the_whole_cluster():
     async with Regions(far=3) as cluster:
         await cluster[cluster.replica].service.names.create(OTHER, by=Credential(), head=None, key=None, home="eu")
         assert set(cluster.voters(OTHER).nodes) == set(cluster.far)

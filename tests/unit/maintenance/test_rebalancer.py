@@ -74,7 +74,7 @@ async def test_the_copies_of_a_dead_node_are_recreated_automatically():
 
 
 @simulated
-async def test_changing_the_replica_count_adds_and_removes_copies_but_every_node_keeps_the_access_records():
+async def test_changing_the_replica_count_affects_repositories_but_not_access_records():
     async with Placed() as cluster:
         for replicas in (1, 4):
             await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(replicas or "all"))
@@ -160,7 +160,7 @@ async def test_rebalancing_yields_to_clients_but_a_drain_does_not_wait(monkeypat
 @pytest.mark.slow
 @pytest.mark.parametrize("down", [False, True])
 @simulated
-async def test_moves_pause_for_clients_only_for_a_bounded_time_and_never_if_a_copy_is_missing(monkeypatch, down):
+async def test_moves_yield_to_clients_for_a_limited_time_unless_a_copy_is_missing(monkeypatch, down):
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000 if down else 8)
     async with Placed(3) as cluster:

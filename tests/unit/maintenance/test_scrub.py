@@ -66,7 +66,7 @@ async def test_a_changed_pack_is_fetched_by_checksum_and_never_from_a_damaged_co
 
 
 @simulated
-async def test_an_unrepairable_replica_stays_set_aside_and_is_repaired_when_a_peer_returns() -> None:
+async def test_a_set_aside_replica_is_repaired_when_a_peer_returns() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         packs = cluster[B].store.repositories[str(NAME)].packs
@@ -109,7 +109,7 @@ async def test_a_damaged_replica_is_readmitted_if_its_repository_was_deleted_mea
 
 
 @simulated
-async def test_a_set_aside_replica_neither_votes_nor_serves_and_catches_up_when_readmitted() -> None:
+async def test_a_set_aside_replica_neither_votes_nor_serves_until_it_is_readmitted() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         replica = await cluster[B].replica()
@@ -144,8 +144,8 @@ async def test_a_repair_interrupted_by_a_crash_resumes_at_the_next_start() -> No
 
 
 @simulated
-async def test_a_change_that_replay_could_not_apply_is_repaired_without_any_request() -> None:
-    """Replay set the replica aside, and the replica is not loaded. The scrub must not wait for the change to be applied."""
+async def test_the_scrub_repairs_a_replica_that_failed_during_replay() -> None:
+    """The replica was set aside during replay and is not loaded. The scrub must not wait for its last change to be applied."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         runtime, journal = cluster[B].runtime, cluster[B].journal
@@ -248,7 +248,7 @@ async def test_a_node_that_rejoined_after_losing_a_record_no_longer_reports_dama
 
 @simulated
 async def test_a_damaged_journal_is_rebuilt_first_so_that_the_node_rejoins_only_once() -> None:
-    """A node that rejoined into the damaged file would rejoin again on every pass until it was restarted."""
+    """If the node rejoined using the damaged journal, every scrub pass would trigger another rejoin until a restart."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -273,7 +273,7 @@ async def test_a_damaged_journal_is_rebuilt_first_so_that_the_node_rejoins_only_
 
 @simulated
 async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable() -> None:
-    """Without that check, every pass would fail at its first query, and the damage would go unnoticed until a vote hit it."""
+    """Otherwise every scrub pass would fail at its first query, and the damage would go unnoticed until it broke a vote."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         integrity = cluster[B].journal.integrity
@@ -293,7 +293,7 @@ async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable(
 
 @simulated
 async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -> None:
-    """The retry must check the journal file. Checking a repository with an empty name instead would find no damage."""
+    """The retry must check the journal file, not a repository with an empty name, where it would find no damage."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -330,7 +330,7 @@ async def test_no_repair_runs_during_a_rejoin() -> None:
 
 
 @simulated
-async def test_a_pass_ends_when_its_node_begins_to_rejoin() -> None:
+async def test_a_scrub_pass_stops_when_the_node_starts_rejoining() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster.create(A, RepositoryName("zoe", "last"))
@@ -391,7 +391,7 @@ async def test_a_bug_in_one_repository_does_not_stop_the_scrub_of_others() -> No
 
 
 @simulated
-async def test_a_replica_stopped_by_an_internal_error_is_reported_at_restart_and_repaired() -> None:
+async def test_a_replica_with_an_internal_error_is_reported_after_a_restart_and_can_be_repaired() -> None:
     """The replica must not stay set aside permanently, or be missing from the health report after a restart."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -503,7 +503,7 @@ async def test_a_requested_check_of_one_repository_is_not_throttled() -> None:
 
 
 @simulated
-async def test_new_damage_and_operator_requests_wait_only_seconds_during_a_pass() -> None:
+async def test_urgent_checks_do_not_wait_for_a_full_scrub_pass_to_finish() -> None:
     """Waiting for the end of the pass could take hours with large repositories."""
     other, third = RepositoryName("zoe", "other"), RepositoryName("zoe", "third")
     async with InProcessCluster(scrub_bytes_per_s=1024.0) as cluster:
@@ -575,7 +575,7 @@ async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
 
 
 @simulated
-async def test_a_rejoin_interrupts_a_repair_which_then_resumes_afterwards() -> None:
+async def test_a_repair_is_suspended_during_a_rejoin() -> None:
     """A concurrent repair would write refs during the restore, and would readmit a replica that the rejoin had set aside."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -620,7 +620,7 @@ async def test_the_journal_is_checked_in_the_first_pass_then_weekly_and_on_reque
 
 
 @simulated
-async def test_between_thorough_passes_git_checks_only_what_has_changed() -> None:
+async def test_git_checks_are_incremental_between_thorough_scrub_passes() -> None:
     async with InProcessCluster(scrub_interval_s=10.0) as cluster:
         await pushed(cluster)
         await cluster.create(A, RepositoryName("zoe", "idle"))

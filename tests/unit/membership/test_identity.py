@@ -60,7 +60,7 @@ async def stopped(cluster):
 
 
 async def grown(cluster):
-    """Grows the cluster from one node to three. Returns the founder's earlier data directory and key folder."""
+    """Grows the cluster from one node to three. Returns the founder's data directory and key folder from before the growth."""
     await pushed(cluster)
     old, key = (await stopped(cluster))[A], copy.copy(cluster[A].key)
     await cluster[A].start()
@@ -93,7 +93,7 @@ async def test_nodes_that_start_before_their_volumes_are_mounted_wait_and_then_r
 
 
 @simulated
-async def test_with_read_only_keys_a_second_founding_is_reported_and_harms_neither_side():
+async def test_an_accidental_second_cluster_is_reported_and_both_clusters_stay_intact():
     async with InProcessCluster() as cluster:
         await pushed(cluster)
         first, volumes = state(cluster[A]).cluster_id, await stopped(cluster)
@@ -119,7 +119,7 @@ async def test_with_read_only_keys_a_second_founding_is_reported_and_harms_neith
 
 
 @simulated
-async def test_a_node_of_another_cluster_neither_raises_the_level_nor_serves_as_a_rejoin_source():
+async def test_a_node_of_another_cluster_is_ignored_for_upgrades_and_rejoins():
     cluster = InProcessCluster()
     cluster[C].journal.levels.current = UNAWARE
     async with cluster:
@@ -138,7 +138,7 @@ async def test_a_node_of_another_cluster_neither_raises_the_level_nor_serves_as_
 
 
 @simulated
-async def test_the_node_list_beside_the_key_fences_a_founder_whose_data_predates_the_growth_of_the_cluster():
+async def test_a_founder_is_fenced_if_its_data_predates_the_stored_node_list():
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, _ = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -163,7 +163,7 @@ async def test_a_founder_is_fenced_for_an_old_journal_but_not_for_a_missing_node
 
 
 @simulated
-async def test_an_operator_can_continue_with_data_from_before_the_cluster_grew_if_the_other_nodes_are_lost():
+async def test_an_operator_can_recover_from_old_founder_data_if_all_other_nodes_are_lost():
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, _ = await grown(cluster)
         await stopped(cluster)
@@ -192,10 +192,10 @@ async def test_a_reset_node_joins_only_the_specified_cluster():
 
 
 @simulated
-async def test_a_founder_whose_whole_machine_is_restored_is_fenced_by_a_voucher_before_it_serves():
+async def test_a_voucher_fences_a_founder_restored_from_a_machine_snapshot():
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
-        for node in (B, C):  # they must have stored their vouchers
+        for node in (B, C):  # B and C must have stored their vouchers
             await cluster[node].crash()
             await cluster[node].start()
         await restart(cluster[A], old, key)
@@ -208,13 +208,13 @@ async def test_a_founder_whose_whole_machine_is_restored_is_fenced_by_a_voucher_
 @pytest.mark.slow
 @pytest.mark.parametrize("missed", [0, 300])
 @simulated
-async def test_a_founder_that_served_alone_rejoins_and_sets_its_own_changes_aside(missed):
+async def test_a_founder_that_served_alone_rejoins_and_sets_aside_its_divergent_changes(missed):
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await restart(cluster[A], old, key)
         await cluster.settle(3)
-        for value in range(missed):  # with 300, the founder needs a snapshot
+        for value in range(missed):  # after 300 missed pushes, the founder needs a snapshot
             await cluster.push(B, value + 1, value, ref="refs/heads/busy")
         for value in range(11, 20):
             assert (await cluster.push(A, value, value - 1 if value > 11 else 1)).kind is OutcomeKind.COMMITTED
@@ -231,7 +231,7 @@ async def test_a_founder_that_served_alone_rejoins_and_sets_its_own_changes_asid
 
 
 @simulated
-async def test_a_founder_that_is_rebuilt_from_its_key_alone_rejoins_instead_of_founding():
+async def test_a_founder_that_lost_everything_but_its_key_rejoins_the_existing_cluster():
     async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
         await restart(cluster[A], key=MemoryFolder())
@@ -240,7 +240,7 @@ async def test_a_founder_that_is_rebuilt_from_its_key_alone_rejoins_instead_of_f
 
 
 @simulated
-async def test_a_second_founding_is_reported_by_both_the_founder_and_the_grown_cluster():
+async def test_a_founder_and_its_former_cluster_both_report_a_duplicate_cluster():
     async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -281,7 +281,7 @@ async def test_a_cancelled_admission_fences_no_node():
 
 
 @simulated
-async def test_nodes_of_an_earlier_release_agree_on_one_id_without_an_operator():
+async def test_nodes_of_an_earlier_release_agree_on_a_cluster_id_automatically():
     async with InProcessCluster() as cluster:
         await pushed(cluster)
         await stopped(cluster)

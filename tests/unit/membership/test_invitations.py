@@ -72,7 +72,7 @@ async def test_inviting_a_node_on_another_machine_requires_tls():
 
 
 @simulated
-async def test_a_single_node_refuses_to_grow_if_it_could_forget_that_it_has_grown():
+async def test_a_single_node_refuses_to_grow_if_it_cannot_record_the_growth_durably():
     async with InProcessCluster((A,), access="tokens") as cluster:
         cluster[A].runtime.nodes.outlasts_data = False
         for grow in (cluster.add_node, lambda: invited(cluster[A])):

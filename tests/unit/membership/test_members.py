@@ -26,7 +26,7 @@ async def start(data, members, *changes):
 
 
 @pytest.mark.parametrize("edited", [FIVE, VoterSet.of([A]), VoterSet.of([A, B, "node-9"])])
-async def test_a_node_with_an_edited_member_list_refuses_to_start_until_the_edit_is_undone(tmp_path, edited):
+async def test_a_node_refuses_to_start_with_an_edited_member_list(tmp_path, edited):
     await start(tmp_path, MEMBERS, CREATED)
     with pytest.raises(MembersChanged, match=r"data has node-1, node-2, node-3\. .*gitquorum node"):
         await start(tmp_path, edited)
@@ -36,7 +36,7 @@ async def test_a_node_with_an_edited_member_list_refuses_to_start_until_the_edit
 
 
 @pytest.mark.parametrize("members", [MEMBERS, FIVE])
-async def test_data_that_an_earlier_release_wrote_under_two_member_lists_opens_with_either_list(tmp_path, members):
+async def test_old_data_written_under_two_member_lists_can_be_opened_with_either_list(tmp_path, members):
     await start(tmp_path, None, CREATED, replace(create("t-2", repository="bob/late"), voters=FIVE))
     assert (await start(tmp_path, members)).sequence == 2
 

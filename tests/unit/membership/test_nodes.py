@@ -33,7 +33,7 @@ async def fill(cluster):
 
 @pytest.mark.slow
 @simulated
-async def test_a_single_node_grows_into_a_cluster_and_then_leaves_it():
+async def test_the_first_node_can_leave_after_the_cluster_has_grown():
     async with InProcessCluster((A,), **QUIET) as cluster:
         await fill(cluster)
         for _ in range(3):
@@ -104,7 +104,7 @@ async def test_placement_cannot_change_at_level_1_or_with_a_numeric_quorum(start
 
 
 @simulated
-async def test_a_node_stays_joining_until_all_running_nodes_reach_it():
+async def test_a_new_node_is_not_active_until_all_running_nodes_can_reach_it():
     async with InProcessCluster(**QUIET) as cluster:
         cluster.network.cut.add(frozenset((C, D)))
         await cluster[A].service.nodes.add(BY, *await cluster.new_machine())
@@ -126,7 +126,7 @@ async def test_one_of_two_simultaneous_drains_is_refused_if_too_few_nodes_would_
 
 
 @simulated
-async def test_only_one_silent_node_at_a_time_is_marked_gone_and_it_may_return():
+async def test_only_one_unreachable_node_at_a_time_is_marked_as_gone():
     async with InProcessCluster((A, B, C, D, E), replace_after_s=10, **QUIET) as cluster:
         await fill(cluster)
         cluster.network.cut.add(frozenset((A, D)))
@@ -151,7 +151,7 @@ async def test_only_one_silent_node_at_a_time_is_marked_gone_and_it_may_return()
 
 
 @simulated
-async def test_a_node_is_not_marked_gone_if_its_replicas_have_nowhere_to_go():
+async def test_a_node_is_not_marked_as_gone_if_no_other_node_can_take_its_replicas():
     async with InProcessCluster(replace_after_s=5, **QUIET) as cluster:
         await fill(cluster)
         await cluster[C].crash()
@@ -160,7 +160,7 @@ async def test_a_node_is_not_marked_gone_if_its_replicas_have_nowhere_to_go():
 
 
 @simulated
-async def test_a_new_address_and_key_override_the_members_setting_even_on_a_node_that_was_down():
+async def test_an_updated_address_and_key_override_the_members_setting_on_every_node():
     async with InProcessCluster(**QUIET) as cluster:
         await fill(cluster)
         await cluster[C].crash()

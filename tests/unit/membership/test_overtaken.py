@@ -1,4 +1,4 @@
-"""Operations that begin before a rejoin, or during an abandoned attempt to rejoin, and finish after the rejoin."""
+"""Tests operations that start before a rejoin (or during an abandoned attempt) and are still running when it ends."""
 
 import asyncio
 from dataclasses import replace
@@ -65,7 +65,7 @@ async def test_an_abandoned_attempt_stops_restoring_before_the_next_one_begins()
 
 
 @simulated
-async def test_a_rescued_copy_includes_pushes_that_only_the_journal_had() -> None:
+async def test_a_rescued_copy_includes_pushes_stored_only_in_the_journal() -> None:
     """Packs that exist only in the journal must be written to the repository before it is rescued."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -157,7 +157,7 @@ async def test_an_operator_override_is_refused_until_the_node_is_ready_to_restor
 
 
 @simulated
-async def test_a_replica_that_was_read_before_a_rejoin_is_read_again_after_it() -> None:
+async def test_a_replica_is_reloaded_if_a_rejoin_happens_while_it_is_loading() -> None:
     """A slow journal read may span a whole rejoin, and its stale result must be discarded."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)

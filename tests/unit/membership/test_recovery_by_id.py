@@ -65,7 +65,7 @@ async def recover_all_and_remove(cluster, *dead, through=D):
 
 
 @simulated
-async def test_a_trashed_repository_whose_name_is_reused_stays_in_the_trash_and_can_be_undeleted():
+async def test_a_trashed_repository_can_be_recovered_even_if_its_name_was_reused():
     async with stored_on_abc() as (cluster, client, key):
         committed(await client.delete(key))
         committed(await client.create(key))
@@ -149,7 +149,7 @@ async def test_the_former_names_of_a_recovered_repository_keep_working():
 
 
 @simulated
-async def test_the_suggested_commands_drain_dead_nodes_first_and_a_wiped_voter_is_reported_as_unrestored():
+async def test_a_stranded_repository_is_reported_with_its_unrestored_voters_and_a_drain_command():
     async with stored_on_abc() as (cluster, client, key):
         await cluster[A].crash()
         await lose_disk(cluster[B])
@@ -165,7 +165,7 @@ async def test_the_suggested_commands_drain_dead_nodes_first_and_a_wiped_voter_i
 
 
 @simulated
-async def test_a_newer_copy_on_a_rolled_back_disk_is_reported_and_recovery_is_refused_if_it_is_the_last_copy():
+async def test_recovery_does_not_use_a_copy_on_a_rolled_back_disk():
     async with stored_on_abc() as (cluster, _, key):
         await cluster[C].crash()
         committed(await Client(cluster, A).push(key, 2, 1))
@@ -227,7 +227,7 @@ async def test_a_copy_that_is_set_aside_is_reported_and_does_not_block_the_recov
 
 @pytest.mark.slow
 @simulated
-async def test_an_interrupted_recovery_finishes_from_the_new_copy_if_the_source_node_is_lost_too():
+async def test_an_interrupted_recovery_can_finish_even_if_the_source_node_is_lost():
     async with stored_on_abc(node_ids(7)) as (cluster, client, key):
         await lose(cluster, A, B)
         first = await client.service.recovery.recover("op", parse(key), accept_loss=True)

@@ -141,7 +141,7 @@ async def test_a_rejoining_node_answers_no_requests() -> None:
 
 
 @simulated
-async def test_an_acknowledged_push_is_not_overwritten_when_one_of_its_voters_is_down_and_the_other_is_wiped() -> None:
+async def test_an_acknowledged_push_survives_when_one_voter_is_down_and_the_other_is_wiped() -> None:
     """node-1 and node-2 acknowledge a push that node-3 misses. Then node-1 goes down, and node-2 returns with an empty disk."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -189,7 +189,7 @@ async def test_an_old_copy_of_a_disk_is_detected_from_the_epochs_that_peers_have
 
 
 @simulated
-async def test_a_disk_rolled_back_past_its_last_prepare_is_detected_without_a_heartbeat() -> None:
+async def test_a_rollback_that_loses_a_vote_is_detected_without_a_heartbeat() -> None:
     """B may count A's vote and its own, answer its client, and crash before any heartbeat reflects B's vote. If the rollback
     went undetected, two changes could be decided for one version.
     """
@@ -218,7 +218,7 @@ D, E = NodeId("node-4"), NodeId("node-5")
 
 
 async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: InProcessCluster) -> None:
-    """node-1 and node-4 have seen node-2's later epoch, but node-2 gets no heartbeats that would fence it. node-5 is down."""
+    """node-1 and node-4 have seen node-2's later epoch, but their heartbeats cannot reach and fence node-2. node-5 is down."""
     await cluster.create(A)
     await pushed(cluster, 1)
     await cluster.settle(2)
@@ -258,7 +258,7 @@ async def test_a_wiped_node_does_not_restore_from_an_undetected_rolled_back_disk
 
 
 @simulated
-async def test_a_rejoined_node_learns_and_stores_the_peer_epochs_that_its_sources_had_seen() -> None:
+async def test_a_rejoining_node_stores_the_peer_epochs_reported_by_its_sources() -> None:
     async with InProcessCluster((A, B, C, D, E)) as cluster:
         await _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster)
         await cluster[B].crash()  # stays down while node-3 rejoins
@@ -271,7 +271,7 @@ async def test_a_rejoined_node_learns_and_stores_the_peer_epochs_that_its_source
 
 
 @simulated
-async def test_a_source_reports_its_own_epoch_and_the_epochs_of_all_peers_except_the_requester() -> None:
+async def test_a_source_reports_the_epochs_of_all_nodes_except_the_requester() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -317,7 +317,7 @@ async def test_an_old_copy_is_detected_even_after_all_nodes_restart() -> None:
         old = cluster[B].copy_disk()
         await cluster[B].start()
         await pushed(cluster, 3, first=3)
-        await cluster.settle(8)  # the epochs seen are now durable
+        await cluster.settle(8)  # the peer epochs have now been written to disk
         for node in (A, B, C):
             await cluster[node].crash()
         cluster[B].journal, cluster[B].store = old
@@ -353,7 +353,7 @@ async def test_exactly_one_of_two_processes_with_the_same_identity_survives() ->
 
 
 @simulated
-async def test_an_interrupted_rejoin_begins_anew_with_a_higher_incarnation() -> None:
+async def test_an_interrupted_rejoin_restarts_with_a_higher_incarnation() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 3)
@@ -376,7 +376,7 @@ async def test_an_interrupted_rejoin_begins_anew_with_a_higher_incarnation() -> 
 
 
 @simulated
-async def test_with_a_majority_wiped_nothing_is_written_until_an_operator_decides() -> None:
+async def test_losing_a_majority_of_disks_blocks_writes_until_an_operator_intervenes() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 3)
@@ -414,7 +414,7 @@ async def test_a_journal_with_damaged_records_is_restored_while_the_node_runs() 
 
 @pytest.mark.parametrize("broken", ["keep_attempt", "clear_rejoining", "replay_once", "restore"])
 def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No timer runs while an incarnation is stored or the mark is cleared, so a failure there must not stall the rejoin."""
+    """No timer runs while the node stores an incarnation or clears the rejoin mark. A failure must still restart the rejoin."""
 
     @simulated
     async def rejoins() -> None:
@@ -503,7 +503,7 @@ async def test_a_node_that_is_not_a_member_refuses_enrolment() -> None:
 
 
 @simulated
-async def test_a_node_rejoins_after_a_duplicate_took_an_incarnation_and_stopped() -> None:
+async def test_a_node_rejoins_after_a_short_lived_duplicate_has_superseded_it() -> None:
     """A second process enrolls with node-2's identity and an empty disk, and stops before it has restored anything. From then
     on, node-1 and node-3 ignore the answers of the healthy node-2.
     """
@@ -523,7 +523,7 @@ async def test_a_node_rejoins_after_a_duplicate_took_an_incarnation_and_stopped(
 
 @simulated
 async def test_a_push_that_is_queued_when_a_rejoin_begins_is_answered() -> None:
-    """The push's replica is closed by then, so no state machine would answer the push or release its slot."""
+    """The rejoin has closed the push's replica, so no state machine is left to answer the push or release its slot."""
     async with InProcessCluster(writes_max=1, repository_writes_max=1) as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
@@ -561,7 +561,7 @@ async def test_two_concurrent_operator_overrides_start_one_attempt() -> None:
 
 
 @simulated
-async def test_a_node_that_is_fenced_twice_reports_a_duplicate_process_as_a_possible_but_not_certain_cause() -> None:
+async def test_a_node_that_is_fenced_twice_stops_and_lists_the_possible_causes() -> None:
     """A second incarnation is granted after the rejoin, but no other process uses the node's identity any more."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -602,7 +602,7 @@ async def test_a_rejoin_with_accepted_loss_completes_even_if_objects_are_missing
 
 
 @simulated
-async def test_a_node_that_lost_only_its_journal_does_not_fetch_data_already_on_its_disk() -> None:
+async def test_a_node_that_lost_only_its_journal_reuses_the_data_on_its_disk() -> None:
     """Reapplying the last deletion would remove the recreated repository and force a full download."""
     async with InProcessCluster() as cluster:
         await cluster.create()
@@ -631,7 +631,7 @@ async def test_a_node_whose_journal_is_gone_stops_answering_and_reports_why() ->
         await pushed(cluster, 1)
         runtime, journal = cluster[B].runtime, cluster[B].journal
         journal.gone, journal.failure = "it was removed", StorageError("it was removed")
-        with pytest.raises(NotAMember, match="it was removed"):  # immediately, whichever component notices first
+        with pytest.raises(NotAMember, match="it was removed"):  # raised at once by the first component to notice
             await cluster.read(B, consistency=Consistency.LOCAL)
         async with asyncio.timeout(1.0):
             await runtime.journal_abandoned.wait()

@@ -46,11 +46,11 @@ async def main_on(box, name):
 
 
 @simulated
-async def test_a_dead_peer_delays_the_restore_only_of_the_repositories_that_it_votes_on():
+async def test_a_dead_peer_delays_restoring_only_its_own_repositories():
     async with InProcessCluster(FIVE, replicas=3) as cluster:
         shared, own, foreign = [await created_on(cluster, *each) for each in ((A, B, C), (C, D, E), (A, D, E))]
         await cluster[B].crash()
-        assert (await cluster.push(A, 2, 1, content=b"2", name=shared)).kind is COMMITTED  # only A and C have it
+        assert (await cluster.push(A, 2, 1, content=b"2", name=shared)).kind is COMMITTED  # only A and C store this push
         await cluster[A].crash()
         await cluster[B].start()
         await lose_disk(cluster[C])
@@ -73,7 +73,7 @@ async def test_a_dead_peer_delays_the_restore_only_of_the_repositories_that_it_v
         cluster.network.cut = {frozenset((A, B))}  # B can learn the push only from C
         await cluster[A].start()
         await restored(cluster[C])
-        await cluster[A].crash()  # A's commit may not be durable yet, so C may know the push only as accepted
+        await cluster[A].crash()  # A's commit may not be durable, so C may have accepted the push but not committed it
         await cluster.settle(3)
         assert number((await cluster.read(C, shared)).refs[MAIN].oid) == 2
         cluster.network.cut = set()
@@ -114,7 +114,7 @@ async def test_a_requested_repository_is_restored_first():
 
 @pytest.mark.parametrize("old_copy", [False, True])
 @simulated
-async def test_a_replaced_voter_that_loses_its_disk_learns_again_that_it_was_replaced(old_copy):
+async def test_a_replaced_voter_relearns_its_replacement_after_losing_its_disk(old_copy):
     async with InProcessCluster((A, B, C, D), replicas=3) as cluster:
         name = await created_on(cluster, A, B, C)
         await cluster.settle(2)
@@ -130,7 +130,7 @@ async def test_a_replaced_voter_that_loses_its_disk_learns_again_that_it_was_rep
 
 
 @simulated
-async def test_an_added_node_has_nothing_to_restore_until_it_loses_its_disk():
+async def test_an_added_node_runs_a_restore_only_after_losing_its_disk():
     def asked():
         questions = (each for _, _, each in cluster.network.log if isinstance(each, AcceptorRecords))
         return any(name.key in (each.repositories or ()) for each in questions)
@@ -152,7 +152,7 @@ def is_question_of_new_node(message):
 
 
 @simulated
-async def test_a_founder_that_hears_from_the_others_late_becomes_a_member_without_rejoining():
+async def test_a_founder_that_connects_late_becomes_a_member_without_rejoining():
     cluster = InProcessCluster(replicas=3)
     cluster.network.rule = lambda _, to, message: None if to == C and not is_question_of_new_node(message) else 0.001
     async with cluster:

@@ -29,7 +29,7 @@ async def forget_a_vote(cluster, unaware):
 
 
 @simulated
-async def test_a_starting_node_learns_indirectly_which_epoch_an_unreachable_peer_has_seen(monkeypatch):
+async def test_a_starting_node_learns_indirectly_about_epochs_seen_by_an_unreachable_peer(monkeypatch):
     tell = Membership.seen_of_others
     monkeypatch.setattr(Membership, "seen_of_others", lambda self, ping: tell(self, ping) if ping.about else UNSET)
     async with InProcessCluster() as cluster:
@@ -40,7 +40,7 @@ async def test_a_starting_node_learns_indirectly_which_epoch_an_unreachable_peer
 
 
 @simulated
-async def test_heartbeats_relay_an_epoch_to_a_node_that_cannot_reach_the_peer_that_saw_it():
+async def test_heartbeats_relay_epochs_seen_by_an_unreachable_peer():
     async with InProcessCluster() as cluster:
         await forget_a_vote(cluster, [A])
         await cluster[B].start()
@@ -50,7 +50,7 @@ async def test_heartbeats_relay_an_epoch_to_a_node_that_cannot_reach_the_peer_th
 
 
 @simulated
-async def test_a_promise_invalidates_an_earlier_promise_from_a_rolled_back_disk(monkeypatch):
+async def test_a_promise_from_a_rolled_back_node_is_discarded_when_a_peer_reveals_the_rollback(monkeypatch):
     """B, C and E acknowledged a push. D missed the push, but saw B's later epoch. A, B and D must not replace the push."""
     monkeypatch.setattr(Membership, "seen_of_others", lambda *_: UNSET)
     async with InProcessCluster((A, B, C, D, E)) as cluster:

@@ -13,7 +13,7 @@ NEW = {"replicas": 3, "trash_days": 7}
 
 
 async def continue_from_a(cluster):
-    """Wipes B and stops C, then has an operator accept the loss of anything that A lacks."""
+    """Wipes B, stops C, and accepts as an operator the loss of any data that is not on A."""
     await cluster[B].crash()
     await cluster[C].crash()
     cluster.network.rule = lambda *_: 0.001
@@ -26,7 +26,7 @@ async def continue_from_a(cluster):
 
 
 @simulated
-async def test_a_node_whose_list_has_diverged_uses_the_cluster_s_list_after_rejoining():
+async def test_a_node_with_a_divergent_list_adopts_the_list_of_the_cluster_after_rejoining():
     async with InProcessCluster(**NEW) as cluster:
         committed(await Client(cluster).create("acme/kept"))
         await cluster[A].crash()
@@ -42,7 +42,7 @@ async def test_a_node_whose_list_has_diverged_uses_the_cluster_s_list_after_rejo
 
 
 @simulated
-async def test_a_returning_node_with_a_longer_divergent_list_does_not_cause_the_majority_to_be_set_aside():
+async def test_a_longer_divergent_list_on_one_node_does_not_override_the_majority():
     async with InProcessCluster(**NEW) as cluster:
         committed(await Client(cluster).create("acme/kept"))
         await cluster[A].crash()
@@ -82,7 +82,7 @@ async def test_a_label_that_refers_to_a_lost_list_version_does_not_block_pushes(
 
 
 @simulated
-async def test_without_its_quorum_a_repository_is_neither_deleted_nor_renamed():
+async def test_a_repository_cannot_be_deleted_or_renamed_without_a_quorum():
     async with InProcessCluster(quorum="all", **NEW) as cluster:
         client = Client(cluster)
         committed(await client.create("acme/web"))
@@ -95,7 +95,7 @@ async def test_without_its_quorum_a_repository_is_neither_deleted_nor_renamed():
 
 
 @simulated
-async def test_a_trash_that_is_configured_but_not_enabled_yet_is_not_bypassed(monkeypatch):
+async def test_a_deletion_is_aborted_if_the_configured_trash_is_not_enabled_yet(monkeypatch):
     async def stalled(*_):
         raise ReadUnavailable("not yet")
 
@@ -113,7 +113,7 @@ async def test_a_trash_that_is_configured_but_not_enabled_yet_is_not_bypassed(mo
 
 @pytest.mark.parametrize("nodes", [(A,), (A, B)])
 @simulated
-async def test_an_operator_can_readmit_a_node_whose_peers_are_too_few_to_form_a_majority(nodes):
+async def test_an_operator_can_readmit_a_node_without_a_majority_of_peers(nodes):
     async with InProcessCluster(nodes, **NEW) as cluster:
         committed(await Client(cluster).create("acme/web"))
         cluster[A].runtime.membership.lose("a record is damaged")

@@ -120,7 +120,7 @@ async def test_a_node_with_a_lost_or_rolled_back_disk_learns_the_level_again(los
         assert (levels(cluster), await cluster.main(B)) == ({FINAL}, 1)
 
 
-async def test_the_api_and_the_metric_follow_an_upgrade():
+async def test_the_api_and_the_level_metric_reflect_an_upgrade():
     async with at_level_1() as cluster:
         app = create_app(cluster[A].service, cluster.config(A))
 
@@ -141,7 +141,7 @@ async def test_the_api_and_the_metric_follow_an_upgrade():
         assert await shown() == ("finalized", 3, 3, "")
 
 
-def test_an_old_program_is_reported_as_a_problem_only_after_finalizing():
+def test_an_old_release_is_reported_as_a_problem_only_after_finalizing():
     old, new = {"node_id": "node-1", "version": "0.1.0"}, {"node_id": "node-2", "version": "0.3.0", "supported_level": 2}
     assert summarize([old, new, None]).severity == "note"
     assert summarize([old, new | {"level": 2, "prepared_level": 2}])[1::2] == ("problem", "upgrade node-1")

@@ -44,7 +44,7 @@ def test_a_key_listed_as_both_current_and_retired_is_refused(tmp_path: Path) -> 
 
 
 def test_the_url_of_an_issuer_is_kept_verbatim(tmp_path: Path) -> None:
-    """A JWT names its issuer exactly, sometimes with a trailing slash."""
+    """A JWT's issuer must match the configured URL exactly, including any trailing slash."""
     assert Config.from_file(write(tmp_path, f"issuers = [{CORP}]")).issuers[0].url == "https://login.example.org/"
 
 
@@ -108,7 +108,7 @@ def test_remote_connections_need_tls_or_the_plaintext_setting(tmp_path: Path, li
         ('members = [{id = "node-1", url = "https://git1.example.org", public_keys = ["k"]}]', "https://git1.example.org"),
     ],
 )
-def test_a_node_with_open_access_must_be_local_to_one_machine(tmp_path: Path, line: str, what: str) -> None:
+def test_open_access_is_allowed_only_on_a_single_machine(tmp_path: Path, line: str, what: str) -> None:
     path = write(tmp_path, 'access = "open"', "plaintext = true", line)
     if "members" in line:
         path.write_text(path.read_text().partition("[[members]]")[0])
@@ -140,7 +140,7 @@ def test_serve_prints_one_plain_line_and_exits_with_1(tmp_path: Path, line: str,
     assert len(done.stderr.splitlines()) == 1
 
 
-def test_clients_are_told_the_public_url_and_peers_are_not(tmp_path: Path) -> None:
+def test_the_public_url_is_used_for_clients_but_not_for_peers(tmp_path: Path) -> None:
     assert Config.from_file(write(tmp_path)).client_url == "http://127.0.0.1:3001"
     (tmp_path / "key.pem").unlink()
     config = Config.from_file(write(tmp_path, 'public_url = "https://git.example.org/"'))
@@ -181,9 +181,7 @@ def test_a_configuration_that_is_printed_shows_no_password(tmp_path: Path) -> No
         assert "geheim" not in shown
 
 
-def test_several_brokers_may_be_listed_and_the_environment_may_set_the_queue_type(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_broker_urls_and_the_queue_type_are_configurable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     urls = "amqps://a:p%2Cw@one/v, amqps://a:p%2Cw@two:5673/v"
     monkeypatch.setenv("GITQUORUM_QUEUE_TYPE", "quorum")
     path = write(tmp_path, 'transport = "amqp"', f'amqp_url = "{urls}"')

@@ -1,4 +1,4 @@
-"""Startup costs the same with many idle repositories as with few. The scrub finds the problems that startup skips."""
+"""Startup work does not grow with the number of idle repositories. The scrub performs the checks that startup skips."""
 
 import asyncio
 import os
@@ -27,7 +27,7 @@ async def idle(data_dir: Path, count: int) -> None:
 
 @asynccontextmanager
 async def running(data_dir: Path) -> AsyncIterator[Subject]:
-    """Starts a node and waits until it has the root hash that heartbeats need."""
+    """Starts a node and waits until it has computed the root hash for its heartbeats."""
     node = Subject(data_dir, (A,), lambda kind, **facts: None, None, [], "idle")
     await node.start()
     try:
@@ -62,7 +62,7 @@ async def work_of_a_start(data_dir: Path, patch: pytest.MonkeyPatch) -> Counter[
     return Counter(steps=len(steps), paths=len(paths))
 
 
-async def test_startup_reads_no_more_with_many_idle_repositories_than_with_few(
+async def test_startup_work_does_not_grow_with_the_number_of_idle_repositories(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     work = {}

@@ -14,7 +14,7 @@ from tests.support.values.broker import codec
 
 
 def test_a_retired_key_is_valid_only_for_history() -> None:
-    """Someone who steals the retired key can act neither as that node nor as an operator."""
+    """A stolen retired key cannot be used to impersonate its node or an operator."""
     own, old, new = (Ed25519PrivateKey.generate() for _ in range(3))
     ring = Keyring(A, own, {A: [public_text(own)], B: [public_text(new)]}, {B: [public_text(old)]})
     thief = Keyring(B, old, {B: [public_text(old)]})

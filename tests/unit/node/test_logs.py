@@ -34,7 +34,7 @@ logging.getLogger("pika").error("callback failed", exc_info=ValueError()); print
     assert run(script).stdout.split() == ["0.0", "True", "True"]
 
 
-def test_an_unwritable_log_only_drops_lines() -> None:
+def test_an_unwritable_log_drops_lines_without_raising() -> None:
     """A failed log write is counted and never raises (W4)."""
     script = "logs.configure(); log.info('a'); logging.error('b'); print(logs.TALLY.dropped)"
     assert run(script, to="2>/dev/full").stdout == "2\n"

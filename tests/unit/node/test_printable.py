@@ -46,7 +46,7 @@ def test_a_description_cannot_control_the_terminal_or_forge_a_row(capsys):
 @pytest.mark.parametrize(
     ("text", "cell"), [(RAW, SHOWN), ("x;=1+1;y", "x;'=1+1;y"), ("@SUM(1)", "'@SUM(1)"), ("a\t=1", r"a\t=1"), ("a-b", "a-b")]
 )
-def test_csv_has_no_formula_with_either_separator(capsys, text, cell):
+def test_csv_output_escapes_formulas_for_both_separators(capsys, text, cell):
     Csv().line(dict.fromkeys(FIELDS, "") | {"what": text})
     lines = capsys.readouterr().out.splitlines()
     assert next(csv.DictReader(lines))["what"] == cell

@@ -27,7 +27,7 @@ def _logs() -> Iterator[None]:
 
 
 @simulated
-async def test_a_background_task_continues_and_its_traceback_is_logged_at_a_bounded_rate() -> None:
+async def test_a_failing_background_task_keeps_running_and_its_logging_is_rate_limited() -> None:
     supervisor, rounds = Supervisor(LoopClock()), 0
 
     async def work() -> None:
@@ -49,7 +49,7 @@ async def test_a_background_task_continues_and_its_traceback_is_logged_at_a_boun
 
 @simulated
 async def test_a_replica_that_is_broken_does_not_stop_the_failure_detector() -> None:
-    """A state machine that raises when it is notified of a suspected peer must not stop the node's heartbeats."""
+    """If a state machine raises an exception when a peer is suspected, the node's heartbeats must continue."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)

@@ -1,4 +1,4 @@
-"""Packages call each other by name. Storing another package's function would hide a dependency from the import contract."""
+"""Packages must call each other directly. A stored callback would hide a dependency from the import contract."""
 
 import asyncio
 import inspect

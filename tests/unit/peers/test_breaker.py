@@ -52,7 +52,7 @@ def test_a_request_that_fails_while_others_are_answered_does_not_count_against_t
     assert not changes.breakers.open
 
 
-def test_a_slow_peer_is_skipped_only_if_another_peer_answers_and_a_quorum_remains() -> None:
+def test_a_slow_peer_is_skipped_only_if_the_other_peers_can_form_a_quorum() -> None:
     alone = Changes()
     for _ in range(10):
         alone.breakers.slow(B, 1.0, 1.3)
@@ -78,7 +78,7 @@ def test_a_slow_peer_is_skipped_only_if_another_peer_answers_and_a_quorum_remain
     assert changes.breakers.open == {B}, "two of three cannot both be skipped"
 
 
-def test_a_slow_peer_is_waited_for_again_once_the_other_peer_is_down() -> None:
+def test_a_slow_peer_is_no_longer_skipped_once_the_other_peer_is_down() -> None:
     """If the slow peer stayed skipped for up to eight more seconds, pushes would fail although two of three nodes are up."""
     suspected: set[NodeId] = set()
     both = Breakers((B, C), needed=2, suspected=lambda: frozenset(suspected), on_change=lambda: None)
@@ -92,7 +92,7 @@ def test_a_slow_peer_is_waited_for_again_once_the_other_peer_is_down() -> None:
     assert both.open == {B}
 
 
-def test_a_fast_ping_after_the_pause_starts_a_trial_and_good_answers_close_the_circuit() -> None:
+def test_the_circuit_closes_after_a_fast_ping_and_successful_trial_requests() -> None:
     changes = Changes()
     for _ in range(FAILURES_MAX):
         changes.breakers.failed(B, "refused", 0.0, 0.0)
@@ -115,7 +115,7 @@ def test_a_fast_ping_after_the_pause_starts_a_trial_and_good_answers_close_the_c
     assert "node-2 closed" in repr(changes.breakers)
 
 
-def test_a_trial_that_fails_doubles_the_pause_up_to_a_bound() -> None:
+def test_each_failed_trial_doubles_the_pause_up_to_a_limit() -> None:
     changes, now = Changes(), 0.0
     for _ in range(FAILURES_MAX):
         changes.breakers.failed(B, "refused", now, now)
@@ -147,7 +147,7 @@ def test_distant_peers_are_used_again_after_an_outage() -> None:
     assert changes.breakers.admits(C)
 
 
-def test_a_distant_peer_is_asked_again_after_an_outage_and_awaited_when_needed() -> None:
+def test_a_distant_peer_is_used_again_after_an_outage_when_it_is_needed() -> None:
     gone: set[NodeId] = set()
     breakers = Breakers((B, C), needed=2, suspected=lambda: frozenset(gone), on_change=lambda: None)
     for _ in range(FAILURES_MAX):
@@ -187,8 +187,8 @@ async def push_for(cluster: InProcessCluster, seconds: float, numbers: "list[int
 @pytest.mark.slow
 @pytest.mark.parametrize("delay_s", [3.0, 0.6, None], ids=["3 s late", "0.6 s late", "frozen"])
 @simulated
-async def test_a_slow_or_frozen_peer_delays_only_the_first_pushes_and_recovers_by_itself(delay_s: float | None) -> None:
-    """A delay of 0.6 s is within the heartbeat timeout, so only the breaker can notice it."""
+async def test_a_slow_or_frozen_peer_delays_only_the_first_few_pushes(delay_s: float | None) -> None:
+    """A delay of 0.6 s is below the heartbeat timeout, so only the circuit breaker can detect the delay."""
     numbers: list[int] = []
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -227,7 +227,7 @@ async def test_reads_do_not_wait_for_a_slow_peer() -> None:
 
 @simulated
 async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
-    """C was slow and has recovered, but its circuit is still open. Then B freezes, before any heartbeat has noticed."""
+    """C has recovered from being slow, but its circuit is still open. B has just frozen, and is not suspected yet."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)

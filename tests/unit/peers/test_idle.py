@@ -14,7 +14,7 @@ async def pings(cluster: InProcessCluster, seconds: float) -> int:
 
 @pytest.mark.parametrize("what", ["a push", "a look at its health", "a dead peer"])
 @simulated
-async def test_heartbeats_are_rare_until_something_happens(what: str) -> None:
+async def test_heartbeats_slow_down_while_the_cluster_is_idle(what: str) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         beat_s = cluster.config(A).heartbeat_s

@@ -58,7 +58,7 @@ class Post:
 
 
 class Reader:
-    """Implements ``outbox.MessageHandler``: records messages, and raises on claims of round 13."""
+    """A fake ``outbox.MessageHandler`` that records messages. It raises an exception for any claim with round number 13."""
 
     def __init__(self) -> None:
         self.requests: list[tuple[NodeId, str, TransportRequest]] = []
@@ -162,7 +162,7 @@ async def test_every_message_is_handled_independently() -> None:
 
 
 @simulated
-async def test_a_request_that_comes_twice_is_handled_twice_and_answered_once() -> None:
+async def test_a_duplicate_request_is_handled_twice_but_answered_once() -> None:
     here = await desk()
     for _ in range(2):
         here.outbox.deliver(TWO, [TaggedMessage("a", claim("node-2"))])
@@ -174,7 +174,7 @@ async def test_a_request_that_comes_twice_is_handled_twice_and_answered_once() -
 
 
 @simulated
-async def test_the_same_id_from_two_peers_identifies_two_requests() -> None:
+async def test_requests_with_the_same_id_from_different_peers_are_distinct() -> None:
     here = await desk()
     for node in (TWO, THREE):
         here.outbox.deliver(node, [TaggedMessage("a", claim(node))])
@@ -229,7 +229,7 @@ async def test_a_silent_peer_is_pinged_after_150_ms_and_again_at_the_deadline() 
 
 
 @simulated
-async def test_a_peer_that_leaves_requests_unanswered_is_sent_no_more_requests() -> None:
+async def test_requests_to_an_unresponsive_peer_are_suspended() -> None:
     here = await desk()
     for _ in range(FAILURES_MAX):
         assert len(await here.asked(claim(), wait_s=1.0)) == 1
@@ -254,7 +254,7 @@ async def test_a_slow_vote_does_not_mark_the_peer_as_slow() -> None:
 
 @simulated
 async def test_an_undeliverable_envelope_counts_as_one_failure_and_cancels_no_request() -> None:
-    """The envelope may have held only some of the requests to that peer."""
+    """The failed envelope may have contained only some of the pending requests to the peer."""
     here = await desk()
     first, *_ = await here.asked(*(claim(round_=number) for number in range(1, 2 * FAILURES_MAX)))
     here.outbox.undeliverable(TWO, "connection refused")
@@ -269,7 +269,7 @@ async def test_an_undeliverable_envelope_counts_as_one_failure_and_cancels_no_re
 
 @simulated
 async def test_a_recovered_peer_gets_messages_immediately_despite_earlier_losses() -> None:
-    """Requests that were lost with a connection neither occupy the breaker's trial slots nor fail again at their deadline."""
+    """Requests lost with a connection do not use the breaker's trial slots, and do not count as failures again on timeout."""
     here = await desk()
     lost = await here.asked(*(claim(round_=number) for number in range(1, 9)), wait_s=2.0)
     for _ in range(FAILURES_MAX):
@@ -296,7 +296,7 @@ async def test_an_old_failure_does_not_count_against_a_peer_that_has_answered_si
 
 
 @simulated
-async def test_a_node_without_its_broker_blames_no_peer() -> None:
+async def test_losing_the_broker_does_not_count_as_a_peer_failure() -> None:
     here = await desk()
     await here.asked(*(claim(round_=number) for number in range(1, 2 * FAILURES_MAX)), wait_s=1.0)
     here.post.up, here.post.refuses = False, "no broker"

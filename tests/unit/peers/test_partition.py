@@ -20,7 +20,7 @@ from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, simul
 
 
 @simulated
-async def test_the_gate_opens_automatically_when_its_duration_ends_or_after_a_minute_at_most() -> None:
+async def test_the_gate_reopens_automatically_within_a_minute() -> None:
     gate = Isolation()
     assert gate.left_s == 0
     for seconds, ends in ((5.0, 5.0), (1e6, ISOLATION_S_MAX)):
@@ -35,7 +35,7 @@ async def test_the_gate_opens_automatically_when_its_duration_ends_or_after_a_mi
 
 
 @simulated
-async def test_closing_the_gate_again_restarts_its_timer_and_opening_it_cancels_the_timer() -> None:
+async def test_the_gate_timer_is_restarted_on_close_and_cancelled_on_open() -> None:
     gate = Isolation()
     gate.begin(5)
     await asyncio.sleep(4)

@@ -56,7 +56,7 @@ FAULTS = {
 @pytest.mark.parametrize("after_s", [0, LATENCY_S / 2, 1.5 * LATENCY_S, 3 * LATENCY_S, 6 * LATENCY_S])
 @pytest.mark.parametrize("fault", FAULTS)
 @simulated
-async def test_pushes_continue_over_http_and_return_to_the_broker(fault, after_s):
+async def test_pushes_use_http_until_the_broker_recovers(fault, after_s):
     async with with_fallback() as cluster:
         await cluster.create(A)
         await push(cluster)
@@ -88,7 +88,7 @@ async def test_a_frozen_broker_does_not_accumulate_a_backlog():
 
 
 @simulated
-async def test_duplicates_that_the_broker_delivers_late_change_nothing():
+async def test_late_duplicates_from_the_broker_have_no_effect():
     async with with_fallback() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 5 if isinstance(message, TransportRequest) else LATENCY_S
@@ -111,7 +111,7 @@ async def test_nodes_start_without_the_broker_and_report_its_absence():
 
 
 @simulated
-async def test_an_older_peer_gets_nothing_over_http_and_the_refusal_explains_why():
+async def test_the_http_fallback_is_not_used_for_peers_on_an_older_release():
     async with with_fallback() as cluster:
         await cluster.create(A)
         await cluster.settle(2)

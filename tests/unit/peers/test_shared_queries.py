@@ -59,7 +59,7 @@ async def test_concurrent_reads_share_requests_and_each_gets_its_own_answer() ->
 
 
 @simulated
-async def test_no_read_gets_an_answer_that_is_older_than_the_read() -> None:
+async def test_a_read_never_uses_an_answer_requested_before_the_read_began() -> None:
     pair, reads = Pair(), []
     for pair.version in range(300):
         reads += pair.reads(["same"])
@@ -81,7 +81,7 @@ async def test_a_broken_or_slow_repository_does_not_block_answers_about_the_othe
 
 
 @simulated
-async def test_an_omitted_query_is_retried_once_on_behalf_of_all_its_reads() -> None:
+async def test_an_unanswered_query_is_retried_once_for_all_reads_that_share_it() -> None:
     """Separate retries for sixteen reads of a broken repository would count as sixteen failures and open the peer's circuit."""
     pair = Pair()
     _, _, *errors = await asyncio.gather(*pair.reads(["first", "good", *["broken"] * 16]), return_exceptions=True)

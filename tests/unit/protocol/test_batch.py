@@ -59,7 +59,7 @@ def test_an_atomic_push_is_all_or_nothing() -> None:
     assert batch.rejected[0][1] == "reference does not exist"
 
 
-def test_deletions_are_applied_first_so_that_a_directory_may_become_a_file() -> None:
+def test_deletions_are_applied_first_to_avoid_directory_file_conflicts() -> None:
     here = REGISTER.applied(form(REGISTER, [push("t0", update("main", "-", "m"), update("a/b", "-", "x"))]).change or _never())
     batch = form(here, [push("t1", update("a", "-", "y"), update("a/b", "x", "-"))])
     assert batch.change is not None
@@ -83,7 +83,7 @@ def test_creations_and_deletions_are_never_batched() -> None:
     assert [one.txn for one in batch.left] == ["t2", "t3"]
 
 
-def test_an_absent_repository_refuses_writes_and_an_existing_one_refuses_creation() -> None:
+def test_writes_need_an_existing_repository_and_creations_need_an_absent_one() -> None:
     absent = Register(REPOSITORY, VOTERS)
     assert [reason for _, reason in form(absent, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2")]).rejected] == [
         "repository does not exist"
@@ -115,7 +115,7 @@ def test_the_first_push_moves_head_to_the_pushed_branch() -> None:
     assert REGISTER.applied(batch.change).head == "refs/heads/master"
 
 
-def test_the_default_branch_can_be_changed_without_a_push_and_the_old_branch_can_then_be_deleted() -> None:
+def test_the_old_default_branch_can_be_deleted_after_the_default_is_changed() -> None:
     batch = form(
         REGISTER, [pending("t1", "main"), pending("t2", "b"), push("t3", head="b"), push("t4", update("main", "t1", "-"))]
     )

@@ -1,4 +1,4 @@
-"""A node learns only a proven chain that extends its own history. A different history is never treated as newer (R2)."""
+"""A node accepts only proven changes that extend its own history. A divergent history is never treated as newer (R2)."""
 
 from dataclasses import replace
 
@@ -29,13 +29,13 @@ def test_a_certified_chain_is_learned_in_order() -> None:
     assert [step.change for step in steps(BASE, page(ONE, TWO, THREE), flaw)] == [ONE, TWO, THREE]
 
 
-def test_a_certificate_proves_its_change_and_all_earlier_ones_but_no_later_change() -> None:
+def test_a_certificate_proves_history_only_up_to_its_own_change() -> None:
     assert [step.change for step in steps(BASE, page(ONE, TWO, THREE, without=(ONE, THREE)), flaw)] == [ONE, TWO]
     assert steps(BASE, page(ONE, without=(ONE,)), flaw) == []
 
 
-def test_a_position_known_to_be_committed_proves_the_chain_below_it() -> None:
-    """A certificate may be lost with its coordinator. The base of a prepare (V2) or a promise is equally good proof."""
+def test_a_committed_position_proves_all_earlier_changes() -> None:
+    """A certificate may be lost with its coordinator. A position reported in a prepare (V2) or a promise is proof too."""
     uncertified = page(ONE, TWO, without=(ONE, TWO))
     assert [step.change for step in steps(BASE, uncertified, flaw, [ONE.position])] == [ONE]
     assert [step.change for step in steps(BASE, uncertified, flaw, [TWO.position])] == [ONE, TWO]

@@ -1,4 +1,4 @@
-"""A certificate is a quorum of signed yes votes for a change at one ballot, plus the ballot owner's signed decision."""
+"""A certificate consists of a quorum of signed yes votes for one change and ballot, and the coordinator's signed decision."""
 
 from dataclasses import replace
 
@@ -49,7 +49,7 @@ def test_any_missing_or_altered_part_invalidates_a_certificate(certificate: Cert
 
 
 def test_votes_alone_prove_nothing() -> None:
-    """An aborted change can have a full set of votes: without the owner's decision there is no certificate."""
+    """Even an aborted change can have a quorum of yes votes, so a certificate also needs the coordinator's decision."""
     stand_in = replace(GOOD.votes[0], signature=GOOD.votes[0].signature)
     assert replace(GOOD, decision=stand_in).flaw(VOTERS, genuine) is not None
 

@@ -1,4 +1,4 @@
-"""A change names its base, and its digest is chained to that base."""
+"""Each change refers to a base position, and the change's digest depends on the digest of that base."""
 
 from dataclasses import replace
 
@@ -99,6 +99,6 @@ def test_size_limits_are_enforced() -> None:
         PackRef("evil/../name", pack("p").sha256, 100, pack("p").sha256, 100)
 
 
-def test_an_update_deletes_when_its_new_value_is_the_zero_oid() -> None:
+def test_an_update_to_the_zero_oid_is_a_deletion() -> None:
     assert update("main", "a", "-").deletes
     assert not update("main", "a", "b").deletes

@@ -1,4 +1,4 @@
-"""The list of packs (K1), and the checksum of the resulting state that every change carries (K6)."""
+"""Tests the list of packs (K1), and the checksum that each change carries of the state after that change (K6)."""
 
 from dataclasses import replace
 
@@ -53,7 +53,7 @@ def test_k1_a_push_replaces_no_pack() -> None:
         Change(REGISTER.repository, REGISTER.position, ChangeKind.UPDATE, (joining("j", "a").submitted.request,))
 
 
-def test_k6_a_voter_that_computes_a_different_value_votes_no() -> None:
+def test_k6_a_voter_rejects_a_change_with_a_mismatched_state_checksum() -> None:
     effects = voter_harness().request(prepare(replace(change("t1"), value=WRONG.value_after(change("t1")))))
     (vote,) = replies(effects)
     assert isinstance(vote, Vote)

@@ -62,7 +62,7 @@ class TestQueue:
         add(clients, *(f"q{n}" for n in range(QUEUE_MAX)))
         assert told(clients.add(Pending.of(submitted("more")))) == [("more", OutcomeKind.ABORTED)]
 
-    def test_a_request_with_no_time_left_for_a_vote_is_not_proposed(self, clients: Clients) -> None:
+    def test_a_request_too_close_to_its_deadline_is_not_proposed(self, clients: Clients) -> None:
         add(clients, "late", deadline_at=0.1)
         add(clients, "t1")
         batch, answers = clients.next_batch(REGISTER, 0.0)
@@ -75,7 +75,7 @@ class TestQueue:
         assert (answer.outcome.kind, answer.outcome.reason, answer.outcome.sent) == (OutcomeKind.ABORTED, "no majority", False)
         assert not clients.waiting
 
-    def test_a_request_waits_longer_while_other_changes_commit_but_only_up_to_a_limit(self, clients: Clients) -> None:
+    def test_a_deadline_is_extended_up_to_a_limit_while_other_changes_commit(self, clients: Clients) -> None:
         clients.add(Pending.of(replace(submitted("t1"), patient_until=5.0)))
         for now in (1.0, 2.5, 4.0):
             clients.on_committed(committed(change("other")), None, now)
@@ -89,13 +89,13 @@ class TestQueue:
         assert clients.deadlines == [DEADLINE + 0.1 + DEADLINE]
         assert txns(propose(clients, DEADLINE + 0.2)) == ("t1.2",)
 
-    def test_without_a_quorum_a_request_fails_at_once_and_names_the_missing_nodes(self, clients: Clients, reach: Reach) -> None:
+    def test_a_request_fails_immediately_without_a_quorum(self, clients: Clients, reach: Reach) -> None:
         add(clients, "t1")
         reach.suspected = frozenset({B, C})
         (answer,) = clients.fail_fast()
         assert answer.outcome.reason == "quorum not reachable (1/2): node-2 unreachable, node-3 unreachable; nothing was sent"
 
-    def test_a_request_that_was_not_accepted_locally_is_first_in_the_next_change(self, clients: Clients) -> None:
+    def test_a_request_that_failed_local_acceptance_is_retried_before_newer_requests(self, clients: Clients) -> None:
         add(clients, "t1")
         propose(clients)
         add(clients, "t2")

@@ -27,7 +27,7 @@ def told(effects: list[Effect]) -> list[tuple[str, OutcomeKind]]:
 
 
 def owning() -> Harness:
-    """Returns a coordinator that owns round 1. It has nothing in flight, because its first push was rejected as stale."""
+    """Returns a coordinator that owns round 1 and has no change in flight, because its first push was rejected as stale."""
     harness = coordinator_harness()
     harness.feed(submitted("t0", old="x"))
     harness.receive(promise())
@@ -84,7 +84,7 @@ class TestTable:
 
 
 class TestGroupCommit:
-    def test_c1_one_change_is_in_flight_and_waiting_requests_form_the_next_change(self) -> None:
+    def test_c1_requests_that_arrive_during_a_change_are_batched_into_the_next_change(self) -> None:
         harness = preparing()
         assert sent(harness.feed(submitted("t2")) + harness.feed(submitted("t3"))) == []
         harness.receive(vote(change("t1")))
@@ -193,7 +193,7 @@ class TestAfterAClaim:
         out = harness.receive(replace(promise(), committed=change("other").position))
         assert (state(harness), only(Alarm, out)[0].set_aside) == (State.SET_ASIDE, True)
 
-    def test_c3_a_found_change_is_staged_and_finished_first(self) -> None:
+    def test_c3_a_change_found_in_a_promise_is_staged_and_finished_first(self) -> None:
         harness = coordinator_harness()
         harness.feed(submitted("mine", 9.0))
         out = harness.receive(promise(accepted(1, B, "lost")))
@@ -243,7 +243,7 @@ class TestAfterAClaim:
         harness.tick(60.0)
         assert (state(harness), my_change(harness)) == (State.PREPARING, change("mine"))
 
-    def test_c3_an_abort_is_proposed_if_only_a_lower_ballot_carries_a_change(self) -> None:
+    def test_c3_an_abort_is_proposed_if_the_only_change_found_has_a_lower_ballot(self) -> None:
         harness = coordinator_harness(accepted(1, A, "low"))
         harness.feed(submitted("mine", 9.0))
         out = harness.receive(promise(accepted(1, C, None), 2))
@@ -260,7 +260,7 @@ class TestAfterAClaim:
         assert isinstance(harness.machine, Coordinator)
         assert not harness.machine.busy
 
-    def test_c3_nothing_is_proposed_if_nothing_was_found(self) -> None:
+    def test_c3_nothing_is_proposed_if_the_promises_contain_no_change(self) -> None:
         assert owning().record.accepted is None
 
 
@@ -271,7 +271,7 @@ class TestDecision:
         assert sent(harness.feed(submitted("t1"))) == []
         assert sent(harness.write()) == [("prepare", B), ("prepare", C)]
 
-    def test_c4_a_quorum_of_counted_votes_decides(self) -> None:
+    def test_c4_a_change_is_decided_by_a_quorum_of_votes(self) -> None:
         harness = preparing()
         out = harness.receive(vote(change("t1")))
         (decide,) = only(Decide, out)
@@ -309,14 +309,14 @@ class TestDecision:
         assert only(Decide, harness.receive(vote(change("t1")), NodeId("node-9"))) == []
         assert state(harness) is State.PREPARING
 
-    def test_c4_equal_records_in_promises_decide_nothing(self) -> None:
+    def test_c4_matching_acceptances_in_promises_do_not_decide_a_change(self) -> None:
         harness = coordinator_harness(accepted(1, C, "t9"))
         harness.feed(SettleNow())
         out = harness.receive(promise(accepted(1, C, "t9"), 2))
         assert only(Decide, out) == []
         assert state(harness) is State.STAGING
 
-    def test_j1_the_commit_is_sent_on_the_decision_without_waiting_for_a_write(self) -> None:
+    def test_j1_the_commit_is_sent_without_waiting_for_the_journal_write(self) -> None:
         harness = preparing()
         harness.slow = True
         assert sent(harness.receive(vote(change("t1")))) == [("commit", B), ("commit", C)]
@@ -337,7 +337,7 @@ class TestAbort:
         assert (state(harness), sent(out)) == (State.ABORTING, [("abort", B), ("abort", C)])
         assert (harness.record.accepted_ballot, my_change(harness)) == (ballot(1, A, 2), None)
 
-    def test_c5_rejecting_votes_that_rule_out_a_quorum_abort_the_change_at_once(self) -> None:
+    def test_c5_a_change_is_aborted_as_soon_as_rejections_make_a_quorum_impossible(self) -> None:
         harness = preparing()
         for peer in (B, C):
             harness.receive(vote(change("t1"), kind=VoteKind.NO, reason="disk full"), peer)
@@ -350,7 +350,7 @@ class TestAbort:
         assert told(harness.tick(DEADLINE)) == []
         assert told(harness.receive(vote(None, attempt=2))) == [("t1", OutcomeKind.ABORTED)]
 
-    def test_c5_with_two_voters_and_a_dead_peer_the_local_vote_suffices_to_abort(self) -> None:
+    def test_c5_one_of_two_voters_can_abort_a_change_alone(self) -> None:
         two = VoterSet.of([A, B])
         harness = Harness(Coordinator(A, RECORD, replace(REGISTER, voters=two), TIMING), RECORD)
         harness.feed(submitted("t1"))
@@ -381,18 +381,18 @@ class TestAbort:
 
 
 class TestOwnershipLost:
-    def test_c6_a_refusal_that_names_a_higher_round_ends_ownership_and_nothing_is_proposed(self) -> None:
+    def test_c6_ownership_is_lost_when_a_refusal_reports_a_higher_round(self) -> None:
         harness = preparing()
         out = harness.receive(refused(1, 1, 5, C), C)
         assert (state(harness), sent(out), told(out)) == (State.WAITING, [], [])
         assert only(Decide, harness.receive(vote(change("t1")))) == []
 
-    def test_c6_a_local_promise_to_another_node_ends_ownership(self) -> None:
+    def test_c6_ownership_is_lost_when_the_local_voter_promises_to_another_node(self) -> None:
         harness = preparing()
         harness.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
         assert state(harness) is State.WAITING
 
-    def test_c6_a_refusal_that_names_our_own_higher_attempt_is_ignored(self) -> None:
+    def test_c6_a_refusal_caused_by_a_later_attempt_of_the_same_coordinator_is_ignored(self) -> None:
         harness = preparing()
         harness.receive(refused(1, 1, 1, A, 2), C)
         assert state(harness) is State.PREPARING
@@ -411,19 +411,19 @@ class TestOwnershipLost:
         assert harness.record.in_doubt is not None
         assert (harness.record.in_doubt.txns, harness.record.in_doubt.base) == (("t1.2",), change("other").position)
 
-    def test_c6_a_change_absent_from_local_history_is_unknown_never_aborted(self) -> None:
+    def test_c6_the_outcome_is_unknown_if_the_change_is_missing_from_local_history(self) -> None:
         harness = preparing()
         harness.receive(refused(1, 1, 5, C), C)
         assert told(harness.tick(DEADLINE + TIMING.abort_s)) == [("t1", OutcomeKind.UNKNOWN)]
 
-    def test_c6_our_own_change_in_doubt_is_finished_when_it_is_found_again(self) -> None:
+    def test_c6_the_coordinator_finishes_its_own_undecided_change_if_it_finds_it_again(self) -> None:
         harness = preparing()
         harness.receive(refused(1, 1, 5, C), C)
         harness.tick(1.0)
         harness.receive(promise(round_=7))
         assert state(harness) is State.STAGING
 
-    def test_c6_our_own_change_in_doubt_is_aborted_if_an_abort_superseded_it(self) -> None:
+    def test_c6_the_coordinator_reports_its_own_change_as_aborted_if_an_abort_superseded_it(self) -> None:
         harness = preparing()
         harness.receive(refused(1, 1, 5, C), C)
         harness.tick(1.0)
@@ -431,7 +431,7 @@ class TestOwnershipLost:
         assert told(harness.tick(3.0)) == [("t1", OutcomeKind.UNKNOWN)]
         assert told(harness.receive(vote(None, 7))) == [("t1", OutcomeKind.ABORTED)]
 
-    def test_an_acceptance_refused_by_a_failing_disk_stays_in_doubt(self) -> None:
+    def test_a_change_stays_in_doubt_if_writing_its_acceptance_fails(self) -> None:
         """The acceptance may have reached the disk, so a retry under another ID could commit the change twice."""
         harness = owning()
         harness.slow = True
@@ -464,7 +464,7 @@ class TestTurns:
         made = replace(made, requests=(replace(made.requests[0], node=whose),))
         harness.foreign(AcceptOp(REPOSITORY, ballot(2, C), BASE, made))
 
-    def test_c7_a_rival_that_proposes_nothing_gets_a_limited_turn(self) -> None:
+    def test_c7_a_rival_coordinator_that_proposes_nothing_loses_its_turn(self) -> None:
         harness = self.overtaken()
         harness.tick(TIMING.turn_s)
         assert state(harness) is State.WAITING
@@ -472,12 +472,12 @@ class TestTurns:
         assert state(harness) is State.CLAIMING
 
     @pytest.mark.parametrize(("whose", "then"), [(C, State.CLAIMING), (B, State.WAITING)], ids=["its own", "a found one"])
-    def test_c7_a_rivals_turn_ends_when_it_proposes_its_own_change(self, whose: NodeId, then: State) -> None:
+    def test_c7_a_rival_coordinator_ends_its_turn_by_proposing_its_own_change(self, whose: NodeId, then: State) -> None:
         harness = self.overtaken()
         self.proposes(harness, whose)
         assert state(harness) is then
 
-    def test_c7_with_a_unanimous_quorum_the_turn_ends_at_the_decision(self) -> None:
+    def test_c7_a_rivals_turn_lasts_until_the_decision_if_all_votes_are_required(self) -> None:
         harness = coordinator_harness(quorum="all")
         harness.feed(submitted("t1", 9.0))
         harness.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
@@ -494,7 +494,7 @@ class TestTurns:
 
 
 class TestFailFast:
-    def test_c8_without_a_live_quorum_a_request_is_refused_at_once_and_nothing_is_sent(self) -> None:
+    def test_c8_a_request_is_refused_immediately_if_no_quorum_is_reachable(self) -> None:
         harness = coordinator_harness()
         harness.feed(Suspected(frozenset({B, C})))
         out = harness.feed(submitted("t1"))
@@ -532,7 +532,7 @@ class TestSettling:
         harness = coordinator_harness(accepted(1, C, "t9"))
         assert sent(harness.feed(SettleNow())) == [("claim", B), ("claim", C)]
 
-    def test_r5_a_change_that_a_reader_saw_elsewhere_is_settled_even_while_the_round_is_owned(self) -> None:
+    def test_r5_a_coordinator_that_owns_the_round_still_settles_a_change_reported_by_a_reader(self) -> None:
         harness = owning()
         assert sent(harness.feed(SettleNow(BASE.version))) == [("abort", B), ("abort", C)]
         harness = coordinator_harness()

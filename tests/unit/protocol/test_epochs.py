@@ -43,10 +43,8 @@ EARLIER = replace(EPOCH, boot=4, boot_id="before", writes=98, writes_at_boot=90)
 
 
 @pytest.mark.parametrize(("first", "second"), [(EPOCH, EARLIER), (EARLIER, EPOCH)])
-def test_a_restarted_node_that_lacks_writes_which_it_reported_earlier_is_never_trusted(
-    first: JournalEpoch, second: JournalEpoch
-) -> None:
-    """In either order of arrival, the message from the earlier start proves that writes were lost, and is then ignored."""
+def test_a_node_that_lost_writes_across_a_restart_is_never_trusted(first: JournalEpoch, second: JournalEpoch) -> None:
+    """The two messages may arrive in either order. Together they prove that writes were lost, and the second is ignored."""
     counts, known = merge_epochs(None, first)
     assert counts
     counts, known = merge_epochs(known, second)
@@ -72,7 +70,7 @@ def test_a_restarted_node_that_still_has_all_earlier_writes_is_trusted() -> None
         assert merge_epochs(EPOCH, earlier) == (False, EPOCH)
 
 
-def test_merging_the_epochs_from_several_peers_gives_the_same_result_in_any_order() -> None:
+def test_merging_epochs_is_independent_of_their_order() -> None:
     between = replace(EPOCH, boot=6, boot_id="later", writes=140, writes_at_boot=120)
     rejoined = replace(EPOCH, incarnation=3, boot=1, writes=0, writes_at_boot=0)
     honest = replace(EARLIER, writes=97)

@@ -41,7 +41,7 @@ def test_a_cluster_of_one_is_founded_at_once() -> None:
     assert founding("a", (), (), {}) == Found(("a",))
 
 
-def test_a_journal_that_has_heard_of_a_cluster_does_not_found_another_one() -> None:
+def test_a_node_that_knows_of_an_existing_cluster_does_not_found_a_new_one() -> None:
     assert founding("a", ("x",), (), {}) == Undecided(())
     assert founding("a", ("x",), (B,), {B: ("b", member("a", "b"))}) == Undecided((B,))
 

@@ -41,7 +41,7 @@ def outcomes_of(*commands):
     return {txn: outcomes[-1] for txn, outcomes in script.sim.invariants.outcomes.items()}
 
 
-def test_level_1_keeps_its_digests_and_fields():
+def test_digests_and_message_fields_are_unchanged_at_level_1():
     assert ABC.digest == digest_of("gitquorum-voters-v1", "a", "b", "c")
     messages = (
         Snapshot(CREATED, HistoryEntry(creation(ABC), None, 0)).page(0),
@@ -68,7 +68,7 @@ def test_digests_cover_every_new_field():
     ("old", "allowed", "refused"),
     [("abc", "abd ab abcd", "ade a abcde"), ("a", "b ab abc", "bc abcd"), ("ab", "a ac abc", "abcd cd")],
 )
-def test_a_handover_changes_one_voter_or_grows_from_one_to_three(old, allowed, refused):
+def test_a_handover_either_changes_one_voter_or_expands_one_voter_to_three(old, allowed, refused):
     voters = VoterSet.of(old)
     for new in f"{allowed} {refused}".split():
         assert (Handover(voters, voters.successor(new, 0)).objection(voters) is None) == (new in allowed.split()), new
@@ -90,7 +90,7 @@ def test_voters_and_label_survive_a_deletion_and_are_included_in_a_snapshot():
     assert proved(REPOSITORY, [msgspec.json.decode(text, type=SnapshotPage)], None, {again.position}).register == again
 
 
-def test_a_label_rejects_requests_checked_against_an_older_list():
+def test_a_request_is_rejected_if_its_list_version_is_older_than_the_label():
     labeled = after(CREATED, ChangeKind.LABEL, label=Label(5))
     assert formed(labeled, ChangeKind.DELETE, listed=4) == LABELED_MEANWHILE
     assert formed(labeled, ChangeKind.DELETE, listed=5).kind is ChangeKind.DELETE
@@ -112,7 +112,7 @@ def test_a_push_queued_behind_a_handover_continues_on_a_remaining_voter():
     assert [report.node for report in push.votes] == ["node-1", "node-2", "node-4"]
 
 
-def test_a_replaced_voter_aborts_a_push_queued_behind_the_handover_and_reports_the_move():
+def test_a_replaced_voter_aborts_its_queued_pushes_and_reports_the_move():
     push = outcomes_of("placed 4 3", "handover node-3 h1 1 2 4", "push node-3 t1 main - a")["t1"]
     assert (push.kind, push.moved) == (OutcomeKind.ABORTED, True)
 

@@ -1,4 +1,4 @@
-"""The hash tree: updating it matches rebuilding it. Equal trees need no queries, and a difference needs only a few."""
+"""Tests that incremental updates of the hash tree match a rebuild, and that comparing two trees takes few queries."""
 
 import pytest
 from hypothesis import given, settings
@@ -73,7 +73,7 @@ def test_equal_trees_need_no_query_whatever_their_size() -> None:
 
 
 @pytest.mark.slow
-def test_one_difference_needs_as_many_queries_as_the_tree_is_deep() -> None:
+def test_finding_one_difference_takes_one_query_per_tree_level() -> None:
     costs = {}
     for count in (1, 10, 100, 1_000, 20_000):
         mine, theirs = tree(count), tree(count)
@@ -94,7 +94,7 @@ def test_many_differences_are_queried_together() -> None:
     assert asked <= DEPTH + 1
 
 
-def test_two_digests_at_one_version_differ_and_neither_counts_as_newer() -> None:
+def test_different_digests_at_the_same_version_are_reported_as_a_difference() -> None:
     mine, theirs = tree(3), tree(3)
     theirs.put(RepoId("o/r1"), position(1, mark=7))
     _, (found,) = differences(mine, theirs)

@@ -28,7 +28,7 @@ def preparing() -> Harness:
     return harness
 
 
-def test_the_table_keeps_the_newest_incarnation_of_each_node_and_omits_first_incarnations() -> None:
+def test_the_table_stores_only_the_newest_incarnation_of_each_rejoined_node() -> None:
     assert merged(((A, 1), (B, 3)), ((B, 2), (C, 2))) == ((B, 3), (C, 2))
     assert newest(((B, 3),), B) == 3
     assert newest(((B, 3),), C) == 1
@@ -50,7 +50,7 @@ def test_a_vote_from_an_old_incarnation_is_ignored_once_a_newer_incarnation_is_s
     assert len(only(Decide, harness.receive(replace(vote(made("t1")), incarnation=2), B))) == 1
 
 
-def test_a_counted_vote_is_dropped_when_another_vote_reveals_a_newer_incarnation_of_its_sender() -> None:
+def test_a_counted_vote_is_dropped_when_its_sender_turns_out_to_be_superseded() -> None:
     harness = preparing()
     harness.receive(YES, B)
     assert "2 yes" in repr(harness.machine)

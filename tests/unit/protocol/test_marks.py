@@ -59,13 +59,13 @@ def test_a_repack_skips_marked_packs_and_a_sweep_replaces_exactly_the_marked_pac
     assert (set(swept.packs), swept.marked, swept.marked_packs) == ({c.name, d.name, pack("new").name}, 4, ())
 
 
-def test_the_mark_is_part_of_the_value_and_a_deletion_clears_it(marked: Register) -> None:
+def test_the_mark_is_part_of_the_repository_state_until_the_repository_is_deleted(marked: Register) -> None:
     assert replace(marked, marked=5).value != marked.value
     assert marked.applied(change(marked, ChangeKind.DELETE, ASKED)).marked == 0
     assert marked.refuses(change(marked, ChangeKind.MARK, replace(ASKED, marked=4, keeps_from=7)))
 
 
 @pytest.mark.parametrize("asked", [ASKED, replace(ASKED, keeps_from=1, packs=(pack("a"),))])
-def test_a_mark_must_specify_what_is_kept_and_carry_no_packs(marked: Register, asked: Request) -> None:
+def test_a_mark_request_is_rejected_if_it_is_incomplete_or_carries_packs(marked: Register, asked: Request) -> None:
     with pytest.raises(ValueError, match="a mark"):
         change(marked, ChangeKind.MARK, asked)

@@ -78,7 +78,7 @@ def test_names_that_differ_only_by_case_share_one_register() -> None:
         check_repo_id("Alice/Project")
 
 
-def test_an_owner_follows_the_rules_for_the_first_part_of_a_key() -> None:
+def test_owner_names_follow_the_same_rules_as_in_repository_names() -> None:
     assert check_owner("acme-2") == "acme-2"
     for text in ("", "acme/web", "a b", "acme.git", "acme.", "Acme"):
         with pytest.raises(BadRepositoryName):
@@ -122,7 +122,7 @@ def test_valid_refs_are_accepted(text: str) -> None:
         "refs/heads/" + "x" * 1024,
     ],
 )
-def test_refs_that_git_refuses_are_refused(text: str) -> None:
+def test_refs_that_are_invalid_in_git_are_refused(text: str) -> None:
     with pytest.raises(BadRefName):
         check_ref_format(text)
 

@@ -15,7 +15,7 @@ def test_placement_never_changes_between_versions():
     assert place("acme/web", nodes(6), 3) == place("acme/web", reversed(nodes(6)), 3) == ("node-3", "node-4", "node-6")
 
 
-def test_a_new_node_takes_its_share_and_nothing_else_moves():
+def test_adding_a_node_moves_only_the_copies_assigned_to_that_node():
     arrivals = Counter(node for key in KEYS for node in set(place(key, nodes(11), 3)) - set(place(key, nodes(10), 3)))
     assert list(arrivals) == ["node-11"]
     assert abs(arrivals.total() / (3 * len(KEYS)) - 1 / 11) < 0.01

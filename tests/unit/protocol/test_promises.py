@@ -39,7 +39,7 @@ def test_the_highest_ballot_wins_over_the_most_common_change() -> None:
 
 
 def test_an_abort_at_the_highest_ballot_does_not_hide_a_change_at_a_lower_ballot() -> None:
-    """The change at the lower ballot must not be finished, but may survive on other voters, so an abort is proposed (C3)."""
+    """The lower-ballot change must not be committed. Other voters may still store it, so an abort is proposed (C3)."""
     lower = change("lower", HERE)
     promises = gathered(
         a=promise(accepted=Accepted(Ballot(2, A, 1), HERE, lower)), b=promise(accepted=Accepted(Ballot(3, B, 1), HERE, None))
@@ -57,7 +57,7 @@ def test_a_change_on_an_older_version_is_ignored_for_the_current_version() -> No
     assert promises.changes_on(position(3)) == (old,)
 
 
-def test_a_higher_ballot_on_an_older_version_hides_no_change() -> None:
+def test_a_higher_ballot_for_an_older_version_does_not_override_the_current_change() -> None:
     """Only ballots accepted on the current version are compared (P5)."""
     old = Accepted(Ballot(8, A, 1), position(3), change("old", position(3)))
     new = Accepted(Ballot(2, B, 1), HERE, change("new", HERE))

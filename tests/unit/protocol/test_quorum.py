@@ -15,7 +15,7 @@ NODES = [NodeId(f"node-{n}") for n in range(1, 8)]
 @pytest.mark.parametrize(
     ("voters", "most", "block"), [(1, 1, 1), (2, 2, 1), (3, 2, 2), (4, 3, 2), (5, 3, 3), (6, 4, 3), (7, 4, 4)]
 )
-def test_majority_and_blocking_set(voters: int, most: int, block: int) -> None:
+def test_majority_and_blocking_set_sizes_are_correct(voters: int, most: int, block: int) -> None:
     assert (majority(voters), blocking(voters)) == (most, block)
 
 
@@ -26,7 +26,7 @@ def test_any_two_majorities_intersect(voters: int) -> None:
 
 
 @pytest.mark.parametrize("voters", range(1, 8))
-def test_a_blocking_set_intersects_every_majority_and_no_smaller_set_does(voters: int) -> None:
+def test_a_blocking_set_is_the_smallest_set_that_intersects_every_majority(voters: int) -> None:
     groups = [set(group) for group in combinations(range(voters), majority(voters))]
     assert all(set(block) & group for block in combinations(range(voters), blocking(voters)) for group in groups)
     smaller = combinations(range(voters), blocking(voters) - 1)
@@ -86,7 +86,7 @@ def test_tally_agrees_with_a_naive_implementation(case: tuple[int, int, set[Node
 
 
 @given(ballots, st.sets(st.sampled_from(NODES)))
-def test_more_yes_votes_never_change_a_verdict(
+def test_additional_yes_votes_never_change_a_final_verdict(
     case: tuple[int, int, set[NodeId], set[NodeId], set[NodeId]], more: set[NodeId]
 ) -> None:
     size, needed, yes, no, _ = case

@@ -90,7 +90,7 @@ def asked(effects: Sequence[RejoinEffect]) -> list[tuple[NodeId, object]]:
     return [(effect.to, effect.message) for effect in only(Ask, effects)]  # type: ignore[arg-type]
 
 
-def test_the_new_incarnation_exceeds_every_number_known_to_a_majority_or_tried_before() -> None:
+def test_the_new_incarnation_is_higher_than_all_known_or_attempted_incarnations() -> None:
     harness = Harness(tried=4)
     assert asked(harness.feed(Begin())) == [(A, Enrol(0, "")), (C, Enrol(0, ""))]
     harness.answer(A, 3)
@@ -113,7 +113,7 @@ def test_records_are_requested_only_from_nodes_that_stored_the_incarnation() -> 
         harness.answer(node)
     assert harness.step is RejoinStep.ENROLLING
     assert asked(harness.answer(others[0], 2, granted=True)) == []
-    harness.answer(others[1], 2, granted=False)  # that node granted the number to another attempt
+    harness.answer(others[1], 2, granted=False)  # that node granted the incarnation to another attempt
     harness.answer(others[2], 2, granted=True)
     assert harness.step is RejoinStep.ENROLLING
     effects = harness.answer(others[3], 2, granted=True)
@@ -121,7 +121,7 @@ def test_records_are_requested_only_from_nodes_that_stored_the_incarnation() -> 
     assert asked(effects) == [(node, wanted) for node in (others[0], others[2], others[3])]
 
 
-def test_a_member_that_knows_a_higher_number_interrupts_the_attempt() -> None:
+def test_an_attempt_is_interrupted_if_a_member_reports_a_higher_incarnation() -> None:
     harness = Harness()
     harness.feed(Begin())
     harness.answer(A)
@@ -135,7 +135,7 @@ def test_a_member_that_knows_a_higher_number_interrupts_the_attempt() -> None:
     assert only(Keep, harness.answer(C)) == [Keep(4)]
 
 
-def test_an_unanswered_attempt_is_abandoned_and_the_next_attempt_requests_a_higher_number() -> None:
+def test_an_unanswered_attempt_is_retried_with_a_higher_incarnation() -> None:
     harness = Harness()
     harness.feed(Begin())
     harness.answer(A)
@@ -172,7 +172,7 @@ def test_the_highest_value_of_each_field_is_restored() -> None:
 
 
 @pytest.mark.parametrize("version", [BASE.version, BASE.version + 1])
-def test_history_comes_only_from_healthy_sources_but_acceptances_come_from_all(version: int) -> None:
+def test_set_aside_sources_provide_acceptances_but_not_history(version: int) -> None:
     wrong = Position(version, Digest("f" * 64))
     accepted = Accepted(ballot(3), BASE, change("t1"))
     harness = Harness()
@@ -199,7 +199,7 @@ def test_a_repository_with_only_a_promise_is_restored_too() -> None:
     assert (restore.promised, restore.accepted, restore.committed.version) == (ballot(4, C, 0), None, 0)
 
 
-def test_lists_are_ignored_while_one_source_knows_a_newer_incarnation_of_another_source() -> None:
+def test_lists_are_ignored_while_a_source_has_an_outdated_incarnation() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     harness.page(A, HELD, table=((C, 2),))
@@ -226,10 +226,8 @@ EPOCH = JournalEpoch(1, "journal", 3, "boot id", 90, writes_at_boot=90)
     ],
 )
 @pytest.mark.parametrize("reverse", [False, True])
-def test_lists_are_ignored_while_one_source_has_seen_a_newer_epoch_of_another_source(
-    seen: JournalEpoch, counts: bool, reverse: bool
-) -> None:
-    """node-3 was rolled back and is not fenced yet. node-1 knows that, but this node has forgotten node-3's epoch."""
+def test_lists_are_ignored_while_a_source_has_an_outdated_epoch(seen: JournalEpoch, counts: bool, reverse: bool) -> None:
+    """node-3 was rolled back but is not fenced yet. Only node-1 remembers node-3's later epoch."""
     harness = Harness()
     harness.enrolled(A, C)
     answers = [lambda: harness.page(A, HELD, seen={C: seen}), lambda: harness.page(C, HELD, epoch=EPOCH)]
@@ -261,14 +259,14 @@ def test_an_operator_override_also_accepts_a_rolled_back_source() -> None:
     assert len(only(Restore, harness.page(C, HELD, epoch=EPOCH))) == 1
 
 
-def test_an_attempt_is_abandoned_if_a_source_has_not_stored_its_incarnation() -> None:
+def test_an_attempt_is_abandoned_if_a_source_has_not_stored_the_new_incarnation() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     harness.page(A, granted=False)
     assert harness.step is RejoinStep.WAITING
 
 
-def test_a_majority_of_each_repositorys_own_voters_must_be_among_the_sources() -> None:
+def test_the_sources_must_include_a_majority_of_the_voters_of_each_repository() -> None:
     """The cluster has five members, but the repository was created when it had three."""
     harness = Harness(FIVE)
     four, five = NodeId("node-4"), NodeId("node-5")
@@ -306,7 +304,7 @@ def test_the_rejoin_mark_is_cleared_only_after_everything_is_restored() -> None:
     assert harness.feed(Tick(), 100.0) == []
 
 
-def test_a_failed_restore_is_retried_and_then_the_whole_rejoin_restarts() -> None:
+def test_the_rejoin_restarts_if_restoring_fails_repeatedly() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     harness.page(A, HELD)
@@ -321,7 +319,7 @@ def test_an_operator_override_needs_no_majority_but_still_asks_the_others() -> N
     harness = Harness(sources=frozenset({A}))
     harness.feed(Begin())
     harness.answer(A)
-    assert harness.step is RejoinStep.ASKING  # node-3 may still answer, and should learn the new number too
+    assert harness.step is RejoinStep.ASKING  # node-3 may still answer, and should learn the new incarnation too
     harness.feed(Tick(), ANSWER_S)
     assert harness.step is RejoinStep.ENROLLING
     harness.answer(A, 2, granted=True)

@@ -32,12 +32,12 @@ def test_an_idle_repository_is_repacked_if_it_has_more_than_twenty_packs() -> No
     assert sizes(*[2000] * 21, quiet=True) == [2000] * 21
 
 
-def test_a_pack_is_not_repacked_if_it_is_twice_as_large_as_all_smaller_packs_together() -> None:
+def test_a_pack_twice_the_total_size_of_all_smaller_packs_is_not_repacked() -> None:
     assert sizes(*[2000] * 128, 511_999, 100 * MIB)[-1] == 511_999
     assert sizes(*[2000] * 128, 512_000, 100 * MIB)[-1] == 2000
 
 
-def test_a_pack_with_many_objects_is_left_alone_when_a_few_bulky_pushes_are_repacked() -> None:
+def test_repacking_a_few_large_pushes_skips_a_pack_with_many_objects() -> None:
     pushes = [replace(pack, index_size_bytes=1072 + 28 * 10) for pack in packs(*[60_000] * 128)]
     (history,) = packs(12 * MIB, first=128)
     assert len(chosen([*pushes, replace(history, index_size_bytes=1072 + 28 * 5120)], USUAL, quiet=False)) == 128
@@ -50,7 +50,7 @@ def test_a_repack_is_bounded_in_number_and_size() -> None:
     assert sizes(*[1500 * MIB] * 200, 2000, 2000) == [], "packs that cannot be joined do not make each push a join"
 
 
-def test_ten_thousand_pushes_leave_few_packs_and_rewrite_each_byte_only_a_few_times() -> None:
+def test_repacking_stays_efficient_over_ten_thousand_pushes() -> None:
     chance, pushed, written = Random(1), 0, 0
     held: list[PackRef] = []
     for number in range(10_000):

@@ -55,7 +55,7 @@ class Harness:
     ],
     ids=lambda value: type(value).__name__,
 )
-def test_an_event_goes_to_the_state_machine_that_it_is_meant_for(event: Event, who: list[str]) -> None:
+def test_each_event_is_routed_to_the_correct_state_machine(event: Event, who: list[str]) -> None:
     harness = Harness()
     harness.feed(event)
     assert harness.received == [(name, type(event).__name__) for name in who]
@@ -80,14 +80,14 @@ def test_j1_a_decided_change_takes_effect_at_once_and_its_commit_is_queued_first
     assert effects == [queued, Apply(one, harness.replica.register, None), Note("stands on it")]
 
 
-def test_j1_a_change_takes_effect_once_if_it_is_decided_while_it_is_being_learned() -> None:
+def test_j1_a_change_that_is_both_decided_and_learned_takes_effect_once() -> None:
     harness, one = Harness(), change("t1")
     harness.feed(Decided(one, None))
     assert harness.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord())) == []
     assert harness.feed(Decided(one, None)) == []
 
 
-def test_an_alarm_sets_the_voter_and_the_coordinator_aside_before_either_continues() -> None:
+def test_an_alarm_stops_both_the_voter_and_the_coordinator_immediately() -> None:
     harness = Harness()
     harness.voter.effects_for[ObjectsStaged] = [Note("before"), Alarm("two values", set_aside=True), Note("after")]
     effects = harness.feed(ObjectsStaged(DIGEST))
@@ -102,7 +102,7 @@ def test_an_alarm_sets_the_voter_and_the_coordinator_aside_before_either_continu
     assert harness.replica.aside == aside
 
 
-def test_a_state_machine_that_raises_is_set_aside_and_gets_no_events_after_raising_again() -> None:
+def test_a_state_machine_gets_no_more_events_after_its_second_exception() -> None:
     harness = Harness()
     harness.voter.raises = {Requested}
     broke, kept = harness.feed(REQUEST)

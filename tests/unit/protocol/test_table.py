@@ -49,7 +49,7 @@ def test_the_checksum_covers_the_name_the_value_and_the_peeled_value() -> None:
     assert len({RefTable(table).sum for table in (*tables, {one: Ref(b), two: Ref(a)})}) == 7
 
 
-def test_a_new_branch_costs_the_same_with_many_refs_as_with_few() -> None:
+def test_the_cost_of_adding_a_branch_does_not_grow_with_the_number_of_refs() -> None:
     def calls(refs: int) -> int:
         main = {REGISTER.head: Ref(oid("a"))}
         register = replace(REGISTER, refs=RefTable(main | {name(number): Ref(oid("a")) for number in range(refs)}))

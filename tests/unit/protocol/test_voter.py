@@ -140,7 +140,7 @@ class TestPrepares:
         assert isinstance(reply, Refused)
         assert (harness.record.promised, harness.record.accepted) == (ballot(4, C, 0), None)
 
-    def test_v2_the_journal_refuses_a_prepare_overtaken_between_check_and_write(self) -> None:
+    def test_v2_a_prepare_is_refused_if_a_higher_promise_arrives_between_check_and_write(self) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(ONE))
@@ -154,19 +154,19 @@ class TestPrepares:
         harness.learn(ONE)
         assert one_vote(harness, prepare(ONE)).kind is VoteKind.ALREADY_COMMITTED
 
-    def test_v2_a_coordinator_that_prepares_on_an_old_base_is_told_that_it_is_behind(self) -> None:
+    def test_v2_a_prepare_on_an_old_base_is_answered_as_outdated(self) -> None:
         harness = voter_harness()
         harness.learn(ONE)
         reply = one_vote(harness, prepare(change("other")))
         assert (reply.kind, reply.committed) == (VoteKind.BEHIND_COORDINATOR, ONE.position)
 
-    def test_v2_a_prepare_based_on_the_locally_accepted_change_proves_that_it_was_committed(self) -> None:
+    def test_v2_an_accepted_change_is_committed_when_the_next_prepare_builds_on_it(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         assert one_vote(harness, prepare(TWO, attempt=2)).kind is VoteKind.YES
         assert harness.register.position == ONE.position
 
-    def test_v2_a_base_with_another_digest_proves_nothing_about_the_local_change(self) -> None:
+    def test_v2_a_prepare_with_a_different_base_digest_does_not_commit_the_accepted_change(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         other = change("other")
@@ -289,7 +289,7 @@ class TestCommits:
         assert isinstance(replies(harness.request(prepare(TWO)))[0], Refused)
         assert isinstance(replies(harness.request(claim(9)))[0], Refused)
 
-    def test_v3_a_commit_does_not_commit_a_different_accepted_change(self) -> None:
+    def test_v3_a_commit_message_for_another_change_does_not_commit_the_accepted_change(self) -> None:
         harness = voter_harness(in_doubt())
         out = harness.request(commit(change("other")))
         assert (harness.record.committed, len(only(CatchUp, out))) == (BASE, 1)
@@ -318,7 +318,7 @@ class TestAborts:
         harness.feed(ObjectsStaged(PACKED.position.digest))
         assert [effect.change for effect in only(Discard, harness.request(abort()))] == [PACKED]
 
-    def test_o4_an_abort_does_not_drop_objects_that_a_higher_ballot_is_about_to_accept(self) -> None:
+    def test_o4_an_abort_keeps_objects_needed_by_a_prepare_with_a_higher_ballot(self) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(PACKED, attempt=3))
@@ -338,7 +338,7 @@ class TestAborts:
 
 
 class TestDoubt:
-    def test_r1_a_change_that_stays_in_doubt_triggers_repeated_attempts_to_settle_it(self) -> None:
+    def test_r1_a_voter_keeps_trying_to_settle_a_change_in_doubt(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         assert only(Settle, harness.tick(TIMING.prepare_s - 0.01)) == []

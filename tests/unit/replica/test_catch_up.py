@@ -36,7 +36,7 @@ async def leave_behind(cluster: InProcessCluster, pushes: int = BEHIND, size: in
 
 
 @simulated
-async def test_small_packs_come_with_the_pages_and_nothing_is_fetched_one_by_one() -> None:
+async def test_small_packs_are_included_in_history_pages() -> None:
     async with InProcessCluster() as cluster:
         await leave_behind(cluster)
         await cluster[C].start()
@@ -95,7 +95,7 @@ async def test_packs_beyond_the_inline_limit_of_a_page_are_downloaded() -> None:
 
 
 @simulated
-async def test_a_pack_not_listed_in_its_change_is_refused_and_another_holder_is_asked() -> None:
+async def test_a_pack_not_listed_in_its_change_is_refused_and_another_peer_is_asked() -> None:
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 5)
 
@@ -110,7 +110,7 @@ async def test_a_pack_not_listed_in_its_change_is_refused_and_another_holder_is_
 
 
 @simulated
-async def test_history_is_learned_up_to_a_change_whose_packs_are_unavailable() -> None:
+async def test_catch_up_stops_at_the_first_change_with_unavailable_packs() -> None:
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 3)
         lost = b"L" * 100_000
@@ -171,7 +171,7 @@ async def test_deletions_and_creations_in_the_missed_history_are_applied_in_orde
 
 
 @simulated
-async def test_a_batch_that_the_disk_refuses_is_applied_one_change_at_a_time() -> None:
+async def test_a_batch_is_applied_one_change_at_a_time_after_a_disk_error() -> None:
     """Changes are applied up to the first one that fails."""
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 10)
@@ -195,7 +195,7 @@ async def test_a_batch_that_the_disk_refuses_is_applied_one_change_at_a_time() -
 
 
 @simulated
-async def test_catch_up_moves_on_from_a_silent_holder_to_another() -> None:
+async def test_catch_up_switches_to_another_peer_if_the_first_does_not_respond() -> None:
     """A freezes just as C asks it for history. If C kept waiting for A, pushes would wait two deadlines for C's vote."""
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 3)
@@ -217,7 +217,7 @@ async def test_catch_up_moves_on_from_a_silent_holder_to_another() -> None:
 
 @simulated
 async def test_applied_changes_are_synced_during_a_long_catch_up() -> None:
-    """Large packs leave the stage a minute after they are written, so the sync cannot wait for the end of a long catch-up."""
+    """Staged copies of large packs expire a minute after the packs are written, so the sync must run during a long catch-up."""
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 20)
         await cluster[C].start()

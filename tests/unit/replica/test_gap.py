@@ -83,7 +83,7 @@ async def test_nothing_after_a_gap_is_served_while_its_objects_are_unavailable()
 
 
 async def stage_lost(cluster: InProcessCluster) -> None:
-    """Empties B's stage after its vote, just before it applies a large pack."""
+    """Deletes B's staged packs after B has voted, just before it applies a large pack."""
     await cluster.create()
     await cluster.settle(3)
     store = cluster[B].store
@@ -109,7 +109,7 @@ async def test_a_pack_that_is_lost_between_vote_and_apply_is_fetched() -> None:
 
 @pytest.mark.parametrize("deleted", [False, True])
 @simulated
-async def test_a_replica_waits_for_a_pack_that_no_node_has_unless_the_repository_is_deleted(deleted: bool) -> None:
+async def test_a_replica_waits_for_a_lost_pack_unless_the_repository_is_deleted(deleted: bool) -> None:
     async with InProcessCluster(**FAST) as cluster:
         await stage_lost(cluster)
         cluster[B].store.failures["stage_downloaded"] = PackRefused("a test says so")
@@ -127,7 +127,7 @@ async def test_a_replica_waits_for_a_pack_that_no_node_has_unless_the_repository
 @pytest.mark.parametrize("update_first", [False, True])
 @simulated
 async def test_a_deletion_ends_the_search_for_unavailable_objects(update_first: bool) -> None:
-    """This also holds if another change lies between the gap and the deletion."""
+    """The search also ends if another change was committed between the gap and the deletion."""
     async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         for node in (A, C):
@@ -165,7 +165,7 @@ async def test_a_gap_survives_a_rejoin_and_is_closed_afterwards() -> None:
 
 @simulated
 async def test_a_reloaded_replica_also_rewrites_the_files_of_a_failed_sync() -> None:
-    """A rejoin reloads the replica. An fsync after a failed one proves nothing unless the files were rewritten."""
+    """A rejoin reloads the replica. After a failed fsync, the files are durable only if they are rewritten and synced again."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
@@ -220,7 +220,7 @@ async def test_after_a_full_disk_a_deletion_is_not_reapplied_over_later_changes(
 
 
 @simulated
-async def test_a_pack_that_is_missing_when_it_must_be_rewritten_is_fetched() -> None:
+async def test_a_missing_pack_is_fetched_before_it_is_rewritten() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
@@ -283,7 +283,7 @@ async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied()
 
 
 @simulated
-async def test_a_replica_that_is_loaded_while_it_is_being_set_aside_stays_set_aside() -> None:
+async def test_a_replica_stays_set_aside_despite_a_concurrent_load() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
@@ -302,7 +302,7 @@ async def test_a_replica_that_is_loaded_while_it_is_being_set_aside_stays_set_as
 
 @simulated
 async def test_a_repair_rewrites_its_files_after_an_fsync_failed_on_a_full_disk() -> None:
-    """The files can be read back, but a second fsync would have nothing to write and would prove nothing."""
+    """The files are readable, but a second fsync would find no dirty pages and would not make the files durable."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
@@ -353,7 +353,7 @@ async def test_a_failed_fsync_in_a_repair_stops_the_node_from_voting_and_is_not_
 
 @pytest.mark.parametrize("alone", [False, True])
 @simulated
-async def test_repairing_a_value_does_not_delete_a_repository_that_was_created_again(alone: bool) -> None:
+async def test_a_state_repair_does_not_delete_a_recreated_repository(alone: bool) -> None:
     """The repair resets the synced version. Reapplying the last deletion would remove the only local copy of the packs."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()

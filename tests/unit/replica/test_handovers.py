@@ -57,7 +57,7 @@ async def hand_over(cluster):
 
 
 @simulated
-async def test_objects_go_to_voters_only_and_nodes_compare_only_shared_repositories():
+async def test_only_voters_receive_objects_and_compare_a_repository():
     async with Placed(anti_entropy_interval_s=2) as cluster:
         await upload(cluster, cluster.first, LOGO)
         await cluster.settle(5)
@@ -72,7 +72,7 @@ async def test_objects_go_to_voters_only_and_nodes_compare_only_shared_repositor
 
 
 @simulated
-async def test_a_copy_moves_completely_and_moves_back_by_snapshot_with_its_full_history(monkeypatch):
+async def test_a_copy_keeps_its_full_history_when_it_is_moved_away_and_back(monkeypatch):
     async with Placed(replaced_packs_keep_s=1) as cluster:
         first, leaver = cluster.first, cluster[cluster.leaver]
         await upload(cluster, first, LOGO)
@@ -143,7 +143,7 @@ async def test_a_replaced_copy_is_kept_until_every_voter_has_a_complete_copy():
 
 
 @simulated
-async def test_a_departed_node_never_answers_for_the_old_voters_even_while_it_copies_the_repository_back():
+async def test_a_former_voter_does_not_answer_as_a_voter_while_copying_the_repository_back():
     async with Placed() as cluster:
         old, leaver = cluster.voters(), cluster[cluster.leaver]
 
@@ -264,7 +264,7 @@ async def test_writes_at_a_replaced_voter_are_forwarded_once():
 
 @pytest.mark.parametrize("far", [0, 256], ids=["snapshot", "history"])
 @simulated
-async def test_a_fork_that_moves_links_the_packs_of_its_parent(monkeypatch, far):
+async def test_a_moved_fork_links_to_the_packs_of_its_parent(monkeypatch, far):
     async with Placed() as cluster:
         monkeypatch.setattr(snapshot, "FAR", far)
         await cluster[cluster.first].service.forks.fork(NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None)
@@ -289,7 +289,7 @@ async def test_a_repository_moves_although_one_of_its_large_files_is_lost_everyw
 
 
 @simulated
-async def test_a_voter_that_has_inferred_a_handover_stores_the_certificate_when_it_arrives():
+async def test_a_voter_stores_a_late_certificate_for_a_handover():
     async with Placed() as cluster:
         cluster.network.rule = lambda _, to, message: 0.1 if about(message, Commit) else 0.001
         await hand_over(cluster)

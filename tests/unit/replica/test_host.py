@@ -1,4 +1,4 @@
-"""If a replica's state machine raises because of a bug, every waiter is answered and no resource is leaked."""
+"""If a bug raises an exception in a replica's state machine, all waiting requests are answered and no resource leaks."""
 
 import asyncio
 from collections.abc import Sequence
@@ -62,7 +62,7 @@ def test_a_client_gets_an_unknown_outcome_if_its_coordinator_raises(event: type,
             replica = await cluster[B].replica()
             breaks(replica, "coordinator", event, also)
             outcome = await asyncio.wait_for(cluster.push(B, 1), 10)
-            if (event, also) == (Received, Tick):  # the coordinator failed before sending anything, and reports this fact
+            if (event, also) == (Received, Tick):  # the coordinator reports that it failed before sending anything
                 assert (outcome.kind, outcome.sent) == (ABORTED, False)
             else:
                 assert outcome.kind is UNKNOWN

@@ -69,7 +69,7 @@ async def test_j1_consecutive_pushes_cost_each_node_one_transaction() -> None:
 
 
 @simulated
-async def test_j1_an_acknowledged_push_outlives_a_crash_of_all_nodes_before_any_commit_is_written() -> None:
+async def test_j1_an_acknowledged_push_survives_a_crash_of_all_nodes_before_the_commit_is_written() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
@@ -89,7 +89,7 @@ async def test_j1_an_acknowledged_push_outlives_a_crash_of_all_nodes_before_any_
 
 
 @simulated
-async def test_j2_f1_on_a_full_disk_the_commit_waits_and_no_ref_is_written_before_it() -> None:
+async def test_j2_f1_a_full_disk_delays_both_the_commit_and_its_ref_updates() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         full_after_accepting(cluster, C)
@@ -106,7 +106,7 @@ async def test_j2_f1_on_a_full_disk_the_commit_waits_and_no_ref_is_written_befor
 
 
 @simulated
-async def test_j2_a_commit_that_fails_for_another_reason_stops_its_replica_from_voting() -> None:
+async def test_j2_a_replica_stops_voting_if_a_commit_fails_with_a_storage_error() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         journal, write = cluster[C].journal, cluster[C].journal._write
@@ -167,7 +167,7 @@ async def test_f2_a_fetch_whose_files_cannot_be_written_is_refused() -> None:
 
 
 @simulated
-async def test_f1_f2_git_checks_a_push_against_earlier_objects_without_waiting_for_a_commit() -> None:
+async def test_f1_f2_git_checks_a_push_without_waiting_for_earlier_commits_to_be_written() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
@@ -197,7 +197,7 @@ async def test_f1_objects_of_a_change_in_doubt_are_not_written_out() -> None:
 
 
 @simulated
-async def test_f3_many_pushes_are_written_out_together_and_their_packs_leave_the_journal_after_the_sync() -> None:
+async def test_f3_pushes_are_written_in_batches_and_their_journaled_packs_are_deleted_after_the_sync() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         store, apply, runs = cluster[B].store, cluster[B].store.apply, []
@@ -245,7 +245,7 @@ async def test_a_pack_checked_against_a_deleted_repository_is_not_added_to_the_r
 
 
 @simulated
-async def test_j2_a_journal_that_stays_busy_for_a_long_time_sets_no_replica_aside() -> None:
+async def test_j2_a_busy_journal_does_not_cause_a_replica_to_be_set_aside() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED

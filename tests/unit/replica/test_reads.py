@@ -67,7 +67,7 @@ async def test_a_node_that_missed_everything_serves_no_stale_data() -> None:
 @pytest.mark.parametrize("frozen", [B, C])
 @simulated
 async def test_a_lagging_node_catches_up_from_the_peer_that_answered(frozen: NodeId) -> None:
-    """Asking the frozen peer first would take longer than a push waits for this read. Git would see stale refs and fail."""
+    """A push waits only briefly for this read. Asking the frozen peer first would time out, and git would see stale refs."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -81,7 +81,7 @@ async def test_a_lagging_node_catches_up_from_the_peer_that_answered(frozen: Nod
 
 
 @simulated
-async def test_a_read_with_one_peer_down_needs_only_the_other() -> None:
+async def test_a_read_succeeds_with_one_peer_down() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -92,7 +92,7 @@ async def test_a_read_with_one_peer_down_needs_only_the_other() -> None:
 
 
 @simulated
-async def test_a_node_that_is_not_a_voter_of_a_repository_does_not_count_itself() -> None:
+async def test_a_non_voter_does_not_count_its_own_answer_toward_a_read_majority() -> None:
     """The member list grew after the repository was created. One voter's answer plus this node's own is not a majority of the
     voters, and could miss a change that the other two voters have decided.
     """
@@ -111,7 +111,7 @@ async def test_a_node_that_is_not_a_voter_of_a_repository_does_not_count_itself(
 
 @simulated
 async def test_a_read_during_an_abort_completes_without_the_aborted_change() -> None:
-    """The local acceptance leaves the change in doubt. The abort settles it, so the read need not time out."""
+    """This node has accepted the change, so it is in doubt. The abort settles the change before the read times out."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lost(Prepare)
@@ -123,7 +123,7 @@ async def test_a_read_during_an_abort_completes_without_the_aborted_change() -> 
 
 @simulated
 async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None:
-    """A dies between the votes and its decision. A read on C asks B, which has accepted the change."""
+    """A crashes after collecting the votes but before deciding. A read on C queries B, which has accepted the change."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if sender == B and to == A else 0.001
@@ -143,7 +143,7 @@ async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None
 
 
 @simulated
-async def test_a_reader_settles_a_change_in_doubt_that_its_holder_cannot_settle() -> None:
+async def test_a_reading_node_settles_a_change_in_doubt_if_the_accepting_node_cannot() -> None:
     """B has accepted the change, but cannot send anything through its broker. The reader's node settles the change (C3)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -163,7 +163,7 @@ async def test_a_reader_settles_a_change_in_doubt_that_its_holder_cannot_settle(
 
 
 @simulated
-async def test_a_read_without_a_majority_is_refused_in_time_and_names_the_silent_peers() -> None:
+async def test_a_read_without_a_majority_fails_promptly_and_lists_the_unreachable_peers() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
@@ -210,7 +210,7 @@ async def test_a_node_without_its_broker_refuses_writes_at_once_and_delays_no_ot
 @pytest.mark.parametrize("seed", range(12))
 @simulated
 async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> None:
-    """Checks real-time order with writers and readers on all nodes, lost and late messages, and one node at a time cut off."""
+    """Writers and readers run on all nodes, while messages are lost or delayed and one node at a time is partitioned."""
     chance = random.Random(seed)
     acknowledged = 0
     async with InProcessCluster(read_timeout_s=3.0) as cluster:
@@ -279,7 +279,7 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
 
 
 @simulated
-async def test_each_read_asks_one_peer_and_asks_the_second_only_if_the_first_is_slow() -> None:
+async def test_a_read_queries_a_second_peer_only_if_the_first_is_slow() -> None:
     """A query is never shared with a later read. The slower answer is neither cancelled nor awaited (R5)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -313,7 +313,7 @@ async def test_a_lost_shared_query_counts_as_one_failure() -> None:
 
 
 @simulated
-async def test_a_read_asks_only_enough_peers_and_replaces_a_failed_one_at_once() -> None:
+async def test_a_read_queries_another_peer_immediately_if_one_fails() -> None:
     nodes = (A, B, C, NodeId("node-4"), NodeId("node-5"))
     async with InProcessCluster(nodes) as cluster:
         await cluster.create(A)
@@ -330,7 +330,7 @@ async def test_a_read_asks_only_enough_peers_and_replaces_a_failed_one_at_once()
 
 
 @simulated
-async def test_pending_late_answers_are_bounded_and_are_dropped_when_the_node_stops() -> None:
+async def test_abandoned_queries_are_limited_in_number_and_dropped_at_shutdown() -> None:
     async with InProcessCluster(reads_max=1000, repository_reads_max=1000) as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -360,7 +360,7 @@ async def test_a_local_read_asks_no_peer_and_may_be_stale() -> None:
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
 async def test_a_read_with_a_minimum_version_sees_that_version_on_every_node(consistency: Consistency) -> None:
-    """This holds even if the commit is lost, history must be fetched, or the node was cut off."""
+    """The read sees the version even if the commit message is lost, history must be fetched, or the node was partitioned."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -412,7 +412,7 @@ async def test_a_version_unknown_to_a_majority_is_refused_after_a_single_query(c
 
 @pytest.mark.parametrize("cut", [False, True], ids=["silent", "suspected"])
 @simulated
-async def test_without_a_majority_the_wait_for_a_version_is_bounded_and_queries_are_rare(
+async def test_waiting_for_a_version_without_a_majority_times_out_after_few_queries(
     cut: bool,
 ) -> None:
     async with InProcessCluster(read_timeout_s=20.0) as cluster:
@@ -431,7 +431,7 @@ async def test_without_a_majority_the_wait_for_a_version_is_bounded_and_queries_
 
 
 @simulated
-async def test_a_read_waits_for_an_undecided_version_and_is_refused_if_the_change_is_aborted() -> None:
+async def test_a_read_of_an_undecided_version_is_refused_if_the_change_is_aborted() -> None:
     for end, seen in ((0.2, 1), (100.0, None)):
         async with InProcessCluster() as cluster:
             await cluster.create(A)
@@ -609,7 +609,7 @@ async def test_a_suspended_node_serves_immediately_when_it_is_resumed() -> None:
         cluster.network.rule = lost(Pong)
         await cluster.settle(0.7)
         stand_still(10.0)
-        await cluster.settle(2)  # the peers get only one more chance
+        await cluster.settle(2)  # after the pause, one more missed heartbeat makes a peer suspected
         assert {peer.state for peer in cluster[A].service.status.state().peers} == {"suspected"}
 
 

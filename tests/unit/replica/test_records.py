@@ -118,7 +118,7 @@ async def test_a_push_whose_coordinator_died_after_the_votes_is_committed_everyw
 
 
 @simulated
-async def test_a_push_that_only_its_dead_coordinator_accepted_is_not_reported_as_aborted_too_early() -> None:
+async def test_a_push_accepted_only_by_a_dead_coordinator_is_not_prematurely_reported_as_aborted() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -142,7 +142,7 @@ async def test_a_push_that_only_its_dead_coordinator_accepted_is_not_reported_as
 
 
 @simulated
-async def test_the_original_node_learns_the_outcome_that_others_settled() -> None:
+async def test_a_restarted_coordinator_learns_the_outcome_settled_by_other_nodes() -> None:
     """A crashes with a change that only it has accepted. After its restart, every node reports the same outcome."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -166,8 +166,8 @@ async def test_the_original_node_learns_the_outcome_that_others_settled() -> Non
 
 
 @simulated
-async def test_an_abort_can_be_looked_up_while_the_node_that_received_the_push_is_down() -> None:
-    """C accepted the change, and B accepted its abort at a higher ballot. They settle it, so only they know the outcome."""
+async def test_an_abort_can_be_looked_up_while_the_original_node_is_down() -> None:
+    """C accepted the change, and B accepted an abort at a higher ballot. Only B and C know the outcome that they settle."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -197,7 +197,7 @@ async def test_an_abort_can_be_looked_up_while_the_node_that_received_the_push_i
 
 
 @simulated
-async def test_a_push_not_proposed_before_a_crash_is_reported_as_unknown_never_as_aborted() -> None:
+async def test_a_push_interrupted_by_a_crash_before_its_proposal_is_reported_as_unknown() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -231,7 +231,7 @@ async def test_a_retry_is_reported_under_both_ids() -> None:
 
 
 @simulated
-async def test_a_retry_whose_node_crashed_is_settled_under_its_first_id_too() -> None:
+async def test_a_retried_push_can_be_looked_up_by_its_first_id_after_a_crash() -> None:
     """A retry gets a new ID, but the client knows only the first one (C6)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -251,7 +251,7 @@ async def test_a_retry_whose_node_crashed_is_settled_under_its_first_id_too() ->
         cluster.network.rule = rule
         pushing: asyncio.Task[object] = asyncio.create_task(cluster.push(A, 1, content=b"x"))
         await asyncio.sleep(0.1)
-        # Another change takes the version, so A's change is aborted and retried under a new ID.
+        # Another change is committed at that version, so A's change is aborted and retried under a new ID.
         rival = await cluster.push(B, 9, content=b"y", ref=MAIN_OTHER)
         assert rival.kind is COMMITTED
         for _ in range(400):
@@ -275,7 +275,7 @@ async def test_a_retry_whose_node_crashed_is_settled_under_its_first_id_too() ->
 
 
 @simulated
-async def test_the_record_of_who_settled_a_change_survives_a_late_answer_from_its_coordinator() -> None:
+async def test_a_late_answer_from_the_coordinator_does_not_overwrite_who_settled_a_change() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)

@@ -66,7 +66,7 @@ async def test_a_lost_push_on_the_latest_version_is_aborted_and_never_appears() 
 
 
 @simulated
-async def test_history_reports_a_displaced_push_as_aborted_without_a_majority() -> None:
+async def test_a_displaced_push_is_reported_as_aborted_even_without_a_majority() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         told = await unknown_that_nobody_got(cluster)
@@ -100,7 +100,7 @@ async def test_a_push_that_one_voter_accepted_is_finished_and_reported_as_commit
 
 
 @simulated
-async def test_an_abort_accepted_before_the_push_proves_nothing() -> None:
+async def test_an_earlier_abort_does_not_prove_that_a_push_was_aborted() -> None:
     """B and C accepted an earlier abort on the same base. The push survives on A, which is down, and is committed later."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -123,7 +123,7 @@ async def test_an_abort_accepted_before_the_push_proves_nothing() -> None:
 
 
 @simulated
-async def test_an_abort_that_only_this_node_has_accepted_proves_nothing() -> None:
+async def test_an_abort_accepted_only_locally_does_not_settle_a_push() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         told = await unknown_that_nobody_got(cluster)
@@ -207,7 +207,7 @@ async def test_many_concurrent_lookups_cause_few_proposals() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.slow)])
 @simulated
-async def test_under_random_faults_no_answer_is_ever_contradicted(nodes: int) -> None:
+async def test_reported_outcomes_stay_consistent_under_random_faults(nodes: int) -> None:
     """Messages are lost or late while pushes compete, coordinators crash or lose their disks, and all nodes are queried."""
     chance, seen = random.Random(nodes), Counter[str]()
     for _ in range(12):

@@ -93,7 +93,7 @@ async def replace_packs(cluster: InProcessCluster) -> None:
 
 
 async def level(cluster: InProcessCluster, name: RepositoryName = NAME) -> None:
-    """Asserts that node-3 has caught up with node-1: it has the same value, all packs on disk, and the full history."""
+    """Asserts that node-3 has caught up with node-1: it has the same repository state, all packs, and the full history."""
     await cluster.settle(30)
     here, there = [(await cluster[node].replica(name)).register for node in (C, A)]
     assert here == there
@@ -123,7 +123,7 @@ async def test_a_node_that_is_far_behind_downloads_a_snapshot(asked: list[Any], 
 
 
 @simulated
-async def test_a_node_that_is_a_little_behind_learns_history(asked: list[Any]) -> None:
+async def test_a_node_that_is_slightly_behind_catches_up_from_history(asked: list[Any]) -> None:
     async with InProcessCluster() as cluster:
         await away(cluster, FAR - 1)
         await cluster[C].start()
@@ -185,8 +185,8 @@ async def test_a_snapshot_across_a_deletion_leaves_no_data_of_the_old_repository
 
 
 @simulated
-async def test_a_rejoin_in_several_pages_leaves_nothing_of_a_deleted_repository(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The old folder must not be reused because of one shared pack, or git would see objects that no other node has."""
+async def test_a_paginated_rejoin_removes_all_data_of_a_deleted_repository(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One shared pack must not cause the old folder to be reused, or git would see objects that no other node has."""
     monkeypatch.setattr(catch_up, "HISTORY_PAGE", 3)
     async with InProcessCluster() as cluster:
         await away(cluster, 0)
@@ -218,7 +218,7 @@ async def test_a_snapshot_of_a_deleted_repository_removes_it() -> None:
 
 @pytest.mark.usefixtures("no_backfill")
 @simulated
-async def test_requests_for_skipped_history_are_refused_and_all_others_are_served() -> None:
+async def test_only_requests_for_skipped_history_are_refused() -> None:
     async with InProcessCluster() as cluster:
         await away(cluster, 2 * FAR)
         await cluster[C].start()
@@ -235,7 +235,7 @@ async def test_requests_for_skipped_history_are_refused_and_all_others_are_serve
 
 @simulated
 async def test_a_ready_node_reports_whether_its_history_is_complete(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An operator checks this before replacing the next disk."""
+    """An operator checks that the history is complete before replacing the next disk."""
 
     async def nobody_has_it(*_: object) -> None:
         raise Unrepaired("no reachable peer")
@@ -311,7 +311,7 @@ async def test_a_snapshot_with_a_wrong_ref_is_refused(monkeypatch: pytest.Monkey
 
 @simulated
 async def test_a_snapshot_keeps_its_packs_when_the_fsync_fails(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The next start may find the snapshot in the journal."""
+    """The snapshot may have reached the journal despite the error, so its packs may be needed after a restart."""
     async with InProcessCluster() as cluster:
         await away(cluster, 3 * FAR)
         journal, discarded = cluster[C].journal, list[object]()

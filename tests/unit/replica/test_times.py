@@ -1,4 +1,4 @@
-"""A record shows where a push spent its time, and ``tx show`` names the slow voter and the cause. Time is simulated."""
+"""A transaction record shows the duration of each phase, and ``tx show`` identifies the slow voter and the cause."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -55,7 +55,7 @@ async def test_a_slow_link_is_identified_for_each_of_twenty_pushes() -> None:
 
 
 @simulated
-async def test_the_timeline_has_every_phase_and_they_add_up_to_the_total() -> None:
+async def test_the_phase_durations_add_up_to_the_total() -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[A].journal.write_s, cluster[B].journal.write_s, cluster[C].journal.write_s = 0.003, 0.005, 0.025
@@ -88,7 +88,7 @@ async def test_the_voter_that_completed_the_quorum_is_identified_as_the_slow_one
 
 
 @simulated
-async def test_a_vote_that_comes_after_the_answer_is_added_to_the_record() -> None:
+async def test_a_vote_received_after_the_client_response_is_added_to_the_record() -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[C].journal.write_s = 0.3

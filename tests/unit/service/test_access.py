@@ -51,7 +51,7 @@ async def answer(cluster: InProcessCluster, node: Any, secret: str, right: Right
 
 
 @simulated
-async def test_every_node_applies_a_grant_at_once_and_a_revocation_within_a_short_delay() -> None:
+async def test_grants_apply_immediately_and_revocations_apply_after_a_short_delay() -> None:
     async with closed() as cluster:
         assert await answer(cluster, A, "ada-all") is Ruling.UNIDENTIFIED
         await edit(cluster, ADA)
@@ -65,7 +65,7 @@ async def test_every_node_applies_a_grant_at_once_and_a_revocation_within_a_shor
 
 
 @simulated
-async def test_a_partitioned_node_serves_for_ten_seconds_and_then_reports_that_rights_are_unknown() -> None:
+async def test_a_partitioned_node_stops_trusting_cached_rights_after_ten_seconds() -> None:
     """The node must not deny access, because git would then forget the password."""
     async with closed() as cluster:
         await edit(cluster, ADA)
@@ -127,7 +127,7 @@ async def test_a_queued_push_is_refused_if_its_user_loses_access() -> None:
 
 
 @simulated
-async def test_only_admins_change_rights_and_a_record_needs_its_repository() -> None:
+async def test_only_admins_can_change_rights() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA | {"bob": user("bob")})
         with pytest.raises(AccessRefused, match="needs admin on ada"):
@@ -157,7 +157,7 @@ YEAR_MS = 366 * 24 * 3600 * 1000
 
 
 @simulated
-async def test_a_single_clock_that_jumps_ahead_by_a_year_expires_no_token() -> None:
+async def test_tokens_stay_valid_if_one_clock_jumps_ahead_by_a_year() -> None:
     """If the token were refused, git would forget the password."""
     async with closed() as cluster:
         access = cluster[A].service.access
@@ -193,7 +193,7 @@ async def test_a_node_trusts_only_the_issuers_in_its_configuration() -> None:
 
 
 @simulated
-async def test_the_log_is_paginated_and_shows_the_record_before_and_after_every_change() -> None:
+async def test_the_paginated_log_shows_old_and_new_records_for_every_change() -> None:
     async with closed() as cluster:
         assert (await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE)).changes == ()
         await edit(cluster, {"bob": {"kind": "user"}})
@@ -250,7 +250,7 @@ async def test_a_new_repository_inherits_no_settings_despite_concurrent_edits() 
 
 
 @simulated
-async def test_only_admins_learn_who_has_a_login() -> None:
+async def test_only_admins_can_see_which_accounts_have_a_linked_login() -> None:
     async with closed(issuers=(CORP,)) as cluster:
         await edit(cluster, {**ADA, "bob": user("bob"), "eve": user("eve", links={"corp": "00u1"})})
         taken = {"bob": {"links": {"corp": "00u1"}}}
@@ -263,7 +263,7 @@ async def test_only_admins_learn_who_has_a_login() -> None:
 @pytest.mark.slow
 @simulated
 async def test_a_flood_of_edits_cannot_delay_disabling_a_user() -> None:
-    """Neither edits of the user's own record nor refused edits may delay disabling the user."""
+    """A user must not be able to delay being disabled, either by editing their own record or by sending forbidden edits."""
     async with closed() as cluster:
         await edit(cluster, {"eve": user("eve"), "mallory": user("mallory")})
         answers = Counter[str]()
@@ -367,7 +367,7 @@ async def test_an_unfinished_push_reveals_nothing_after_its_user_is_disabled(fai
 
 @simulated
 async def test_a_node_whose_access_records_are_set_aside_keeps_running_and_logs_once() -> None:
-    """The task that follows the records must not spin and starve the rest of the node."""
+    """The task that watches the access records must not busy-loop and starve the node's other tasks."""
     async with closed() as cluster:
         await edit(cluster, ADA)
         with capture_logs() as logs:
@@ -441,7 +441,7 @@ async def test_a_deletion_is_committed_though_its_record_cannot_be_removed() -> 
 
 
 @simulated
-async def test_a_weak_token_can_revoke_itself_but_can_edit_nothing_else() -> None:
+async def test_a_restricted_token_can_only_revoke_itself() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
         weak, itself = Credential.of("ada-read"), {"read": None, "read~": None}
@@ -460,7 +460,7 @@ async def test_a_weak_token_can_revoke_itself_but_can_edit_nothing_else() -> Non
 
 
 @simulated
-async def test_a_queued_self_revocation_does_not_revoke_the_replacement_of_a_rotated_token() -> None:
+async def test_a_queued_self_revocation_does_not_affect_the_replacement_token() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
         await cluster[A].service.access.try_refresh()
@@ -499,7 +499,7 @@ async def test_refusing_a_private_repository_takes_as_long_as_refusing_an_absent
 
 
 @simulated
-async def test_records_that_a_full_disk_could_not_store_are_not_treated_as_damaged() -> None:
+async def test_records_left_unwritten_by_a_full_disk_are_not_treated_as_damaged() -> None:
     """Treating unwritten records as empty would disable all tokens of those accounts on that node (F2)."""
     async with closed() as cluster:
         await edit(cluster, ADA)

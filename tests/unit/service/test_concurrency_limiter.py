@@ -25,7 +25,7 @@ async def work(through: ConcurrencyLimiter, key: RepoId, takes_s: float, done: l
 
 
 @simulated
-async def test_requests_run_or_wait_up_to_their_limits_and_the_rest_are_refused_at_once() -> None:
+async def test_requests_beyond_the_slot_and_queue_limits_are_refused_immediately() -> None:
     through, done = limiter(), list[str]()
     tasks = [asyncio.create_task(work(through, ONE, 1.0, done)) for _ in range(10)]
     await asyncio.sleep(0.01)
@@ -108,7 +108,7 @@ async def test_retries_are_limited_to_a_tenth_of_requests_plus_a_few_per_second(
 
 
 async def queue(through: ConcurrencyLimiter, clients: str, key: RepoId = ONE, takes_s: float = 1.0) -> list[str]:
-    """Queues one request per character of ``clients``, which names its client. Returns the clients in completion order."""
+    """Queues one request per client name. Each character of ``clients`` is a name. Returns the names in completion order."""
     done: list[str] = []
 
     async def one(client: str) -> None:

@@ -45,7 +45,7 @@ async def test_every_node_lists_every_repository_even_when_its_voters_are_down(m
 
 @pytest.mark.slow
 @simulated
-async def test_followers_read_and_write_access_records_and_write_readiness_needs_an_access_quorum():
+async def test_non_voters_can_edit_access_records_and_write_readiness_requires_the_access_quorum():
     async with InProcessCluster(SEVEN, replicas=3, access="tokens") as cluster:
         operator = Credential(operator=A)
         for number in range(8):

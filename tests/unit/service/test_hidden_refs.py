@@ -22,7 +22,7 @@ from tests.support.values.access import user
     ],
 )
 @simulated
-async def test_only_admins_may_hide_a_protected_ref(existing, new, refused):
+async def test_only_admins_may_shadow_a_protected_ref(existing, new, refused):
     async def create(ref, by, number=2):
         return dict((await service.pushes.push(NAME, [Command(ref, ZERO_OID, oid(number))], stream(b""), by=by)).rejections)
 

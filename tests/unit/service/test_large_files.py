@@ -45,7 +45,7 @@ async def test_uploads_that_finish_together_share_a_change() -> None:
 
 
 @simulated
-async def test_voters_that_have_lost_the_file_since_it_was_staged_vote_no() -> None:
+async def test_a_voter_that_lost_a_staged_file_votes_no() -> None:
     """A voter accepts a change only if it has the change's files on its own disk (L1)."""
     async with InProcessCluster() as cluster:
         await cluster.create()
@@ -96,7 +96,7 @@ async def test_a_file_counts_as_missing_while_it_is_being_fetched() -> None:
 
 @pytest.mark.slow
 @simulated
-async def test_an_upload_never_runs_far_ahead_of_its_replication_to_a_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_upload_is_throttled_to_the_speed_of_its_replication(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the final sync could exceed git-lfs's timeout (L2)."""
     monkeypatch.setattr(relay, "SYNC_BYTES", 4 * MIB)
     content, leads = bytes(30 * MIB), []
@@ -151,7 +151,7 @@ async def test_the_other_nodes_finish_the_upload_of_a_coordinator_that_dies() ->
 
 
 @simulated
-async def test_a_repository_gains_a_file_only_by_uploading_its_content() -> None:
+async def test_adding_a_file_to_a_repository_requires_uploading_its_content() -> None:
     """Knowing the hash of another repository's file must not be enough to download it (L3)."""
     async with InProcessCluster() as cluster:
         await asyncio.gather(cluster.create(), cluster.create(name=OTHER))
@@ -191,7 +191,7 @@ async def test_a_file_is_deleted_together_with_the_last_repository_that_contains
 
 
 @simulated
-async def test_the_file_of_an_upload_that_was_never_voted_on_is_deleted() -> None:
+async def test_an_uploaded_file_is_deleted_if_its_change_was_never_voted_on() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         register = await cluster.read(A)

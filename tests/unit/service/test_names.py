@@ -77,7 +77,7 @@ async def test_only_one_node_wins_when_two_nodes_race_for_a_name():
 
 
 @simulated
-async def test_the_first_rename_builds_the_list_of_an_existing_cluster_despite_concurrent_creations():
+async def test_the_first_rename_builds_the_repository_list_despite_concurrent_creations():
     async with with_web(trash_days=0) as (cluster, client):
         for name in ("Acme/Docs", "acme/.github", "acme/gone"):
             committed(await client.create(name))
@@ -102,7 +102,7 @@ async def test_the_first_rename_builds_the_list_of_an_existing_cluster_despite_c
 
 
 @simulated
-async def test_a_slow_creation_that_began_before_the_lists_existed_is_not_listed_as_absent():
+async def test_a_slow_creation_is_not_lost_when_the_repository_list_is_first_built():
     async with with_web(trash_days=0) as (cluster, client):
         cluster.network.rule = lambda sender, to, message: (
             1.0 if isinstance(message, Promise) and message.repository == SITE else LATENCY_S
@@ -117,7 +117,7 @@ async def test_a_slow_creation_that_began_before_the_lists_existed_is_not_listed
 
 
 @simulated
-async def test_the_lists_need_level_2_and_every_member():
+async def test_enabling_the_lists_requires_level_2_and_all_members():
     async with at_level_1(trash_days=7) as cluster:
         committed(await Client(cluster).create(WEB))
         with pytest.raises(UpgradeRefused, match="upgrade finalize"):
@@ -132,7 +132,7 @@ async def test_the_lists_need_level_2_and_every_member():
 
 
 @simulated
-async def test_settings_move_with_the_name_and_a_new_repository_with_the_old_name_inherits_none():
+async def test_settings_follow_a_renamed_repository_instead_of_its_old_name():
     async with with_web(access="tokens") as (cluster, client):
         await client.service.edits.edit(OPERATOR, {WEB: {"public": True}})
         deployer, stranger = await holder(cluster, WEB), Client(cluster, C, Credential())
@@ -151,7 +151,7 @@ async def test_settings_move_with_the_name_and_a_new_repository_with_the_old_nam
 
 
 @simulated
-async def test_a_setting_that_races_with_a_rename_never_stays_under_the_old_name():
+async def test_a_setting_changed_during_a_rename_is_not_left_under_the_old_name():
     async with with_web(access="tokens") as (cluster, client):
         other = Client(cluster, B)
         overtake(other, client.rename(WEB, SITE))
@@ -163,7 +163,7 @@ async def test_a_setting_that_races_with_a_rename_never_stays_under_the_old_name
 
 
 @simulated
-async def test_a_transfer_needs_rights_for_both_owners_and_drops_the_grants_of_the_old_owner():
+async def test_a_transfer_requires_rights_for_both_owners_and_drops_the_old_grants():
     async with with_web(access="tokens") as (cluster, client):
         old, new, deployer = await account(cluster, "acme"), await account(cluster, "bob"), await holder(cluster, WEB)
         await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}, "about": "stays"}})
@@ -186,7 +186,7 @@ async def test_a_transfer_needs_rights_for_both_owners_and_drops_the_grants_of_t
 
 @pytest.mark.parametrize("reused", [False, True])
 @simulated
-async def test_a_node_with_an_old_list_acknowledges_no_push_into_the_wrong_repository(reused):
+async def test_a_node_with_a_stale_list_never_commits_a_push_to_the_wrong_repository(reused):
     async with with_web() as (cluster, client):
         hide_list(cluster, C)
         stale = Client(cluster, C)
@@ -255,7 +255,7 @@ async def test_the_trash_is_emptied_when_its_retention_period_ends(monkeypatch):
 
 
 @simulated
-async def test_when_an_undelete_races_with_a_purge_only_the_first_request_succeeds():
+async def test_only_the_first_of_a_concurrent_undelete_and_purge_succeeds():
     async with with_web() as (cluster, client):
         other = Client(cluster, B)
         committed(await client.delete(WEB))
@@ -340,7 +340,7 @@ async def test_a_hook_follows_a_rename_and_reports_moves_to_and_from_the_trash()
 
 
 @simulated
-async def test_a_change_of_the_list_scans_no_large_table(monkeypatch):
+async def test_updating_the_repository_list_does_not_scan_large_tables(monkeypatch):
     monkeypatch.setattr("node.service.access.authorizer.RECORDS_INLINE_MAX", 10_000)  # simulated time has no threads
     async with with_web(access="tokens") as (cluster, client):
         listing = client.lists.get(WEB)

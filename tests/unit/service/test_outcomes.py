@@ -38,7 +38,7 @@ async def furnish(cluster: InProcessCluster) -> TxnId:
     ],
 )
 @simulated
-async def test_readers_get_answers_from_history_and_only_writers_trigger_settling(
+async def test_only_writers_can_trigger_the_settling_of_a_transaction(
     secret: str, base: Base, told: OutcomeKind | None
 ) -> None:
     async with InProcessCluster(access="tokens") as cluster:
@@ -57,7 +57,7 @@ async def test_the_owner_of_one_repository_cannot_see_transactions_of_another_re
 
 
 @simulated
-async def test_a_node_that_cannot_confirm_access_rights_refuses_and_gives_that_reason() -> None:
+async def test_a_lookup_is_refused_if_access_rights_cannot_be_confirmed() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await furnish(cluster)
         cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}

@@ -103,7 +103,7 @@ async def test_each_push_is_reported_once_while_all_voters_are_replaced():
 
 
 @simulated
-async def test_a_hook_follows_names_through_renames_and_the_trash():
+async def test_a_hook_follows_a_repository_through_renames_and_the_trash():
     fields = "repository", "previous", "exists", "created", "refs_left_out"
     async with Placed(4) as cluster:
         await cluster.make("ada/web")
@@ -152,7 +152,7 @@ async def test_an_owners_quota_covers_remote_repositories_transfers_and_the_tras
 
 
 @simulated
-async def test_one_node_lists_every_id_for_a_backup_while_more_repositories_are_created(monkeypatch):
+async def test_the_backup_list_is_complete_despite_concurrent_creations(monkeypatch):
     monkeypatch.setattr("node.service.repositories.snapshots.SUMMARY_PAGE", 3)
     async with Placed() as cluster:
         names = {f"bob/r{number}" for number in range(6)}
@@ -169,8 +169,8 @@ async def test_one_node_lists_every_id_for_a_backup_while_more_repositories_are_
 
 @pytest.mark.slow
 @simulated
-async def test_the_bucket_keeps_a_file_that_moves_during_two_rounds_of_queries(monkeypatch):
-    """Just before each node is queried, the file moves to a repository that this node does not store."""
+async def test_the_bucket_sweep_keeps_a_file_that_moves_between_repositories(monkeypatch):
+    """Just before the sweep queries each node, the file moves to a repository that the queried node does not store."""
     file, garbage = (replace(file_of(b"logo"), upload=upload) for upload in ("tx-1", "tx-2"))
 
     async def older(prefix, before_ms):

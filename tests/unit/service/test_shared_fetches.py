@@ -166,7 +166,7 @@ async def test_a_failed_response_is_not_reused() -> None:
 
 
 @simulated
-async def test_a_response_whose_beginning_was_discarded_cannot_be_joined(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_response_is_not_shared_once_its_beginning_has_been_discarded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared_fetches, "ALONE_BYTES_MAX", 2 * MEMORY_BYTES)
     node, git = Node(turns=4), Git(MANY, takes_s=0.01)
     first = reading(node.fetch("same", git), every_s=0.01)
@@ -194,7 +194,7 @@ class FullSpool(FakeSpool):
 
 
 @simulated
-async def test_a_stalled_reader_holds_no_spool_space_that_others_need(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stalled_reader_cannot_monopolize_spool_space(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a few slow clients could occupy the spool indefinitely."""
     monkeypatch.setattr(shared_fetches, "STORED_BYTES_MAX", 10 * MEMORY_BYTES)
     node = Node(turns=16)
@@ -293,7 +293,7 @@ async def test_the_wait_for_a_slot_is_long_but_bounded() -> None:
 
 
 @simulated
-async def test_a_disconnect_stops_the_clients_git_process_or_removes_it_from_the_queue() -> None:
+async def test_a_client_disconnect_cancels_its_running_or_queued_fetch() -> None:
     node, git = Node(turns=1), Git(takes_s=1.0)
     first, second = reading(node.fetch("a", git)), reading(node.fetch("b", git))
     unread = node.fetch("c", git)
@@ -367,12 +367,12 @@ async def test_slow_readers_are_evicted_and_steady_readers_are_not() -> None:
 
 
 def at(kib_per_s: float) -> float:
-    """Returns the seconds that a reader of this speed takes for one piece."""
+    """Returns how many seconds it takes to read one piece at this speed."""
     return PIECE_BYTES / 1024 / kib_per_s
 
 
 @simulated
-async def test_sixteen_slow_readers_delay_a_small_fetch_by_a_minute_instead_of_an_hour() -> None:
+async def test_slow_readers_delay_a_small_fetch_by_only_about_a_minute() -> None:
     node, git = Node(turns=16, room=0), Git(20 * MANY)
     slow = [reading(node.fetch(number, git), at(50 if number else 40)) for number in range(16)]
     await asyncio.sleep(60)

@@ -49,7 +49,7 @@ async def latency(cluster: InProcessCluster, first: int) -> float:
 @pytest.mark.parametrize("repositories", [1, 50])
 @pytest.mark.parametrize("votes_s", [0.001, 0.7], ids=["quick votes", "slow votes"])
 @simulated
-async def test_every_push_of_a_storm_is_answered_and_nothing_is_left_behind(repositories: int, votes_s: float) -> None:
+async def test_a_burst_of_pushes_is_fully_answered_and_leaks_no_resources(repositories: int, votes_s: float) -> None:
     async with InProcessCluster(**LIMITS) as cluster:
         await cluster.create(A)
         names = [NAME, *(repository(number) for number in range(1, repositories))]
@@ -88,7 +88,7 @@ async def test_every_push_of_a_storm_is_answered_and_nothing_is_left_behind(repo
 
 
 @simulated
-async def test_a_storm_on_one_repository_does_not_block_pushes_or_reads_on_other_repositories() -> None:
+async def test_a_burst_of_pushes_to_one_repository_does_not_block_other_repositories() -> None:
     async with InProcessCluster(**LIMITS) as cluster:
         await cluster.create(A)
         await cluster.create(A, repository(1))
@@ -110,7 +110,7 @@ async def test_a_storm_on_one_repository_does_not_block_pushes_or_reads_on_other
 
 
 @simulated
-async def test_every_read_of_a_storm_is_answered() -> None:
+async def test_a_burst_of_reads_is_fully_answered() -> None:
     async with InProcessCluster(reads_max=8, repository_reads_max=4, reads_waiting_max=40, turn_wait_s=1.0) as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -147,7 +147,7 @@ async def test_retries_to_a_silent_peer_stay_within_the_budget() -> None:
 
 
 @simulated
-async def test_a_push_whose_replica_is_reloaded_while_it_waits_for_its_turn_is_answered() -> None:
+async def test_a_queued_push_is_answered_even_if_its_replica_is_reloaded() -> None:
     """A repair reloads the replica. A push submitted to the closed replica would wait for ever and never release its slot."""
     async with InProcessCluster(repository_writes_max=1, turn_wait_s=5.0) as cluster:
         await cluster.create(A)
@@ -166,7 +166,7 @@ async def test_a_push_whose_replica_is_reloaded_while_it_waits_for_its_turn_is_a
 
 @simulated
 async def test_a_request_for_a_replica_during_a_reload_returns_the_reloaded_replica() -> None:
-    """A replica loaded while the old replica is still writing would never learn of the change that the write commits."""
+    """If the new replica were loaded while the old one was still writing a commit, the new replica would miss that commit."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         replicas, old = registry(cluster[A].runtime), await cluster[A].replica()

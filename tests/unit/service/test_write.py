@@ -51,7 +51,7 @@ async def test_a_push_of_many_refs_waits_longer_for_its_votes(refs: int, committ
 
 
 @simulated
-async def test_the_default_branch_moves_and_the_old_one_can_be_deleted() -> None:
+async def test_the_old_default_branch_can_be_deleted_after_the_default_is_changed() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         topic = RefName("refs/heads/topic")
@@ -89,7 +89,7 @@ async def test_nothing_is_promised_or_voted_before_it_is_durable() -> None:
                     holders = [
                         each for each in records if position in (each.committed, each.in_doubt and each.in_doubt.position)
                     ]
-                    if len(holders) < 2:  # a commit asserts that a quorum has the change (J1)
+                    if len(holders) < 2:  # a commit implies that a quorum has stored the change (J1)
                         broken.append(f"{sender} sends {message}")
             return 0.003
 
@@ -148,7 +148,7 @@ async def test_a_push_commits_without_delay_when_one_peer_is_down() -> None:
 
 
 @simulated
-async def test_without_a_majority_a_push_ends_in_time_and_names_the_unreachable_nodes() -> None:
+async def test_a_push_without_a_majority_fails_promptly_and_lists_the_unreachable_nodes() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -356,7 +356,7 @@ async def test_names_that_differ_only_in_case_refer_to_one_repository() -> None:
 
 
 @simulated
-async def test_an_idempotency_key_creates_one_repository_whichever_nodes_are_asked() -> None:
+async def test_retries_with_one_idempotency_key_on_different_nodes_create_one_repository() -> None:
     async with InProcessCluster() as cluster:
         cluster.network.rule = lambda sender, to, message: 0.01
         outcomes = await asyncio.gather(*(cluster.create(node, key="k1") for node in (A, B, C, A, B, C)))
@@ -373,7 +373,7 @@ async def test_an_idempotency_key_creates_one_repository_whichever_nodes_are_ask
 
 
 @simulated
-async def test_racing_pushes_to_one_ref_have_one_winner_each_round() -> None:
+async def test_exactly_one_of_several_concurrent_pushes_to_a_ref_succeeds() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         now = 0
@@ -405,7 +405,7 @@ async def test_the_cost_of_a_push_is_linear_in_the_number_of_its_refs() -> None:
             assert outcome.kind is COMMITTED
             return time.thread_time() - began
 
-        gc.disable()  # a collection would add the cost of earlier tests' garbage
+        gc.disable()  # otherwise the timing would include collecting garbage from earlier tests
         try:
             few, many = await cost(1000), await cost(8000)
         finally:

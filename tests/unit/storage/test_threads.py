@@ -34,7 +34,7 @@ async def test_an_os_error_becomes_a_refusal_and_other_errors_pass_unchanged(thr
         await threads.run(divmod, 1, 0)
 
 
-async def test_a_caller_of_finish_is_cancelled_only_after_the_work_has_ended(threads: Threads) -> None:
+async def test_finish_defers_cancellation_until_the_work_has_ended(threads: Threads) -> None:
     go = threading.Event()
 
     async def call() -> None:

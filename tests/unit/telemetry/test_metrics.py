@@ -18,7 +18,7 @@ def found(folder: str, pattern: str) -> set[str]:
     return {word for path in (ROOT / folder).rglob("*.py") for word in re.findall(pattern, path.read_text())}
 
 
-def test_every_value_of_a_label_is_known_from_the_start() -> None:
+def test_all_label_values_are_declared_in_advance() -> None:
     assert set(REFUSALS) == found("broker", r'EnvelopeRefused\(\s*"([^"]+)"') | {OUTDATED}
     assert set(GIT_COMMANDS) == found("node/storage/git", r'(?:arguments = |git\.spawn\()\["([a-z][a-z-]+)"') | {"pre-receive"}
     assert set(TIMED_ROUTES) == TIMED

@@ -1,4 +1,4 @@
-"""Transactions as spans: what a real receiver parses, which ones are sent, and what is dropped (W4)."""
+"""Tests the export of transactions as traces: parsing by a real receiver, sampling, and dropping of traces (W4)."""
 
 import asyncio
 import json
@@ -112,7 +112,7 @@ async def test_all_failed_or_slow_transactions_are_sent_and_the_rest_are_sampled
     assert sender.dropped == 0
 
 
-async def test_a_vote_that_came_after_the_answer_is_in_the_trace(jaeger: Receiver) -> None:
+async def test_a_vote_received_after_the_client_response_is_included_in_the_trace(jaeger: Receiver) -> None:
     journal = MemoryJournal(A)
     async with sending(jaeger.url, 1.0, journal) as sender:
         sender.add(COMMITTED)
@@ -121,7 +121,7 @@ async def test_a_vote_that_came_after_the_answer_is_in_the_trace(jaeger: Receive
     assert [attributes(span)["gitquorum.disk_ms"] for span in jaeger.spans() if span.name == "vote of node-3"] == [298]
 
 
-async def test_traces_that_overflow_while_the_receiver_hangs_are_dropped_and_counted(jaeger: Receiver) -> None:
+async def test_excess_traces_are_dropped_and_counted_while_the_receiver_hangs(jaeger: Receiver) -> None:
     jaeger.answers.clear()
     async with sending(jaeger.url) as sender:
         sender.add(ABORTED)

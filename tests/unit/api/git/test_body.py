@@ -65,7 +65,7 @@ async def test_a_declared_length_above_the_limit_is_refused_before_the_body_is_r
         await read(body, 100)
 
 
-async def test_a_compression_bomb_is_refused_by_its_ratio_and_uses_bounded_memory() -> None:
+async def test_a_compression_bomb_is_refused_without_using_much_memory() -> None:
     bomb = gzip.compress(bytes(200 * 1024**2))
     pieces = body_of([bomb], {b"content-encoding": b"gzip"}).pieces(1 << 40, "it")
     tracemalloc.start()
@@ -108,12 +108,12 @@ async def test_a_damaged_or_unknown_encoding_is_refused(data: bytes, encoding: b
 
 
 @simulated
-async def test_a_silent_client_is_cut_off() -> None:
+async def test_an_idle_client_times_out() -> None:
     with pytest.raises(BodyTimeout, match="no data"):
         await read(body_of([b"x"], cut="stall"))
 
 
-async def test_a_client_that_hangs_up_is_noticed() -> None:
+async def test_a_client_disconnect_is_detected() -> None:
     with pytest.raises(ClientGone):
         await read(body_of([b"x"], cut="hang up"))
 

@@ -12,7 +12,7 @@ LARGE, MOST = 2 * SMALL_BYTES, BYTES_MAX // 4
 
 
 @simulated
-async def test_a_full_budget_times_out_large_requests_but_still_admits_small_ones() -> None:
+async def test_an_exhausted_budget_blocks_only_large_requests() -> None:
     budget = Budget(MOST, 1)
     with Share(budget, BYTES_MAX) as first, Share(budget, MOST) as second:
         await first.charge(LARGE)

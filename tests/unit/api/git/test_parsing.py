@@ -1,4 +1,4 @@
-"""The pure parts: command lists, fetch requests, screening and reports."""
+"""Tests the parts of smart HTTP that do no I/O: parsing pushes and fetches, validating commands, and building reports."""
 
 import contextlib
 import random
@@ -63,7 +63,7 @@ def test_garbage_is_never_parsed_as_a_push(garbage: bytes) -> None:
 
 
 @given(COMMANDS, st.integers(0, 2**32))
-def test_a_damaged_command_list_raises_nothing_unexpected(commands: list[Command], seed: int) -> None:
+def test_a_damaged_command_list_raises_only_expected_errors(commands: list[Command], seed: int) -> None:
     chance = random.Random(seed)
     data = bytearray(encoded(commands, b"report-status push-options", [b"x"]))
     for _ in range(chance.randint(1, 5)):
@@ -151,7 +151,7 @@ def test_every_invalid_command_is_refused_with_its_reason() -> None:
     }
 
 
-def test_refs_above_the_limit_per_request_are_left_for_the_next_push(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_refs_beyond_the_per_request_limit_must_be_pushed_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.write.bad_refs.UPDATES_PER_REQUEST_MAX", 2)
     updates, refused = select([Command(f"refs/tags/{n}", ZERO_OID, A) for n in range(3)], 1)
     assert len(updates) == 2
@@ -221,7 +221,7 @@ def test_a_committed_push_can_report_some_refs_as_refused() -> None:
     assert lines_of(outcome, REF, OTHER) == ["unpack ok\n", f"ok {REF}\n", f"ng {OTHER} fetch first\n"]
 
 
-def test_an_atomic_push_fails_for_all_refs_when_it_fails_for_one() -> None:
+def test_an_atomic_push_fails_entirely_if_one_ref_fails() -> None:
     outcome = Outcome(OutcomeKind.REJECTED, TxnId("t1"), rejections=((OTHER, "fetch first"),))
     lines = ["unpack ok\n", f"ng {REF} atomic push failure\n", f"ng {OTHER} fetch first\n"]
     assert lines_of(outcome, REF, OTHER, atomic=True) == lines
@@ -270,7 +270,7 @@ def clone(capabilities: str, *lines: str) -> Objects:
     return asked
 
 
-def test_requests_share_a_cache_key_if_they_differ_only_in_the_client() -> None:
+def test_identical_requests_from_different_clients_share_a_cache_key() -> None:
     assert fetch("want " + A, "done").same == fetch("want " + A, "done", agent="git/2.47.3").same
     assert clone("ofs-delta agent=git/2.39.5 session-id=7", "done").same == clone("ofs-delta agent=git/2", "done").same
     others = [("want " + B, "done"), ("want " + A,), ("want " + A, "want " + A, "done"), ("want " + A, "ofs-delta", "done")]
@@ -282,11 +282,11 @@ def test_requests_share_a_cache_key_if_they_differ_only_in_the_client() -> None:
 def test_a_crafted_agent_cannot_poison_another_clients_cached_response() -> None:
     for agent in ("agent=\0", "agent=a\tno-progress"):
         assert clone(f"{agent} side-band-64k", "done").same != clone("agent=git/2 side-band-64k", "done").same
-    with pytest.raises(BadFetchRequest, match="unknown capability"):  # it is not offered, and would make git exit
+    with pytest.raises(BadFetchRequest, match="unknown capability"):  # the server does not advertise it, and git would exit
         read_request(pkt(b"session-id=7") + FETCH, 2)
 
 
-def test_a_request_for_fewer_objects_cannot_share_another_requests_key() -> None:
+def test_a_want_line_hidden_in_a_capability_changes_the_cache_key() -> None:
     """git ignores unknown capabilities, so it does not see a request line that is hidden inside a capability."""
     second = pkt(f"want {B}".encode())
     whole = read_request(pkt(f"want {A} ofs-delta\n".encode()) + second + b"0000" + pkt(b"done\n"), 0)
@@ -311,7 +311,7 @@ def test_a_request_for_fewer_objects_cannot_share_another_requests_key() -> None
         (clone("side-band-64k"), None),
     ],
 )
-def test_the_parser_determines_which_bytes_must_precede_progress(asked: Objects, opening: bytes | None) -> None:
+def test_the_parser_determines_the_prefix_for_progress_messages(asked: Objects, opening: bytes | None) -> None:
     assert asked.opening == opening
 
 

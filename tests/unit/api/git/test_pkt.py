@@ -73,7 +73,7 @@ def test_a_bad_length_is_refused_before_the_payload_arrives(digits: bytes) -> No
         list(packets(digits))
 
 
-def test_the_longest_line_that_git_allows_is_read() -> None:
+def test_a_line_of_the_maximum_length_is_accepted() -> None:
     line = b"x" * (PACKET_BYTES_MAX - 4)
     assert parsed([pkt(line)]) == ([line], b"")
 

@@ -34,7 +34,7 @@ async def test_health_reports_the_node_its_peers_and_its_broker(app: Any) -> Non
     assert datetime.fromisoformat(health["timestamp"]).utcoffset() == timedelta(0)
 
 
-async def test_health_is_200_and_says_degraded_when_a_peer_is_suspected(app: Any, service: FakeService) -> None:
+async def test_health_reports_degraded_with_status_200_when_a_peer_is_suspected(app: Any, service: FakeService) -> None:
     peer = PeerState(SECOND, "http://127.0.0.1:3002", "suspected", "no answer for 3 s")
     service.node = replace(service.status.state(), peers=(peer,))
     answer = await ask(app, "GET", "/health")

@@ -120,7 +120,7 @@ async def test_a_malformed_key_is_422(app: Any, service: FakeService, key: str) 
     ["", "alice", "a/b/c", "/b", "a/", "../etc", "a/..", "a/b..c", "a/b.git", "a/b.LOCK", "-a/b", "a/b c", "ä/b",
      "a/" + "b" * 65, "a/b\x00", "a\\b/c", "a/b\n", "a/.git"],
 )  # fmt: skip
-async def test_a_bad_name_is_422_and_touches_nothing(app: Any, service: FakeService, name: str) -> None:
+async def test_an_invalid_name_is_422_and_has_no_effect(app: Any, service: FakeService, name: str) -> None:
     answer = await create(app, name)
     assert (answer.status, answer.json["type"]) == (422, "/problems/bad-name")
     assert service.calls == []
@@ -128,7 +128,9 @@ async def test_a_bad_name_is_422_and_touches_nothing(app: Any, service: FakeServ
 
 @pytest.mark.parametrize("path", ["a..b/c", "a/b.git", "a%2Fb/c", "a/%00", "a/%ff", "a/b%0a", "%2e%2e/b", "a/b%5cc"])
 @pytest.mark.parametrize("method", ["GET", "DELETE"])
-async def test_a_bad_name_in_a_path_is_422_and_touches_nothing(app: Any, service: FakeService, method: str, path: str) -> None:
+async def test_an_invalid_name_in_a_path_is_422_and_has_no_effect(
+    app: Any, service: FakeService, method: str, path: str
+) -> None:
     assert (await ask(app, method, f"/repos/{path}")).status == 422
     assert service.calls == []
 
@@ -176,9 +178,7 @@ async def test_an_absent_repository_is_404_on_every_route(app: Any, path: str) -
 
 
 @pytest.mark.parametrize("path", ["", "/refs", "/replicas", "/history", "/sweep"])
-async def test_without_a_majority_a_linearizable_read_is_503_and_a_local_one_is_served(
-    app: Any, service: FakeService, path: str
-) -> None:
+async def test_only_local_reads_are_served_without_a_majority(app: Any, service: FakeService, path: str) -> None:
     await create(app)
     service.reads_fail = True
     answer = await ask(app, "GET", f"/repos/alice/project{path}")
@@ -212,7 +212,7 @@ async def test_the_configured_consistency_is_the_default(service: FakeService, t
     ],
     ids=str,
 )
-async def test_an_invalid_consistency_or_version_header_is_400_and_reads_nothing(
+async def test_an_invalid_consistency_or_version_header_is_400(
     app: Any, service: FakeService, path: str, given: list[tuple[str, str]], allowed: str
 ) -> None:
     await create(app)
@@ -225,7 +225,7 @@ async def test_an_invalid_consistency_or_version_header_is_400_and_reads_nothing
     assert service.calls == []
 
 
-async def test_every_answer_about_a_repository_carries_the_version_it_was_served_at(app: Any, service: FakeService) -> None:
+async def test_every_repository_response_includes_the_repository_version(app: Any, service: FakeService) -> None:
     made = await create(app)
     digest = service.registers[RepoId("alice/project")].position.digest
     assert (made.headers["x-gitquorum-version"], made.headers["x-gitquorum-digest"]) == ("1", digest)
@@ -270,13 +270,15 @@ async def test_a_deletion_retried_with_the_same_key_gets_the_original_response(a
 
 
 @pytest.mark.parametrize(("fate", "status"), [(OutcomeKind.ABORTED, 503), (OutcomeKind.UNKNOWN, 202)])
-async def test_a_deletions_status_shows_its_outcome(app: Any, service: FakeService, fate: OutcomeKind, status: int) -> None:
+async def test_the_http_status_of_a_deletion_reflects_its_outcome(
+    app: Any, service: FakeService, fate: OutcomeKind, status: int
+) -> None:
     await create(app)
     service.fate = fate
     assert (await ask(app, "DELETE", "/repos/alice/project")).status == status
 
 
-async def test_the_list_is_paged_by_cursor_and_link(app: Any) -> None:
+async def test_the_repository_list_is_paginated_with_a_cursor_and_a_link_header(app: Any) -> None:
     for n in range(5):
         await create(app, f"alice/p{n}")
     target, seen, pages = "/repos?limit=2", [], 0
@@ -329,7 +331,7 @@ async def test_a_history_page_ends_early_if_it_has_too_many_updates(app: Any, se
     assert (len(request["updates"]), request["update_count"]) == (1000, 1200)
 
 
-async def test_replicas_show_every_node(app: Any) -> None:
+async def test_the_replicas_endpoint_lists_every_node(app: Any) -> None:
     await create(app)
     answer = await ask(app, "GET", "/repos/alice/project/replicas")
     states = {one["node_id"]: (one["state"], one["version"]) for one in answer.json["replicas"]}
@@ -377,7 +379,7 @@ async def test_a_response_rebuilt_from_history_uses_the_certificates_votes(servi
     assert (answer.json["committed_on"], answer.json["peers_confirmed"]) == (["node-1", "node-2"], 1)
 
 
-async def test_the_url_of_an_unknown_outcome_is_resolved_from_its_base_version(app: Any, service: FakeService) -> None:
+async def test_an_unknown_outcome_is_resolved_using_the_base_version_in_its_url(app: Any, service: FakeService) -> None:
     txn, base = TxnId("tx-1"), Base(RepoId("alice/project"), 41)
     address = transaction_path(Outcome(OutcomeKind.UNKNOWN, txn, base=base))
     assert address == "/transactions/tx-1?repo=alice/project&base=41"

@@ -39,7 +39,7 @@ async def steps(cluster: InProcessCluster, node: NodeId, txn: TxnId, base: Base 
     asked = {kind: n for (sender, kind), n in (cluster.network.sent - before).items() if sender == node and kind not in BEATS}
     if record is None:
         return None, asked
-    # The ballot in ``settled_by`` rises with each query.
+    # The ballot in ``settled_by`` increases with each query.
     return state_of(record).model_dump(exclude={"transaction_id", "settled_by"}) | {"by": record.settled_by[:40]}, asked
 
 

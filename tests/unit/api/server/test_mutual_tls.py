@@ -17,7 +17,7 @@ from tests.support.values.certificates import certify
 
 
 class Wire(asyncio.Transport, asyncio.Protocol):
-    """Acts as both the socket below a ``TlsLayer`` and the connection above it."""
+    """A fake that plays two roles for a ``TlsLayer``: the underlying socket and the application protocol."""
 
     def __init__(self):
         super().__init__()

@@ -98,7 +98,7 @@ def test_an_invalid_name_is_refused_before_any_request(node: AccessNode, name: s
     assert not node.asked
 
 
-def test_disabling_a_user_lists_tokens_whose_secrets_the_user_may_know(node: AccessNode, capsys: Capture) -> None:
+def test_disabling_a_user_lists_the_tokens_that_the_user_may_know(node: AccessNode, capsys: Capture) -> None:
     users.disable(node.url, "bob", Output())
     assert node.record("bob")["disabled"]
     said = capsys.readouterr().out
@@ -110,7 +110,7 @@ def test_disabling_a_user_lists_tokens_whose_secrets_the_user_may_know(node: Acc
     assert "disabled" not in node.record("bob")
 
 
-def test_credentials_that_a_user_created_are_listed_when_their_access_ends(node: AccessNode, capsys: Capture) -> None:
+def test_removing_access_from_a_user_lists_the_credentials_that_they_created(node: AccessNode, capsys: Capture) -> None:
     job = {"issuer": "github", "sub": "repo:bob/evil", "by": "bob/read"}
     change(node.url, {"alice/project": {"jobs": {"mine": job}}}, "", check_with="")
     tokens.revoke(node.url, Holder("bob"), "read", Output())
@@ -142,7 +142,7 @@ def test_removal_asks_for_confirmation_and_the_name_is_never_reused(node: Access
         users.add(node.url, "bob", Recorder(), admin=False)
 
 
-def test_the_user_list_shows_states_tokens_and_groups_from_all_pages(node: AccessNode, capsys: Capture) -> None:
+def test_the_user_list_includes_all_pages_with_states_tokens_and_groups(node: AccessNode, capsys: Capture) -> None:
     users.disable(node.url, "bob", Recorder(as_json=True))
     capsys.readouterr()
     users.show_list(node.url, Output())
@@ -201,7 +201,7 @@ def test_removal_requires_an_existing_name_of_the_right_kind(node: AccessNode) -
 # ---------------------------------------------------------------- tokens
 
 
-def test_only_the_secret_is_on_stdout_so_a_script_can_keep_it(node: AccessNode, capsys: Capture) -> None:
+def test_token_creation_prints_only_the_secret_to_stdout(node: AccessNode, capsys: Capture) -> None:
     tokens.create(node.url, Holder("alice/project"), "nightly", Output(), may="read", days=None)
     said = capsys.readouterr()
     assert said.out == "gqt_1"
@@ -230,7 +230,7 @@ def test_a_caller_without_a_token_must_name_the_holder(node: AccessNode) -> None
         whose(node.url, "ada", "alice/project")
 
 
-def test_an_existing_token_is_replaced_only_on_request_and_keeps_its_rights(node: AccessNode) -> None:
+def test_replacing_a_token_must_be_requested_and_preserves_its_rights(node: AccessNode) -> None:
     bob = Holder("bob")
     with refused(Exit.FAILED, "to replace it: gitquorum token rotate read --user bob"):
         tokens.create(node.url, bob, "read", Recorder(), may="all", days=None)
@@ -241,7 +241,7 @@ def test_an_existing_token_is_replaced_only_on_request_and_keeps_its_rights(node
         tokens.rotate(node.url, bob, "x", Recorder(), days=None)
 
 
-def test_a_caller_who_may_not_see_tokens_gets_an_error_not_an_empty_list(node: AccessNode, capsys: Capture) -> None:
+def test_listing_tokens_without_permission_is_an_error(node: AccessNode, capsys: Capture) -> None:
     tokens.show_list(node.url, Holder("carol/old"), Output())
     assert printed(capsys) == ["carol/old has no tokens"]
     node.answer("GET /access?limit=1000", 200, {"records": {}, "next": None})
@@ -269,7 +269,7 @@ def test_a_token_with_an_unknown_outcome_is_never_reported_as_created(node: Acce
         tokens.create(node.url, Holder("bob"), "laptop", Recorder(), may="write", days=None)
 
 
-def test_a_revocation_that_was_aborted_says_that_the_token_still_works(node: AccessNode) -> None:
+def test_an_aborted_revocation_reports_that_the_token_is_still_valid(node: AccessNode) -> None:
     node.answer("PATCH /access", 503, {"detail": "Quorum not reached."})
     with refused(Exit.UNAVAILABLE, "bob's token read still works: Quorum not reached"):
         tokens.revoke(node.url, Holder("bob"), "read", Recorder())
@@ -288,7 +288,7 @@ def test_revoking_all_tokens_revokes_the_callers_tokens_last(node: AccessNode, m
 
 
 def test_a_token_created_during_a_mass_revocation_is_reported(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Holders that already had a token must be checked too."""
+    """The command must also recheck holders that had a token before the revocation began."""
 
     def made_meanwhile(url: str, portion: dict[str, Any], failed: str, *, check_with: str) -> None:
         records.change(url, portion, failed, check_with=check_with)
@@ -299,7 +299,7 @@ def test_a_token_created_during_a_mass_revocation_is_reported(node: AccessNode, 
         tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
 
 
-def test_a_restricted_token_is_not_wrongly_told_that_its_account_is_missing(node: AccessNode) -> None:
+def test_listing_tokens_with_a_restricted_token_explains_the_restriction(node: AccessNode) -> None:
     node.answer("GET /access?limit=1000", 200, {"records": {}, "next": None})
     node.answer("GET /whoami", 200, {"name": "bob/write", "account": "bob"})
     with refused(Exit.FAILED, "the token bob/write may only revoke itself: .*--may all"):
@@ -309,7 +309,7 @@ def test_a_restricted_token_is_not_wrongly_told_that_its_account_is_missing(node
 # ---------------------------------------------------------------- repositories
 
 
-def test_granting_prints_nothing_and_the_grant_is_listed_with_its_reason(node: AccessNode, capsys: Capture) -> None:
+def test_a_new_grant_is_listed_with_its_reason(node: AccessNode, capsys: Capture) -> None:
     settings.grant(node.url, "Alice/Project", "bob", "admin", Output())
     assert capsys.readouterr().out == ""
     settings.show(node.url, "alice/project", Output())
@@ -336,7 +336,7 @@ def test_edit_sets_the_default_branch_first_and_changes_only_the_given_settings(
         settings.edit(node.url, "alice/project", Recorder(), {"public": None}, None)
 
 
-def test_a_branch_is_protected_by_a_short_name(node: AccessNode, capsys: Capture) -> None:
+def test_a_branch_can_be_protected_using_its_short_name(node: AccessNode, capsys: Capture) -> None:
     name = "alice/project"
     settings.protect(node.url, name, "release/*", Recorder(), push=["acme"], force=(), off=False)
     settings.protect(node.url, name, "main", Recorder(), push=(), force=(), off=False)
@@ -347,7 +347,7 @@ def test_a_branch_is_protected_by_a_short_name(node: AccessNode, capsys: Capture
     assert set(node.record(name)["protect"]) == {"refs/heads/main"}
 
 
-def test_a_job_is_admitted_by_issuer_and_subject_and_its_claims_are_replaced(node: AccessNode, capsys: Capture) -> None:
+def test_admitting_a_job_again_replaces_its_claims(node: AccessNode, capsys: Capture) -> None:
     name, job = "alice/project", {"issuer": "github", "subject": "repo:octo/web"}
     jobs.admit(node.url, name, "deploy", Recorder(), **job, claims=["repository_id=456", "event_name=push"], may="write")
     jobs.admit(node.url, name, "deploy", Recorder(), **job, claims=["repository_id=457"], may="read")
@@ -408,7 +408,7 @@ def test_the_log_describes_each_change_in_words(node: AccessNode, capsys: Captur
         change("bob", {"kind": "user", "tokens": {"pc": {"sha256": "1"}}}, {"kind": "user", "tokens": {"pc": new}}),
         change("acme/web", {"grants": {"bob": "read", "eve": "read"}}, {"grants": {"bob": "write"}, "protect": {"HEAD": {}}}),
         change("acme/web", {"jobs": {"ci": job}}, {"jobs": {"ci": {**job, "claims": {"event": "push"}}}}),
-        change("acme/web", {}, {"tokens": {"ci": {}}}),  # only admins of the cluster see a hash
+        change("acme/web", {}, {"tokens": {"ci": {}}}),  # token hashes are shown only to cluster admins
         change("eve", {"kind": "user"}, {"kind": "removed"}),
         change("dave", None, None, "the record is missing"),
     ]
@@ -457,7 +457,7 @@ def test_an_import_restores_what_was_exported(node: AccessNode, capsys: Capture,
 def test_importing_an_older_file_disables_users_and_skips_missing_names(
     node: AccessNode, capsys: Capture, tmp_path: Path
 ) -> None:
-    """This happens after restoring a backup. One missing repository must not keep users from being disabled."""
+    """An older file is imported after a backup is restored. A missing repository must not prevent disabling users."""
     wanted = {
         **WORLD,
         "bob": {**user("bob"), "disabled": True},
@@ -482,7 +482,9 @@ def test_importing_an_older_file_disables_users_and_skips_missing_names(
 
 @pytest.mark.parametrize("yes", [False, True])
 @pytest.mark.parametrize("mistake", [{"bob": user("bob", disabeld=True)}, {"acme": group(bbo="read")}])
-def test_a_file_with_a_mistake_changes_nothing(node: AccessNode, tmp_path: Path, mistake: dict[str, Any], yes: bool) -> None:
+def test_importing_an_invalid_file_changes_nothing(
+    node: AccessNode, tmp_path: Path, mistake: dict[str, Any], yes: bool
+) -> None:
     users.disable(node.url, "bob", Recorder())
     (tmp_path / "file").write_text(json.dumps(WORLD | mistake))
     with refused(Exit.USAGE, "nothing was changed: .*(disabeld|bbo)"):
@@ -502,7 +504,7 @@ def test_the_first_step_of_a_large_import_only_removes_rights(node: AccessNode, 
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"ada": 3}'])
-def test_a_file_without_records_removes_nobody(node: AccessNode, tmp_path: Path, text: str) -> None:
+def test_importing_a_file_without_records_is_refused(node: AccessNode, tmp_path: Path, text: str) -> None:
     (tmp_path / "file").write_text(text)
     with refused(Exit.USAGE, "gitquorum access export"):
         transfer.import_(node.url, tmp_path / "file", Recorder(), yes=True)

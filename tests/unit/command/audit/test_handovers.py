@@ -43,7 +43,7 @@ def recorded():
     return made
 
 
-def test_history_is_proven_across_handovers_and_repositories_stored_elsewhere_are_listed(recorded, tmp_path, capsys):
+def test_history_is_verified_across_handovers_and_remote_repositories_are_listed(recorded, tmp_path, capsys):
     asyncio.run(keep(recorded.entries, tmp_path))
     assert run(recorded, tmp_path, Json()) == 0
     printed = capsys.readouterr()
@@ -74,7 +74,7 @@ def test_new_voters_count_only_after_a_proven_handover(recorded, tmp_path, capsy
 
 
 @pytest.mark.parametrize(("first", "joined", "proven"), [(0, False, True), (2, True, True), (2, False, False)])
-def test_only_a_node_that_joined_later_trusts_keys_from_the_audited_disk(recorded, tmp_path, first, joined, proven):
+def test_keys_on_the_audited_disk_are_trusted_only_for_nodes_added_after_founding(recorded, tmp_path, first, joined, proven):
     asyncio.run(keep(recorded.entries, tmp_path))
     config = Config(**{**dict(recorded.joined), "members": recorded.joined.members[first:], "existing_cluster": joined})
     proofs = proofs_for(config, recorded.nodes)

@@ -1,4 +1,4 @@
-"""The backup folder, without a cluster: what it refuses, what a failure leaves behind, and how forgery is detected."""
+"""Tests the backup folder without a cluster: invalid folders, the files left after a failure, and forgery detection."""
 
 import errno
 import os

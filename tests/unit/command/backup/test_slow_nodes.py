@@ -40,7 +40,7 @@ async def test_a_node_without_the_last_certificate_fetches_it_from_a_peer() -> N
         await snapshots.proof(register)
 
 
-async def test_an_unreadable_pack_ends_its_stream_so_that_other_repositories_are_still_saved() -> None:
+async def test_an_unreadable_pack_does_not_stop_the_backup_of_other_repositories() -> None:
     parts: Any = Mock()
     parts.store.inline.return_value = ()
     parts.journal.inline_pack = AsyncMock(return_value=None)

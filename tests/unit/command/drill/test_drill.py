@@ -54,7 +54,7 @@ def report(line: bytes, remark: bytes = b"") -> bytes:
         (b"zzzz", Fate.UNKNOWN),
     ],
 )
-def test_a_status_report_gives_the_outcome_and_a_truncated_report_means_unknown(body: bytes, fate: Fate) -> None:
+def test_the_push_outcome_is_parsed_from_a_complete_or_truncated_report(body: bytes, fate: Fate) -> None:
     assert meaning(body)[0] is fate
 
 
@@ -101,7 +101,7 @@ class Scripted:
         return None
 
 
-def test_a_lane_builds_on_acknowledged_pushes_and_changes_branch_after_an_unknown_outcome() -> None:
+def test_a_lane_switches_to_a_new_branch_after_an_unknown_outcome() -> None:
     client = Scripted("n", [Fate.ACKNOWLEDGED, Fate.REFUSED, Fate.UNKNOWN, Fate.ACKNOWLEDGED])
     told: list[Pushed] = []
     lane = Lane([client], "b", on_push=told.append)  # type: ignore[list-item]
@@ -175,7 +175,7 @@ def go(scene: Scene, fault: Fault | None = None, **changes: Any) -> Round:
     return run_round(fault or Told(scene), OTHERS, "a/b", "r", hold_s=0.1, limits=limits, say=lambda line: None)
 
 
-def test_a_round_in_which_all_goes_well_passes(scene: Scene) -> None:
+def test_a_round_without_problems_passes(scene: Scene) -> None:
     seen = go(scene)
     assert scene.log == ["begin", "end"]
     assert seen.ok, seen.problems
@@ -189,7 +189,7 @@ def test_a_round_in_which_all_goes_well_passes(scene: Scene) -> None:
     assert shown["in_doubt"] == []
 
 
-def test_failed_pushes_through_healthy_nodes_fail_the_round_and_are_explained(scene: Scene) -> None:
+def test_a_round_fails_if_pushes_through_healthy_nodes_fail(scene: Scene) -> None:
     class Worse(Told):
         def begin(self) -> None:
             super().begin()
@@ -214,7 +214,7 @@ def test_a_round_fails_if_the_node_stays_down_or_has_diverged(scene: Scene, chan
     assert any(problem in each for each in seen.problems), seen.problems
 
 
-def test_pushes_left_in_doubt_fail_the_round(scene: Scene) -> None:
+def test_a_round_fails_if_pushes_remain_in_doubt(scene: Scene) -> None:
     scene.equal = False
 
     class Doubtful(Told):
@@ -269,7 +269,7 @@ class Ledger:
         monkeypatch.setattr(Doubts, "_reported_outcome", lambda doubts, txn: self.outcomes.get(txn, ""))
 
 
-def test_a_push_is_settled_by_history_or_by_its_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_push_outcome_is_resolved_from_history_or_its_transaction_record(monkeypatch: pytest.MonkeyPatch) -> None:
     ledger = Ledger(monkeypatch)
     doubts = Doubts(OTHERS, "a/b")
     doubts.add(pushed(fate=Fate.UNKNOWN, new="b" * 40))
@@ -283,7 +283,7 @@ def test_a_push_is_settled_by_history_or_by_its_transaction(monkeypatch: pytest.
     assert [doubt.outcome for doubt in doubts.all()] == ["committed", "aborted", ""]
 
 
-def test_a_dead_nodes_push_is_settled_once_no_later_version_can_contain_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_push_through_a_dead_node_is_resolved_once_it_can_no_longer_commit(monkeypatch: pytest.MonkeyPatch) -> None:
     ledger = Ledger(monkeypatch)
     for forgotten, expected in (("n", "never committed"), ("", "")):
         ledger.version = 5
@@ -327,7 +327,7 @@ def test_no_fault_is_injected_into_a_remote_or_unreachable_node() -> None:
     assert "does not answer" in why_not("partition", target)
 
 
-def test_an_impossible_fault_is_skipped_by_default_and_refused_if_requested(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unsupported_fault_is_skipped_unless_explicitly_requested(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(drill, "why_not", lambda kind, target: "no token" if kind == "partition" else "")
     assert drill._possible(OTHERS, ()) == (["kill", "pause"], {"partition": "no token"})
     with pytest.raises(CommandError, match="no partition: no token"):
@@ -347,7 +347,7 @@ AWAY = [{"node_id": "node-2", "state": "suspected"}, HERE[1]]
         (200, {"peers": HERE[:1]}, "has 1 peers"),
     ],
 )
-def test_an_unhealthy_cluster_is_left_alone(ready: int, health: dict[str, Any], word: str) -> None:
+def test_a_drill_refuses_to_run_on_an_unhealthy_cluster(ready: int, health: dict[str, Any], word: str) -> None:
     with node(ready, health) as url:
         targets = [Target(f"node-{number}", url) for number in (1, 2, 3)]
         asked: list[str] = []

@@ -123,7 +123,7 @@ def test_a_broker_url_is_passed_to_every_node(home: Home, cluster: Cluster, gree
     assert seen[0] == b"AMQP\x00\x00\x09\x01"
 
 
-def test_all_broker_addresses_are_passed_on_and_only_one_must_be_reachable(
+def test_a_broker_list_is_accepted_if_one_address_is_reachable(
     home: Home, cluster: Cluster, greeting: tuple[int, list[bytes]]
 ) -> None:
     dead = sockets.free_ports(1)[0]
@@ -135,7 +135,9 @@ def test_all_broker_addresses_are_passed_on_and_only_one_must_be_reachable(
         brokers.choose(home, cluster, f"amqp://a:b@127.0.0.1:{dead}/,amqp://a:b@127.0.0.1:{dead}/", Recorder())
 
 
-def test_a_url_whose_user_is_a_nodes_name_is_refused(home: Home, cluster: Cluster, greeting: tuple[int, list[bytes]]) -> None:
+def test_a_broker_url_with_a_node_name_as_its_user_is_refused(
+    home: Home, cluster: Cluster, greeting: tuple[int, list[bytes]]
+) -> None:
     with pytest.raises(CommandError, match="must not have the name"):
         brokers.choose(home, cluster, f"amqp://node-1:x@127.0.0.1:{greeting[0]}/", Recorder())
 
@@ -210,7 +212,7 @@ def test_a_container_that_cannot_be_started_is_removed_again(tmp_path: Path, mon
 
 
 @pytest.mark.parametrize(("running", "words"), [("false", "exited during startup"), ("true", "does not answer after 0 s")])
-def test_a_container_that_never_serves_is_removed_and_its_log_is_shown(
+def test_an_unresponsive_container_is_removed_and_its_log_is_shown(
     home: Home, cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, running: str, words: str
 ) -> None:
     calls = fake_docker(tmp_path, monkeypatch, f"case $1 in logs) echo BOOT FAILED;; *) echo {running};; esac")

@@ -51,7 +51,7 @@ def test_every_node_can_verify_every_other_and_log_in_to_the_broker(project: Pat
         Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
 
 
-def test_the_env_file_has_no_secret_and_only_the_owner_can_read_secret_files(project: Path) -> None:
+def test_secrets_are_stored_in_owner_only_files_and_not_in_the_env_file(project: Path) -> None:
     made(project)
     words = json.loads((project / FOLDER / "passwords.json").read_text()).values()
     assert not any(word in (project / ".env").read_text() for word in words)
@@ -76,7 +76,7 @@ def test_the_nodes_run_as_the_owner_of_the_keys_and_never_as_root(
     assert (own <= set(given) and set(given.values()) == {reader}) if caller == 0 else not given
 
 
-def test_a_second_run_changes_nothing_and_says_so(project: Path) -> None:
+def test_a_second_run_reports_that_nothing_changed(project: Path) -> None:
     made(project)
     before, output = everything(project), Recorder()
     assert init_compose(project, ComposeOptions(), output) == {"made": []}
@@ -132,7 +132,7 @@ def test_a_dangling_symbolic_link_is_refused_too(project: Path) -> None:
 )
 @pytest.mark.parametrize("second", [False, True])
 def test_an_invalid_line_in_env_is_reported(project: Path, line: str, second: bool) -> None:
-    """If the line were ignored, Compose would advise ``gitquorum init --compose``, which would find nothing missing."""
+    """If the line were ignored, Compose would suggest rerunning ``gitquorum init --compose``, which would fix nothing."""
     if second:
         made(project)
     (project / ".env").write_text(f"{line}\n")
@@ -187,7 +187,7 @@ def test_a_lost_secret_is_not_regenerated_while_files_derived_from_it_exist(proj
     assert everything(project) == before
 
 
-def test_an_existing_env_file_keeps_its_lines_and_gains_the_missing_ones(project: Path) -> None:
+def test_missing_lines_are_added_to_an_existing_env_file(project: Path) -> None:
     own = "# mine\nGITQUORUM_PORT_2=9002\nexport OTHER='x y'\nRABBITMQ_IMAGE=mine"
     (project / ".env").write_text(own)
     made(project, images={"RABBITMQ_IMAGE": "theirs", "BASE_IMAGE": "local/python"})
@@ -198,7 +198,7 @@ def test_an_existing_env_file_keeps_its_lines_and_gains_the_missing_ones(project
     assert (found["GITQUORUM_PORT_1"], found["GITQUORUM_PORT_2"], found["BASE_IMAGE"]) == ("3001", "9002", "local/python")
 
 
-def test_a_broker_cluster_has_quorum_queues_and_nodes_know_all_its_brokers(project: Path) -> None:
+def test_a_broker_cluster_is_configured_with_quorum_queues_and_all_broker_addresses(project: Path) -> None:
     made(project, broker_cluster=True)
     assert env(project)["COMPOSE_PROFILES"] == "broker-cluster"
     config = configs(project)[2]

@@ -32,7 +32,7 @@ def init(*words):
     return main(["init", "--helm", *words])
 
 
-def test_adding_nodes_preserves_the_founders_and_their_keys_and_the_users_helm_values():
+def test_adding_nodes_preserves_existing_founders_keys_and_helm_values():
     assert init("dev/git", "--url", "https://git.example.org/") == Exit.OK
     before, ca = {**json.loads(VALUES.read_text()), "mesh": "istio"}, Path("git-helm/keys/ca.pem").read_bytes()
     VALUES.write_text(json.dumps(before), encoding="utf-8-sig")
@@ -71,8 +71,8 @@ def test_the_pod_of_a_removed_node_gets_a_new_name_and_key_only_once(capsys):
 
 
 @pytest.mark.parametrize("removed", [[], ["git-1"]])
-def test_an_interrupted_run_is_finished_by_the_next_one(removed):
-    """Without ``removed``, the interrupted run is the first one. With ``removed``, it is a later run that also adds nodes."""
+def test_rerunning_completes_an_interrupted_run(removed):
+    """If ``removed`` is set, the test interrupts a later run that also adds nodes. Otherwise it interrupts the first run."""
     former = {}
 
     def prepare(_):
@@ -92,7 +92,7 @@ def test_an_interrupted_run_is_finished_by_the_next_one(removed):
         assert [path.name for path in Path().iterdir()] == ["git-helm"]
 
 
-def test_the_certificate_has_the_names_of_the_service_and_of_extra_config():
+def test_the_certificate_covers_the_service_name_and_extra_configured_names():
     def names():
         certificate = x509.load_pem_x509_certificate(Path("git-helm/keys/cert.pem").read_bytes())
         return set(
@@ -134,7 +134,7 @@ def test_a_pod_has_the_same_stop_timeout_as_the_systemd_service():
 
 
 @pytest.mark.parametrize("lost", ["values.json", "keys/git-1.pem", "keys/ssh.key"])
-def test_a_lost_file_is_not_replaced(lost, capsys):
+def test_a_lost_file_is_reported_instead_of_regenerated(lost, capsys):
     init("dev/git")
     Path("git-helm", lost).unlink()
     assert init("dev/git", "--nodes", "4") == Exit.FAILED
@@ -151,5 +151,5 @@ def test_bad_input_writes_nothing(words):
     assert not list(Path().iterdir())
 
 
-def test_the_chart_runs_this_version():
+def test_the_chart_deploys_the_current_release():
     assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == __version__

@@ -58,7 +58,7 @@ def test_an_existing_cluster_is_replaced_only_by_force(home: Home) -> None:
 
 
 @pytest.mark.parametrize("bad", [{"nodes": 0}, {"nodes": 16}, {"base_port": 80}, {"base_port": 65_534}, {"name": "a b"}])
-def test_impossible_numbers_are_usage_errors(home: Home, bad: dict[str, int]) -> None:
+def test_out_of_range_numbers_are_usage_errors(home: Home, bad: dict[str, int]) -> None:
     with pytest.raises(CommandError) as refused:
         init(home, **bad)  # type: ignore[arg-type]
     assert refused.value.code is Exit.USAGE

@@ -66,7 +66,7 @@ def test_an_existing_cluster_keeps_its_regions(home):
         up(home, UpOptions(nodes=6), Recorder())
 
 
-def test_every_address_in_another_region_leads_through_the_link(home):
+def test_cross_region_addresses_are_routed_through_the_link(home):
     cluster = replace(home.load(), broker=BrokerChoice("local", "local", 5672))
     brokers.configure(home, cluster, cluster.broker)
     first, second = (Config.from_file(node.config) for node in cluster.nodes[:2])
@@ -78,7 +78,7 @@ def test_every_address_in_another_region_leads_through_the_link(home):
     assert "@127.0.0.1:5672/" in first.amqp_url
 
 
-def test_the_link_process_forwards_traffic_and_handles_cuts_until_down(home):
+def test_the_link_process_forwards_traffic_unless_the_link_is_cut(home):
     cluster, output = home.load(), Recorder()
     far = (regions.link_host(cluster, "eu"), cluster.nodes[0].port)
     assert link.start(home, cluster)

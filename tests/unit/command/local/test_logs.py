@@ -32,7 +32,7 @@ def logs(cluster: Cluster, capsys: Captured, *options: str) -> list[str]:
     return capsys.readouterr().out.splitlines()
 
 
-def test_lines_of_all_nodes_and_their_older_files_are_merged_by_time(cluster: Cluster, capsys: Captured) -> None:
+def test_current_and_rotated_logs_of_all_nodes_are_merged_by_time(cluster: Cluster, capsys: Captured) -> None:
     one, two, _ = cluster.nodes
     write(one.folder / "log.1", 1, "first")
     write(two.log, 2, "second", reason="no majority", ms=7, repository="")
@@ -64,7 +64,7 @@ def test_client_input_cannot_inject_terminal_escapes(cluster: Cluster, capsys: C
     assert line.isprintable()
 
 
-def test_following_loses_no_line_to_a_rotation_or_a_partial_write(cluster: Cluster) -> None:
+def test_follow_mode_loses_no_lines_on_rotation_or_partial_writes(cluster: Cluster) -> None:
     node = cluster.nodes[0]
     with closing(NodeLog(node, "")) as log:
         assert not list(log.all_lines())

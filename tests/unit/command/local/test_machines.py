@@ -33,7 +33,7 @@ def init(*urls: str) -> int:
     return command.main(["init", "--cluster", "berlin", *(word for url in urls for word in ("--url", url))])
 
 
-def test_each_machine_gets_a_node_that_the_others_know(tmp_path: Path) -> None:
+def test_each_machine_gets_a_valid_node_configuration(tmp_path: Path) -> None:
     assert init(*URLS) == Exit.OK
     configs = [Config.from_file(tmp_path / f"git{number}.example.org" / "node.toml") for number in (1, 2, 3)]
     assert [(config.me, config.cluster, config.port, config.access) for config in configs] == [
@@ -58,7 +58,7 @@ def test_the_systemd_unit_uses_the_paths_from_the_deployment_guide() -> None:
     assert "root@git1.example.org:/srv/gitquorum/\n" in page
 
 
-def test_the_unit_signals_only_the_node_and_is_installed_as_a_copy() -> None:
+def test_the_systemd_unit_signals_only_the_main_process_and_is_installed_by_copying() -> None:
     assert init(*URLS) == Exit.OK
     assert "\nKillMode=mixed\n" in Path("git1.example.org/gitquorum.service").read_text()
     page = (Path(command.__file__).parents[1] / "docs" / "deployment.md").read_text()
@@ -67,7 +67,7 @@ def test_the_unit_signals_only_the_node_and_is_installed_as_a_copy() -> None:
     assert page.index(f"install -d -o gitquorum -g gitquorum -m 700 {machines.NODE_FOLDER}\n") < page.index("node join")
 
 
-def test_a_joining_user_who_cannot_write_the_folder_is_told_how_to_create_it(
+def test_joining_with_an_unwritable_folder_explains_how_to_create_the_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def refuse(*_: object, **__: object) -> None:
@@ -81,7 +81,7 @@ def test_a_joining_user_who_cannot_write_the_folder_is_told_how_to_create_it(
     assert "chown -R" in capsys.readouterr().err
 
 
-def test_a_command_starts_in_a_directory_that_its_user_cannot_enter(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_command_works_from_an_inaccessible_working_directory(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(path: Path, real: Callable[..., os.stat_result] = os.stat, **options: object) -> os.stat_result:
         if ".gitquorum" in str(path):
             raise PermissionError(errno.EACCES, "Permission denied")
@@ -131,7 +131,7 @@ def test_unsuitable_urls_are_refused(capsys: pytest.CaptureFixture[str], urls: t
     assert not list(Path().iterdir())
 
 
-def test_an_interrupted_run_is_finished_by_the_next_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rerunning_completes_an_interrupted_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def run(step: int) -> None:
         init_machines(tmp_path / str(step), URLS[:2], "berlin", Output(False))
 
@@ -160,7 +160,7 @@ def test_a_node_with_a_loopback_address_listens_only_there(tmp_path: Path) -> No
         assert f'host = "{host}"' in (tmp_path / name / "node.toml").read_text()
 
 
-def test_renewal_covers_all_host_names_and_does_not_replace_another_cas_certificate(capsys):
+def test_renewal_covers_all_host_names_and_skips_certificates_from_other_cas(capsys):
     assert init("https://192.0.2.1") == Exit.OK
     folder = Path("192.0.2.1")
     (folder / "node.toml").write_text('public_url = "https://git.example.org"\n' + (folder / "node.toml").read_text())

@@ -33,7 +33,7 @@ def test_a_reused_pid_is_not_mistaken_for_the_node(node: ClusterNode) -> None:
     assert processes.stop([node], 0.1) == {"node-1": "was not running"}
 
 
-def test_a_process_with_the_right_command_line_but_another_start_time_is_not_the_node(node: ClusterNode) -> None:
+def test_a_process_with_a_different_start_time_is_not_mistaken_for_the_node(node: ClusterNode) -> None:
     with subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)", str(node.config)]) as other:
         try:
             right = psutil.Process(other.pid).create_time()
@@ -54,7 +54,7 @@ def test_a_node_with_a_damaged_process_file_counts_as_not_running(node: ClusterN
     assert processes.running(node) is None
 
 
-def test_a_zombie_counts_as_gone(node: ClusterNode) -> None:
+def test_a_zombie_process_counts_as_not_running(node: ClusterNode) -> None:
     child = processes.start(node, [sys.executable, "-c", "pass", str(node.config)])
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
     assert processes.running(node) is None

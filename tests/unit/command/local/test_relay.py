@@ -87,7 +87,7 @@ async def test_connections_share_the_bandwidth(line):
     assert time.monotonic() - began >= 0.3
 
 
-async def test_a_cut_raises_no_error_and_delayed_bytes_arrive_once_the_link_is_restored(line):
+async def test_a_cut_delays_data_until_the_link_is_restored(line):
     reader, writer = await line.established()
     line.there.set_cut(True)
     writer.write(b"late")

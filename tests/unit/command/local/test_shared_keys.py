@@ -12,7 +12,7 @@ from node.crypto.keys import KeyRefused, read_hook_key
 from tests.support.fakes.service import make_config
 
 
-def test_all_nodes_share_one_key_and_a_lost_key_is_copied_from_another_node(tmp_path: Path) -> None:
+def test_a_lost_shared_key_is_copied_from_another_node(tmp_path: Path) -> None:
     nodes = init(Home(tmp_path / "state")).nodes
     paths = [Config.from_file(node.config).hook_key for node in nodes]
     (key,) = {read_hook_key(path) for path in paths}

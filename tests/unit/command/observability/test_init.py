@@ -41,7 +41,7 @@ def shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captur
     return Shell(capsys)
 
 
-def test_alerts_have_no_receiver_until_the_command_suggested_by_doctor_is_run(shell: Shell) -> None:
+def test_the_command_suggested_by_doctor_adds_an_alert_receiver(shell: Shell) -> None:
     assert "alerts reach nobody" in shell(*COMPOSE)
     (found,) = shell.doctor()
     assert (found["state"], found["detail"]) == ("note", "alerts reach nobody")
@@ -65,7 +65,7 @@ def test_existing_profiles_in_the_env_file_are_left_for_the_user_to_edit(shell: 
     assert not FILES.exists()
 
 
-def test_a_second_run_keeps_the_receiver_and_edited_rules_and_says_so(shell: Shell) -> None:
+def test_a_second_run_preserves_the_receiver_and_edited_rules(shell: Shell) -> None:
     shell(*COMPOSE, "--alert-to", HOOK)
     assert "nothing was changed" in shell(*COMPOSE, "--alert-to", HOOK)
     (FILES / "prometheus/rules.yml").write_text("groups: []\n")
@@ -100,7 +100,7 @@ def test_a_symbolic_link_is_refused(shell: Shell, tmp_path: Path, name: str) -> 
         ("--smtp example.org:25", "needs an e-mail address"),
     ],
 )
-def test_a_bad_receiver_is_refused_before_anything_is_made(shell: Shell, options: str, advice: str) -> None:
+def test_an_invalid_receiver_is_refused_before_any_file_is_written(shell: Shell, options: str, advice: str) -> None:
     assert advice in shell(*COMPOSE, *options.split(), code=Exit.USAGE)
     assert not FILES.parent.exists()
 

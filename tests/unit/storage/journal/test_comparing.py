@@ -95,7 +95,7 @@ async def test_a_damaged_bookmark_counts_as_absent(journal: SqliteJournal) -> No
     assert await journal.followed.bookmark(ME) == Bookmark()
 
 
-async def test_higher_different_or_unknown_positions_are_reported_as_lacking(journal: SqliteJournal) -> None:
+async def test_newer_divergent_or_unknown_positions_are_reported_as_missing(journal: SqliteJournal) -> None:
     other = Digest("f" * 64)
     lacked = [Summary(FIRST.repository, Position(version, other)) for version in (1, 2)]
     lacked.append(Summary(RepoId("o/new"), FIRST.position))
@@ -105,7 +105,7 @@ async def test_higher_different_or_unknown_positions_are_reported_as_lacking(jou
 
 @pytest.mark.parametrize("rot", ["promised_round = 7", "repository = 'o/s0'"])
 async def test_a_corrupt_record_in_a_sealed_file_is_never_trusted(journal: SqliteJournal, tmp_path: Path, rot: str) -> None:
-    """A row whose key is corrupted must not look like a promise that was never given (R4)."""
+    """A row with a corrupted key must not be treated as absent, or the node would forget a promise (R4)."""
     await journal.close()
     file = tmp_path / FOLDER_NAME / FILE_NAME
     with closing(sqlite3.connect(file)) as db, db:
@@ -124,7 +124,7 @@ async def test_a_corrupt_record_in_a_sealed_file_is_never_trusted(journal: Sqlit
     assert not last.integrity.untouched, "a journal with known damage is not sealed"
 
 
-async def test_a_stop_interrupts_the_query_of_the_scrub_and_seals_the_file(
+async def test_shutdown_interrupts_a_scrub_query_and_seals_the_journal(
     journal: SqliteJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With a million repositories, the scrub's query takes minutes, and so does the startup check of an unsealed file."""

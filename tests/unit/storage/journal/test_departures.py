@@ -84,7 +84,7 @@ async def test_a_departure_leaves_only_a_promise_and_the_new_voters(journal):
     assert (await journal.write(promise(ballot(WITH_ME.first_round + 99)), at_ms=1))[0] is WriteVerdict.REFUSED
 
 
-async def test_the_tree_for_a_peer_covers_only_repositories_in_which_both_nodes_are_voters(journal):
+async def test_the_tree_for_a_peer_covers_only_repositories_shared_with_that_peer(journal):
     async def shared(change):
         await journal.tree.grow(16)
         roots = {peer: root for peer, root in (await journal.tree.roots()).items() if root}

@@ -50,7 +50,7 @@ def open_(data_dir: Path, **settings: Any) -> SqliteJournal:
 
 @pytest.fixture
 async def journal(tmp_path: Path) -> AsyncIterator[SqliteJournal]:
-    """Yields a journal whose deferred notes are written only along with another write."""
+    """Yields a journal that writes deferred notes only as part of another write."""
     journal = open_(tmp_path, linger_s=LONG_S)
     yield journal
     await journal.close()
@@ -83,7 +83,7 @@ async def closed_gate(journal: SqliteJournal) -> ConcurrencyLimiter:
 
 
 async def submitted() -> None:
-    """Yields to the event loop until every new task has reached its first wait."""
+    """Yields to the event loop until every new task has started and is blocked."""
     for _ in range(5):
         await asyncio.sleep(0)
 
@@ -114,7 +114,7 @@ async def test_a_write_that_changes_nothing_costs_no_fsync(journal: SqliteJourna
     assert journal.commits == 1
 
 
-async def test_notes_are_written_with_other_writes_and_cost_a_push_no_fsync(journal: SqliteJournal) -> None:
+async def test_notes_are_batched_with_other_writes_and_need_no_extra_fsync(journal: SqliteJournal) -> None:
     first = create()
     second = update(first, "t-2", point())
     record = TransactionRecord(TxnId("t-1"), REPO, "create", ME, "tester", 1, OutcomeKind.COMMITTED)
@@ -156,7 +156,7 @@ async def test_close_flushes_pending_notes(tmp_path: Path) -> None:
     await journal.close()
 
 
-async def test_a_caller_that_stops_waiting_does_not_undo_its_write(journal: SqliteJournal) -> None:
+async def test_a_write_completes_even_if_its_caller_stops_waiting(journal: SqliteJournal) -> None:
     gate = await closed_gate(journal)
     write = asyncio.ensure_future(journal.write(promise(ballot(1)), at_ms=1))
     await submitted()
@@ -196,7 +196,7 @@ async def test_the_waiting_queue_is_bounded_in_number_and_bytes(tmp_path: Path) 
 # ---------------------------------------------------------------- disks that fail
 
 
-async def test_a_full_disk_fails_the_batch_and_the_journal_resumes_when_there_is_room(journal: SqliteJournal) -> None:
+async def test_writes_fail_on_a_full_disk_and_resume_when_space_is_freed(journal: SqliteJournal) -> None:
     await journal.write(commit(create()), at_ms=1)
     db = connection(journal)
     (pages,) = db.execute("PRAGMA page_count").fetchone()
@@ -406,7 +406,7 @@ async def test_a_damaged_acceptor_record_forces_a_rejoin_at_startup(tmp_path: Pa
 
 @pytest.mark.slow
 @pytest.mark.parametrize("offset", [*range(24), 44, 56, 57, 58, 59])
-async def test_a_node_starts_whichever_byte_of_the_header_is_corrupt(tmp_path: Path, offset: int) -> None:
+async def test_a_node_starts_even_if_any_byte_of_the_journal_header_is_corrupt(tmp_path: Path, offset: int) -> None:
     journal = open_(tmp_path)
     await promise_all(journal, 5)
     await journal.close()
@@ -502,7 +502,7 @@ async def test_a_writer_killed_with_sigkill_loses_nothing_that_was_acknowledged(
         await journal.close()
 
 
-async def test_a_second_process_is_refused_with_a_message_that_names_the_first_process_and_the_fix(
+async def test_a_second_process_is_refused_and_told_which_process_holds_the_lock(
     tmp_path: Path, other: subprocess.Popen[str]
 ) -> None:
     assert other.stdout
@@ -537,7 +537,7 @@ async def test_j1_a_deferred_commit_is_written_alone_after_a_delay_or_on_close(t
     assert (await last)[1].committed.version == 2
 
 
-async def test_j2_on_a_full_disk_a_deferred_commit_stays_first_and_reads_continue(journal: SqliteJournal) -> None:
+async def test_j2_a_deferred_commit_stays_first_in_the_queue_while_the_disk_is_full(journal: SqliteJournal) -> None:
     first = create()
     await journal.write(commit(first), at_ms=1)
     large = update(first, "t1", *(point(f"refs/heads/{number}") for number in range(2000)))

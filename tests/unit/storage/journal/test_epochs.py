@@ -59,7 +59,7 @@ async def test_every_durable_write_of_a_record_is_counted_once(open_: Open) -> N
 
 
 async def test_the_rejoin_mark_can_be_set_again_after_a_cancelled_attempt_to_clear_it(open_: Open) -> None:
-    """A cancelled write that clears the mark still reaches the disk, so the mark is rewritten even if it is set in memory."""
+    """A cancelled write may still clear the mark on disk, so the mark is rewritten even if it is still set in memory."""
     journal = await open_()
     await journal.mark_rejoining("lost", 6)
     await journal.epochs.keep_attempt(2)
@@ -73,7 +73,7 @@ async def test_the_rejoin_mark_can_be_set_again_after_a_cancelled_attempt_to_cle
     assert (record.state, record.reason, record.since_ms, record.tried) == (MemberState.REJOINING, "lost", 6, 2)
 
 
-async def test_a_journal_is_new_until_founded_and_keeps_the_first_reason_to_rejoin(open_: Open) -> None:
+async def test_a_journal_tracks_its_founding_and_keeps_the_first_rejoin_reason(open_: Open) -> None:
     journal = await open_()
     assert journal.epochs.member_record.state is MemberState.NEW
     await journal.epochs.found(("a", "b"), 5)
@@ -91,7 +91,7 @@ async def test_a_journal_is_new_until_founded_and_keeps_the_first_reason_to_rejo
     assert journal.epochs.member_record.state is MemberState.MEMBER
     assert journal.epochs.member_record.founders == ("a", "b", "c")
     assert journal.identity.incarnation == journal.epochs.epoch.incarnation == 3
-    assert journal.epochs.incarnations == ((B, 4),)  # the node has relearned the incarnations that others granted
+    assert journal.epochs.incarnations == ((B, 4),)  # the node has relearned the incarnations from its peers
 
 
 async def test_an_incarnation_is_granted_to_only_one_requester(open_: Open) -> None:

@@ -136,7 +136,7 @@ async def test_a_damaged_part_is_found_and_repaired(
     assert await found(journal) == []
     assert await journal.integrity.verify_database(0.0) == ""
     after = await dumped(journal)
-    if part is not PART.VALUE:  # a value repair resets the synced version, so the repository is checked again
+    if part is not PART.VALUE:  # a state repair resets the synced version, so the repository is checked again
         assert after == before
     loaded = await journal.load(REPO, MEMBERS)
     assert loaded.register == value()
@@ -152,10 +152,10 @@ async def test_a_damaged_part_is_found_and_repaired(
         (TWO_DIGESTS, TWO_DIGESTS),
     ],
 )
-async def test_a_repaired_row_keeps_its_reason_for_being_set_aside(
+async def test_a_repair_preserves_the_reason_why_a_replica_was_set_aside(
     journal: SqliteJournal, before: SetAside | None, after: SetAside
 ) -> None:
-    """If every reason became "damaged", the scrub would readmit a divergent replica."""
+    """If a repair reset the reason to "damaged", the scrub would readmit a divergent replica."""
     if before:
         await journal.set_aside(REPO, before)
     await damage(journal, "UPDATE registers SET head = 'refs/heads/maim'")
@@ -186,7 +186,7 @@ async def dumped(journal: SqliteJournal) -> Any:
     }
 
 
-async def test_a_damaged_acceptor_record_is_the_only_finding_and_is_never_repaired(journal: SqliteJournal) -> None:
+async def test_a_damaged_acceptor_record_is_reported_but_never_repaired(journal: SqliteJournal) -> None:
     await damage(journal, "UPDATE registers SET promised_round = 7, head = 'x'")
     assert await found(journal) == [(PART.RECORD, 0)]
     with pytest.raises(Exception, match="acceptor record"):
@@ -201,7 +201,7 @@ async def test_a_row_under_an_unknown_key_is_found_and_dropped(journal: SqliteJo
     assert await found(journal) == [(PART.REFS, 0)]
 
 
-async def test_a_value_is_not_repaired_from_a_history_that_has_grown_meanwhile(journal: SqliteJournal) -> None:
+async def test_a_state_repair_is_refused_if_history_has_grown_since_the_check(journal: SqliteJournal) -> None:
     old = Register(REPO, MEMBERS).applied(FIRST)
     assert not await journal.integrity.repair_value(old)
 

@@ -96,7 +96,7 @@ async def test_an_unknown_repository_starts_at_the_origin_with_the_configured_me
     assert await bench.load() == Loaded(AcceptorRecord(), Register(REPO, MEMBERS))
 
 
-async def test_identity_belongs_to_the_node_and_survives_a_restart(bench: Bench) -> None:
+async def test_the_journal_identity_survives_a_restart(bench: Bench) -> None:
     before = bench.journal.identity
     await bench.restart()
     assert bench.journal.identity == before
@@ -126,7 +126,7 @@ async def test_an_accepted_change_survives_a_restart_intact(bench: Bench) -> Non
     assert (await bench.load()).record == record
 
 
-async def test_an_accepted_abort_is_stored_with_its_ballot_and_clears_the_doubt(bench: Bench) -> None:
+async def test_an_accepted_abort_is_stored_and_leaves_no_change_in_doubt(bench: Bench) -> None:
     await bench.write(accept(ballot(1, 1), create()))
     assert await bench.journal.in_doubt() == [REPO]
     assert await bench.write(accept_none(ballot(1, 2), ORIGIN)) is DONE
@@ -200,7 +200,7 @@ async def test_an_out_of_order_commit_is_classified_as_repeated_moved_or_diverge
     assert bench.journal.sequence == 3
 
 
-async def test_a_late_certificate_is_kept_by_a_repeated_commit_and_never_replaced(bench: Bench) -> None:
+async def test_a_repeated_commit_adds_a_missing_certificate_but_never_replaces_one(bench: Bench) -> None:
     change = create()
     await bench.commit_all(change)
     assert await bench.write(commit(change), certificate=certificate(change)) is REPEATED
@@ -210,7 +210,7 @@ async def test_a_late_certificate_is_kept_by_a_repeated_commit_and_never_replace
     assert entry.certificate == certificate(change)
 
 
-async def test_a_certificate_can_be_added_but_only_to_the_change_it_proves(bench: Bench) -> None:
+async def test_a_certificate_can_be_added_only_to_the_matching_change(bench: Bench) -> None:
     first, second = create(), update(create(), "t-2", point())
     await bench.commit_all(first, second)
     await bench.journal.add_certificate(certificate(update(first, "t-beside", point(new=9))))
@@ -272,7 +272,7 @@ async def test_the_first_alarm_is_kept_and_is_not_cleared_by_a_promise(bench: Be
 
 
 async def test_a_more_severe_alarm_replaces_a_less_severe_one() -> None:
-    """A divergence found on a damaged replica must be recorded, or the scrub would readmit it and let it vote."""
+    """If a damaged replica also diverges, the divergence must be recorded. Otherwise the scrub would readmit the replica."""
     kinds = tuple(SetAside(cause, "for a reason") for cause in (Cause.DAMAGED, Cause.INTERNAL_ERROR, Cause.HISTORY))
     for first, second in product(kinds, repeat=2):
         kept = max(first, second, key=kinds.index)
@@ -410,7 +410,7 @@ def record(number: int, outcome: OutcomeKind | None = OutcomeKind.COMMITTED) -> 
     )  # fmt: skip
 
 
-async def test_a_transaction_is_visible_at_once_survives_a_restart_and_keeps_its_latest_state(bench: Bench) -> None:
+async def test_the_latest_state_of_a_transaction_is_visible_immediately_and_after_a_restart(bench: Bench) -> None:
     bench.journal.keep_transaction(record(1, None))
     assert await bench.journal.transaction(TxnId("t-1")) == record(1, None)
     await bench.restart()
@@ -422,7 +422,7 @@ async def test_a_transaction_is_visible_at_once_survives_a_restart_and_keeps_its
     assert await bench.journal.transaction(TxnId("t-2")) is None
 
 
-async def test_transactions_are_bounded_and_the_oldest_settled_records_are_evicted_first(bench: Bench) -> None:
+async def test_the_oldest_settled_transactions_are_evicted_first(bench: Bench) -> None:
     outcomes = [None, OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN, OutcomeKind.ABORTED, OutcomeKind.REJECTED]
     kept = [record(number, outcome) for number, outcome in enumerate(outcomes, 1)]
     for each in [*kept, record(6), record(7)]:

@@ -65,7 +65,7 @@ async def test_a_damaged_level_is_not_trusted_and_can_be_written_again(tmp_path)
     assert await reopened(tmp_path) == FINAL
 
 
-async def test_a_step_added_to_a_level_reaches_only_the_journals_prepared_for_it(tmp_path, monkeypatch):
+async def test_a_new_migration_step_applies_only_to_journals_prepared_for_its_level(tmp_path, monkeypatch):
     prepared, unprepared = tmp_path / "prepared", tmp_path / "unprepared"
     prepared.mkdir(), unprepared.mkdir()
     await reopened(prepared, FINAL)

@@ -166,7 +166,7 @@ async def test_a_damaged_block_is_never_read_and_is_repaired(journal: SqliteJour
     assert await compress(journal, REPO) == ALL
 
 
-async def test_a_forgotten_repository_leaves_no_block(journal: SqliteJournal) -> None:
+async def test_forgetting_a_repository_deletes_its_compressed_blocks(journal: SqliteJournal) -> None:
     await compress(journal, REPO)
     await journal.epochs.forget(REPO)
     assert await spans(journal) == []
@@ -223,9 +223,7 @@ asyncio.run(main())
 """
 
 
-async def test_a_kill_between_deleting_rows_and_storing_their_block_loses_nothing(
-    journal: SqliteJournal, tmp_path: Path
-) -> None:
+async def test_a_crash_during_compression_loses_no_history(journal: SqliteJournal, tmp_path: Path) -> None:
     before = await answers(journal)
     await journal.close()
     command = [sys.executable, "-c", DIES, str(tmp_path), "INSERT OR REPLACE INTO history_blocks"]

@@ -155,7 +155,7 @@ STEPS = st.lists(OPS | st.tuples(st.sampled_from(REPOSITORIES), st.integers(0, 4
 def test_promises_never_decrease_and_the_disk_and_memory_journals_agree(
     before: list[Op | tuple[RepoId, int]], after: list[Op | tuple[RepoId, int]]
 ) -> None:
-    """Runs random operations and sync marks, with one restart. The records must exactly match those of the pure functions."""
+    """Runs random operations and sync marks, with one restart. The stored records must match the in-memory model exactly."""
     answers: dict[type, list[object]] = {SqliteJournal: [], MemoryJournal: []}
 
     def run(steps: list[Op | tuple[RepoId, int]]) -> Check:

@@ -1,4 +1,4 @@
-"""Damaged pages that reindexing cannot repair cause a rebuild of the journal. If the rebuild fails, the file is abandoned."""
+"""The journal is rebuilt if reindexing cannot repair its damaged pages. If the rebuild fails too, the file is abandoned."""
 
 import asyncio
 import sqlite3
@@ -51,18 +51,18 @@ def spoil(data_dir: Path, table: str, offset: int, content: bytes) -> None:
 
 
 def repairable(data_dir: Path) -> None:
-    """Damages a page so that only a rebuild repairs it. After a mere REINDEX, the node would rejoin on every pass."""
+    """Damages a page in a way that needs a rebuild. If only REINDEX ran, every scrub pass would trigger another rejoin."""
     spoil(data_dir, "transactions", 5, b"\x00\x01\xff\xff")
 
 
-async def test_a_stop_between_detection_and_repair_does_not_seal_the_file(tmp_path: Path, journal: SqliteJournal) -> None:
+async def test_the_journal_is_not_sealed_if_the_node_stops_before_a_repair(tmp_path: Path, journal: SqliteJournal) -> None:
     repairable(tmp_path)
     assert await journal.integrity.verify_database(0.0)
     await journal.close()
     assert not is_sealed(tmp_path / FOLDER_NAME / FILE_NAME)
 
 
-async def test_pages_that_reindex_leaves_damaged_are_rebuilt_during_a_rejoin(tmp_path: Path, journal: SqliteJournal) -> None:
+async def test_pages_still_damaged_after_reindexing_are_rebuilt_during_a_rejoin(tmp_path: Path, journal: SqliteJournal) -> None:
     repairable(tmp_path)
     await journal.integrity.reindex()
     assert "page" in await journal.integrity.verify_database(0.0)
@@ -174,7 +174,7 @@ async def test_closing_the_journal_interrupts_an_exclusive_job(
 
 
 async def test_a_rebuild_still_queued_at_close_is_not_started(tmp_path: Path, journal: SqliteJournal) -> None:
-    """A rebuild first marks the file as incomplete, so the next start would discard a half-rebuilt journal."""
+    """A rebuild first marks the file as incomplete. If it were started and then interrupted, the journal would be discarded."""
     began, go_on = Event(), Event()
 
     def slow(_: sqlite3.Connection) -> None:
@@ -204,8 +204,8 @@ async def test_a_rebuild_still_queued_at_close_is_not_started(tmp_path: Path, jo
         await again.close()
 
 
-async def test_rows_dropped_by_a_rebuild_no_longer_count_in_the_sequence(journal: SqliteJournal) -> None:
-    """If they counted, heartbeats would announce a dropped row's number, and peers would keep asking for that row."""
+async def test_the_sequence_number_ignores_rows_dropped_by_a_rebuild(journal: SqliteJournal) -> None:
+    """Otherwise heartbeats would announce the sequence number of a dropped row, and peers would keep requesting that row."""
     assert journal.sequence == 1
     await journal.mark_rejoining("damaged", 1)
     await damage(journal, "UPDATE registers SET sum = sum + 1 WHERE repository = ?", REPO)
@@ -214,7 +214,7 @@ async def test_rows_dropped_by_a_rebuild_no_longer_count_in_the_sequence(journal
     assert journal.sequence == (await journal.summaries(0, 10))[0] == 0
 
 
-async def test_rows_forgotten_by_a_rejoin_no_longer_count_in_the_sequence(journal: SqliteJournal) -> None:
+async def test_the_sequence_number_ignores_rows_dropped_by_a_rejoin(journal: SqliteJournal) -> None:
     await journal.mark_rejoining("damaged", 1)
     await journal.epochs.forget(REPO)
     assert journal.sequence == (await journal.summaries(0, 10))[0] == 0

@@ -46,7 +46,7 @@ def open_(data_dir: Path) -> SqliteJournal:
 
 
 async def filled(data_dir: Path) -> SqliteJournal:
-    """Returns a journal of two repositories. One has history, refs, a small pack and an in-doubt change; one has a promise."""
+    """Builds a journal. One repository has history, refs, a small pack and a change in doubt. Another has a promise."""
     journal = open_(data_dir)
     journal.keep_transaction(TransactionRecord(TxnId("t-2"), REPO, "update", ME, "tester", 1))
     for change, packs in ((FIRST, ()), (SECOND, (INLINE,))):
@@ -129,7 +129,7 @@ async def test_a_damaged_record_found_while_serving_a_rejoin_is_queued_for_the_s
 @pytest.mark.parametrize(
     ("table", "column", "part", "ask"), ALTERATIONS, ids=[f"{t}.{c}-{a.__name__}" for t, c, _, a in ALTERATIONS]
 )
-async def test_a_changed_column_counts_as_damage_and_affects_no_decision(
+async def test_a_modified_column_is_detected_as_damage(
     tmp_path: Path, table: str, column: str, part: DamagedPart, ask: Ask
 ) -> None:
     journal = await filled(tmp_path)
@@ -148,7 +148,7 @@ async def test_a_changed_column_counts_as_damage_and_affects_no_decision(
 
 @pytest.mark.parametrize(("table", "part"), [("accepted", PART.RECORD), ("refs", PART.REFS)])
 async def test_a_deleted_row_is_detected(tmp_path: Path, table: str, part: DamagedPart) -> None:
-    """A missing accepted change must count as a forgotten vote, not as a vote that was never given."""
+    """If the row of an accepted change is missing, the node must report a lost vote instead of assuming that it never voted."""
     journal = await filled(tmp_path)
     try:
         await damage(journal, f"DELETE FROM {table}")

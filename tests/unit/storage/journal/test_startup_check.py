@@ -1,4 +1,4 @@
-"""A partly missing journal is not mistaken for a new or an intact one."""
+"""A journal with missing files or data is not mistaken for a new or intact journal."""
 
 import re
 import shutil
@@ -107,7 +107,7 @@ async def test_an_empty_or_missing_journal_beside_repositories_is_not_treated_as
     assert (tmp_path / "alice" / "project.git").is_dir()
 
 
-async def test_an_empty_journal_beside_its_log_is_refused_and_the_log_is_kept(killed: Path) -> None:
+async def test_an_empty_journal_with_a_write_ahead_log_is_refused_and_the_log_is_kept(killed: Path) -> None:
     """SQLite would remove the log, which holds the only copy of the data."""
     log = (killed / LOG).read_bytes()
     assert log
@@ -125,7 +125,7 @@ async def test_a_journal_of_zeros_is_refused(killed: Path, with_log: bool) -> No
 
 
 @pytest.mark.parametrize("tail", ["zeros", "half", "noise"])
-async def test_a_torn_tail_of_the_log_loses_only_unsynced_writes(tmp_path: Path, tail: str) -> None:
+async def test_a_torn_write_at_the_end_of_the_log_loses_only_unsynced_writes(tmp_path: Path, tail: str) -> None:
     """The power fails during the last append. Earlier writes were synced, and survive."""
     running = tmp_path / "running"
     journal = await written(running)
@@ -152,7 +152,7 @@ async def test_a_torn_tail_of_the_log_loses_only_unsynced_writes(tmp_path: Path,
     await journal.close()
 
 
-async def test_a_node_killed_right_after_its_first_start_starts_again(tmp_path: Path) -> None:
+async def test_a_node_can_restart_after_being_killed_right_after_its_first_start(tmp_path: Path) -> None:
     journal = open_(tmp_path / "running")
     shutil.copytree(tmp_path / "running", tmp_path / "left")
     await journal.close()

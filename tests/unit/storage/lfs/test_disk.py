@@ -61,7 +61,7 @@ async def test_wrong_content_or_a_failed_sync_leaves_no_file_behind(
     assert not [path for path in tmp_path.rglob("*") if path.is_file()]
 
 
-async def test_a_damaged_file_is_never_served_in_full_and_stays_until_it_is_replaced(files: DiskFiles, tmp_path: Path) -> None:
+async def test_a_damaged_file_is_kept_but_never_served_in_full(files: DiskFiles, tmp_path: Path) -> None:
     await put(files)
     (path := next(tmp_path.glob(".lfs/??/*"))).chmod(0o644)
     path.write_bytes(LOGO[::-1])
@@ -78,7 +78,7 @@ async def test_a_damaged_file_is_never_served_in_full_and_stays_until_it_is_repl
     assert await chunks_of(files.read(FILE, 5)) == LOGO[5:]
 
 
-async def test_a_file_that_a_vote_used_after_the_journal_check_is_not_deleted(files: DiskFiles) -> None:
+async def test_a_file_is_not_deleted_if_a_concurrent_vote_uses_it(files: DiskFiles) -> None:
     """A file is deleted only if no vote has used it since the journal was checked (L1)."""
     await put(files)
 
