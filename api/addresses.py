@@ -7,7 +7,7 @@ from node.config import Config
 from node.protocol.consensus.outcome import Outcome
 
 REST_ROOTS = RESERVED - {SYSTEM, "operator", "anonymous", "everybody", "all", "read", "write", "admin"}
-"""First path segments that never name an owner. Other reserved names may own repositories that are older than accounts."""
+"""First path segments that are never an owner's name. The other reserved names may own repositories that predate accounts."""
 
 
 def base_url(config: Config, scope: Scope) -> str:

@@ -91,7 +91,7 @@ def create_app(
     upstream: Upstream | None = None,
     ssh: SshContext | None = None,
 ) -> FastAPI:
-    """Builds the application that serves the node's HTTP port. ``isolation`` is given only if drills are allowed."""
+    """Builds the application that serves the node's HTTP port. ``isolation`` is passed only if failure drills are enabled."""
     sampler, request_log = Sampler(config), request_log or RequestLog()
 
     @asynccontextmanager

@@ -134,12 +134,12 @@ GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
 """The right that each git service requires, both for the advertisement and for the requests that follow it."""
 
 NOT_FORWARDED = frozenset({f"{_ONE}/voters", f"{_ONE}/outposts", f"{_ONE}/outposts/{{region}}"})
-"""Repository routes that a node can serve without a copy of the repository."""
+"""Repository routes that a node can serve even if it does not store the repository."""
 ON_VOTERS = frozenset({f"{_ONE}/replicas", f"{_ONE}/sweep"})
 """Reads that a read replica cannot answer."""
 
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
-"""Routes that concern no repository and are requested constantly, for example by every CLI command."""
+"""Routes that are not tied to a repository and are requested very often, for example by every CLI command."""
 
 log = structlog.get_logger(__name__)
 
@@ -169,7 +169,7 @@ class Authorizer:
                 name = request.state.name = nearest(access, found, request.scope) if has_outpost_route(path) else found
             elif path.startswith(("/scrub/", "/repair/")) and access.snapshot.lists.enabled:
                 lists, typed = access.snapshot.lists, named(request)
-                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms show ids, but a current name wins
+                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # accept ids from alarms, but prefer names
                 request.state.name = typed if is_id or "id" in request.query_params else lists.resolve(typed)
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
             self._rate_limiter.count(client_of(access, who, request.scope))
@@ -216,7 +216,7 @@ async def admitted(
 
 
 def note(access: Access, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
-    """Logs every operator request and every read of a non-public repository, because history does not record these."""
+    """Logs every operator request and every read of a non-public repository, because history records neither."""
     if access.open:
         return
     if who.holder == CLUSTER or (reads and repository and not access.snapshot.repository(repository).public):
@@ -232,7 +232,7 @@ def note(access: Access, who: Who, what: str, repository: str, scope: Scope, *, 
 
 
 async def visitor(access: Access, credential: Credential) -> Who:
-    """Identifies the caller of an open route: the holder of a valid credential, or ``ANONYMOUS``.
+    """Identifies the caller of a route that needs no credential. Returns the credential's holder, or ``ANONYMOUS``.
 
     Raises:
         AccessRefused: the credential is invalid, or this node cannot verify it.
@@ -246,7 +246,7 @@ async def visitor(access: Access, credential: Credential) -> Who:
 
 
 async def sees_all(access: Access, credential: Credential) -> bool:
-    """Whether to show the cluster's state. Anonymous requests never wait for peers, so that they work on an isolated node."""
+    """Whether the caller may see the cluster's state. Anonymous requests never wait for peers, so they work in a partition."""
     if credential == Credential() and not access.open:
         return False
     return (await access.decide(credential, Right.ADMIN)).answer is Ruling.ALLOWED
@@ -264,7 +264,7 @@ def by(request: Request) -> Credential:
 
 
 def named(request: Request) -> RepositoryName:
-    """Returns the repository in the path. If the route requires a right on it, the name is resolved; otherwise it is an ID."""
+    """Returns the repository in the URL path. The name is resolved if the route needs a repository right, else it is an ID."""
     resolved: RepositoryName | None = getattr(request.state, "name", None)
     return resolved or RepositoryName.parse("{owner}/{repo}".format_map(request.path_params))
 
@@ -285,8 +285,8 @@ def authorizations(request: Request) -> list[str]:
 def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
     """Returns the secret in a request's ``Authorization`` headers, or an empty string if there is no such header.
 
-    With ``basic``, the secret may also be the Basic password or user name. REST refuses Basic from browsers, because they add a
-    stored password to requests that any site triggers. Browsers send ``Origin`` whenever another site could write or read.
+    With ``basic``, the secret may also be the Basic password or user name. REST refuses Basic from browsers, which attach a
+    saved password even to cross-site requests. Browsers send ``Origin`` whenever another site could write or read.
 
     Raises:
         Problem: 400 if the headers have any other form.

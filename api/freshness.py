@@ -78,7 +78,7 @@ def consistency_headers(consistency: ReadConsistency) -> dict[str, str]:
 
 
 def position_headers(position: Position | None) -> dict[str, str]:
-    """Returns the headers for the version that a response shows. An error response shows this node's current version."""
+    """Returns the headers that state which repository version was served. Error responses state this node's current version."""
     if position is None:
         return {}
     if (request := current()) and request.outpost:  # an outpost has its own version numbers

@@ -13,7 +13,7 @@ _CONSISTENCY, _MIN_VERSION = CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HE
 
 
 def has_outpost_route(path: str) -> bool:
-    """Whether an outpost may serve this REST route: refs and contents, but not settings, history, locks or forks."""
+    """Whether an outpost may serve this REST route. Outposts serve refs and contents, not settings, history, locks or forks."""
     return path in _NATIVE or (path.startswith(_GITHUB) and path != f"{_GITHUB}forks")
 
 

@@ -25,7 +25,7 @@ READING_BYTES_MAX = 128 * 1024**2
 """The limit on the total size of all envelopes that are being read. Only bytes that have arrived count."""
 
 SMALL_BYTES = 64 * 1024
-"""This much of each envelope is always read, so that unauthenticated clients cannot block queries and heartbeats."""
+"""Each envelope may use this many bytes even if the budget is full, so that attackers cannot block queries and heartbeats."""
 
 
 class Replicate:

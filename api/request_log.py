@@ -26,7 +26,7 @@ SLOW_S = 5.0
 
 TIMED = frozenset({"clone", "push", "rest", "page"})
 UNLOGGED = frozenset({"peer", "probe"})
-"""Routes that are not logged: programs call them constantly, and report failures themselves."""
+"""Routes that are not logged, because their callers are programs that poll constantly and report any failure themselves."""
 
 _ABOUT = ("reason", "account", "repository", "transaction", "request_id", "alias")
 _TRANSACTION = re.compile(r"/transactions/([^/?]+)")
@@ -36,7 +36,7 @@ log = structlog.get_logger(__name__)
 
 @dataclass(slots=True)
 class RequestLogEntry:
-    """One request's log fields. Only ``route`` and ``result`` become metric labels, as clients cannot invent values (W3)."""
+    """One request's log fields. Only ``route`` and ``result`` become metric labels, because their values are fixed (W3)."""
 
     request_id: str
     route: str = "rest"

@@ -42,7 +42,7 @@ class SubPath:
         return cls(root, service) if (root := root_of(config)) else None
 
     def adapt(self, scope: Scope, send: Send) -> Send:
-        """Strips the prefix from the request, and returns a ``send`` that adds it to REST's links. Pages add it themselves."""
+        """Strips the prefix from the request. The returned ``send`` adds the prefix to REST links; pages already include it."""
         if self._parts[1] in _ROUTES:
             return send
         parts, count = scope["path"].split("/"), len(self._parts)
@@ -61,7 +61,7 @@ class SubPath:
         return with_root
 
     def _is_owner(self, scope: Scope, following: str) -> bool:
-        """Whether the apparent path prefix is really a repository's owner, because a proxy has already stripped the prefix."""
+        """Whether a proxy has already stripped the prefix, and the path now starts with an owner that has the same name."""
         owner = self._parts[1].lower()
         if following in _ROUTES:
             return False

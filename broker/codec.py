@@ -75,7 +75,7 @@ OUTDATED = "outdated"
 
 @dataclass(frozen=True, slots=True)
 class Sealed:
-    """An envelope ready to be sent, and what its transport needs to know about it."""
+    """A signed envelope, with the metadata that the transport needs to send it."""
 
     receiver: NodeId
     messages: tuple[TaggedMessage, ...]
@@ -143,7 +143,7 @@ class Codec:
         self._members = members
         self._wall_ms = wall_ms
         self._last: tuple[Message | None, bytes] = (None, b"")
-        """The last encoded message, cached because a prepare goes to several peers. The next heartbeat evicts it."""
+        """The last encoded message. It is cached because each prepare message is sent to several peers. Heartbeats evict it."""
 
     def __repr__(self) -> str:
         return f"<Codec {self.me} of {self.cluster!r}, refused {dict(self.refused)}>"

@@ -30,10 +30,10 @@ HANDSHAKE_TIMEOUT_S = 3.5
 CALL_TIMEOUT_S = 5.0
 CLOSE_TIMEOUT_S = 2.0
 HEARTBEAT_S = 6
-"""A broker that is paused or cut off is noticed within two heartbeats. Requests have their own deadlines meanwhile."""
+"""A paused or unreachable broker is detected within two heartbeats. Until then, requests rely on their own timeouts."""
 PROBE_S = 5.0
-"""Interval between probes. Heartbeats come from the connection's own process in the broker, so they continue while a channel or
-a queue hangs, for example on a frozen member of a RabbitMQ cluster. A probe times out after ``CALL_TIMEOUT_S``."""
+"""The interval between probes. Heartbeats are not enough: the broker keeps sending them while a channel or a queue hangs, for
+example on a frozen member of a RabbitMQ cluster. A probe times out after ``CALL_TIMEOUT_S``."""
 DELIVERY_BYTES_MAX = 512 * 1024**2
 """RabbitMQ's maximum message size. A message above pika's limit would cause a disconnect, and be redelivered each time."""
 BACKOFF_FIRST_S = 0.1
@@ -41,7 +41,7 @@ BACKOFF_LAST_S = 2.0
 """The longest pause between attempts, chosen so that writes resume within 5 s of a broker's return."""
 
 _log = logging.getLogger(__name__)
-# pika reports one lost connection as up to ten errors with tracebacks. The callbacks get the same information.
+# Silence pika, which logs up to ten tracebacks for one lost connection. The callbacks receive the same information.
 logging.getLogger("pika").setLevel(logging.CRITICAL)
 
 
@@ -63,8 +63,8 @@ def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callabl
 
 
 class _Lookup:
-    """A DNS lookup that never calls back once it is cancelled. pika's own lookup still calls back if it had just finished, and
-    pika then connects on behalf of a closed connection."""
+    """A DNS lookup whose callback never runs after cancellation. pika's own lookup runs the callback if it finished just before
+    being cancelled, and pika then opens a socket for a connection that is already closed."""
 
     def __init__(self, addresses: Awaitable[Any], on_done: Callable[[Any], None]) -> None:
         self._on_done = on_done
@@ -90,7 +90,7 @@ class _Services(_AsyncioIOServicesAdapter):
         return _Lookup(coro, on_done)
 
     def create_streaming_connection(self, *arguments: Any, **named: Any) -> Any:
-        """Fails at once if a connection is reset on accept. pika would raise into the event loop and wait for its timeout."""
+        """Fails at once if the broker resets a new connection. pika would raise in the event loop and wait for its timeout."""
         try:
             return super().create_streaming_connection(*arguments, **named)
         except ValueError as error:
@@ -135,7 +135,7 @@ class Session:
         await self._first(self._opened, CONNECT_TIMEOUT_S, "connecting")
 
     async def channel(self, *, spare: bool = False) -> Any:
-        """Opens a channel. If it closes, the session is lost. A ``spare`` channel, for calls that may fail, is exempt."""
+        """Opens a channel. Closing a channel ends the session, unless the channel is a ``spare`` for calls that may fail."""
         channel = await self.call(
             lambda callback: self._connection.channel(on_open_callback=callback), what="opening a channel"
         )
@@ -188,7 +188,7 @@ class Session:
 
 
 class Link:
-    """Keeps a ``Session`` open. ``up`` is true from the return of ``set_up`` until the session is lost or blocked."""
+    """Keeps a ``Session`` open. ``up`` becomes true when ``set_up`` returns, and false when the session is lost or blocked."""
 
     def __init__(
         self,
@@ -229,7 +229,7 @@ class Link:
 
     @property
     def address(self) -> str:
-        """The address of the connected broker. While the link is down, it is the broker that ``problem`` refers to."""
+        """The address of the connected broker or, while the link is down, of the broker that ``problem`` describes."""
         return self._address
 
     @property
@@ -334,7 +334,7 @@ def address_of(url: str) -> str:
 def _parameters(url: str, name: str) -> pika.URLParameters:
     parameters = pika.URLParameters(url)
     parameters.heartbeat = HEARTBEAT_S
-    # Stay on a blocked connection: an alarm blocks every broker, and a new connection would look healthy until it publishes.
+    # Do not reconnect when blocked: an alarm blocks every broker, and a new connection would look healthy until it publishes.
     parameters.blocked_connection_timeout = None
     parameters.max_inbound_message_body_size = DELIVERY_BYTES_MAX
     parameters.connection_attempts = 1

@@ -48,8 +48,8 @@ class Consumer:
         await self.link.stop()
 
     async def renew_inspect(self, *, empty: bool) -> None:
-        """Redeclares the inspect queue. Nodes may not purge it, so ``empty`` deletes it first, along with the bindings of all
-        nodes. Raises ``LinkLost``."""
+        """Redeclares the inspect queue. Nodes may not purge the queue, so if ``empty`` is set, the queue and all nodes'
+        bindings to it are deleted first. Raises ``LinkLost``."""
         if not self.link.up:
             raise LinkLost(self.link.problem)
         if empty and self._topology.inspect is not None:
@@ -139,7 +139,7 @@ class Consumer:
 
 
 async def declare(session: Session, channel: Any, topology: Topology, *, spare: bool = False) -> None:
-    """Creates missing exchanges, queues and bindings, except shared queues. Existing ones with the same arguments are kept.
+    """Creates missing exchanges, bindings and unshared queues. Anything that exists with the same arguments is left unchanged.
 
     Raises:
         LinkLost: the broker refused, for example because a queue exists with other arguments; the message names the queue.
@@ -163,7 +163,7 @@ async def declare(session: Session, channel: Any, topology: Topology, *, spare: 
 
 
 def _close_spare(channel: Any) -> None:
-    """Closes a spare channel. It may be closed already if its connection broke after the last answer."""
+    """Closes a spare channel. The channel may already be closed, if the connection broke after the last reply."""
     with suppress(ChannelWrongStateError):
         channel.close()
 

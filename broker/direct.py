@@ -33,12 +33,12 @@ OUTSTANDING_MAX = 4096
 CONNECTIONS_PER_PEER = 64
 BULK_CONNECTIONS_PER_PEER = 16
 FILE_CONNECTIONS_PER_PEER = 48
-"""Large files have their own pool: an upload lasts as long as its client takes, and must not delay any push."""
+"""Large files use a separate connection pool, because a slow client's upload must not delay pushes."""
 TURN_S = 60.0
 """How long a download waits for a free connection to the peer, if all connections are transferring packs."""
 CHUNK_BYTES = 256 * 1024
 HOLD_S = 1.0
-"""How long a response is held open to carry messages in the other direction, usually the reply."""
+"""How long a response is held open, so that it can carry messages back to the requesting peer, usually the reply."""
 HELD_MAX = 8
 """The limit on responses held open for one peer. More would use up the connections that the peer needs for queries."""
 SEND_TIMEOUT_S = HOLD_S + 2.0
@@ -127,7 +127,7 @@ class HttpPeers:
             self._outstanding -= 1
 
     async def show_voucher(self, to: NodeId, voucher: bytes) -> bytes:
-        """Implements ``ports.ShowVoucher``. Voucher and reply are signed and hold no secret, so any certificate is accepted."""
+        """Implements ``ports.ShowVoucher``. Any certificate is accepted, as the voucher and reply are signed and not secret."""
         if to not in self._urls or self._stopped:
             raise PeerUnreachable(f"{to} is not a peer")
         peer = HttpPeer(self._urls[to], 1, unverified_context)
@@ -185,7 +185,7 @@ class HttpPeers:
         try:
             return await self._post_once(sealed, word, answer_bytes_max)
         except (Dropped, PeerUnreachable) as error:
-            # The peer may have received the first request, whatever happened to the second.
+            # Even though the retry failed, the peer may have received the first request.
             raise NoAnswer(f"{sealed.receiver} closed the connection, then: {error}") from error
 
     async def _post_once(self, sealed: Sealed, word: str, answer_bytes_max: int) -> bytes:
@@ -214,8 +214,8 @@ class HttpPeers:
         return {tagged.id: cast(DirectReply, tagged.message) for tagged in opened.messages}
 
     async def _response(self, sealed: Sealed, stall_s: float) -> aiohttp.ClientResponse:
-        """Starts a download, and retries if it times out too early. aiohttp 3.14 may leave a read timer running on an idle
-        connection. The timer fails the next download at once, and the connection is then closed."""
+        """Starts a download, and retries after a spurious timeout. aiohttp 3.14 may leave a read timer running on an idle
+        connection. That timer makes the next download on the connection fail at once, and the connection is then closed."""
         clock = asyncio.get_running_loop().time
         due_at = clock() + stall_s
         for _ in range(FILE_CONNECTIONS_PER_PEER):

@@ -26,7 +26,7 @@ SERVED_MAX = 1024
 BATCH_WAIT_S = 0.05
 """How long a batch of queries waits for its slowest answer."""
 RETRY_AFTER_S = 1
-"""Sent with every 503. After this delay, the node may be able to accept the request."""
+"""The ``Retry-After`` delay that is sent with every 503."""
 
 _STATUS = {
     "oversize": HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
@@ -136,7 +136,7 @@ class DirectServer:
                     continue
                 _log.error("%s to %s not sent: %s", type(reply).__name__, opened.sender, refusal)
                 asked = BY_MESSAGE[type(opened.messages[0].message)].word
-                _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)  # as earlier releases logged it
+                _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)  # same text as in older releases
                 return problem(HTTPStatus.INTERNAL_SERVER_ERROR, f"the answer cannot be sent: {refusal}")
             return DirectAnswer(HTTPStatus.OK, sealed.data)
 

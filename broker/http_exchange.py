@@ -22,11 +22,11 @@ from node.crypto.tls import expired_on, peer_context
 
 CONNECT_TIMEOUT_S = 2.0
 IDLE_S = 12.0
-"""How long an idle connection is kept. The front end keeps it for 30 s, so the two ends seldom close it at the same time."""
+"""The idle timeout of a connection. The server's timeout is 30 s, so the two sides seldom close it at the same time."""
 PIECE_BYTES = 256 * 1024
 """Larger requests are written in pieces of this size, as fast as the peer reads them."""
 OVERHEAD_BYTES_MAX = 64 * 1024
-"""A response may be twice the body's size limit, plus this allowance for status line, headers, chunk sizes and trailers."""
+"""A whole response is limited to twice the body limit plus this many bytes (status line, headers, chunk sizes, trailers)."""
 REFUSAL_BYTES_MAX = 4096
 """How many bytes of a response are read if its status is not 200."""
 _HAPPY_EYEBALLS_S = 0.25
@@ -166,7 +166,7 @@ class _Connection(asyncio.Protocol):
         self._writable = asyncio.Event()
         self._writable.set()
         self.usable = True
-        """Whether it can carry another exchange."""
+        """Whether the connection can be reused for another request."""
         self.idle_since = 0.0
 
     @property

@@ -17,7 +17,7 @@ OBJECTS_BYTES_MAX = 12 * _MIB
 PAGE_BYTES_MAX = 48 * _MIB
 """The size limit for a page of history, which never goes through the broker."""
 HEADER_BYTES_MAX = 64 * _KIB
-"""The bytes that an envelope may add to its messages."""
+"""The maximum size of an envelope, excluding its messages."""
 ENVELOPE_BYTES_MAX = max(OBJECTS_BYTES_MAX, PAGE_BYTES_MAX) + HEADER_BYTES_MAX
 """Larger envelopes are refused unread."""
 REQUEST_BYTES_MAX = OBJECTS_BYTES_MAX + HEADER_BYTES_MAX
@@ -25,7 +25,7 @@ REQUEST_BYTES_MAX = OBJECTS_BYTES_MAX + HEADER_BYTES_MAX
 
 REQUESTS = "mail"
 REPLIES = "answers"
-"""Used instead of a kind's ``word`` for an envelope with several requests or several replies."""
+"""The names that replace a kind's ``word`` when an envelope contains several requests or several replies."""
 MANY = "gitquorum.mail.v1"
 """The AMQP property ``type`` of an envelope with several messages."""
 

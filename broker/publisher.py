@@ -33,7 +33,7 @@ VERSIONED = ("position", "base", "committed")
 NAMED_MAX = 10
 """The limit on how many repositories the headers of one envelope list."""
 UNSENT_BYTES_MAX = 64 * 1024 * 1024
-"""The limit on buffered output, which piles up in the seconds before a paused or unreachable broker is disconnected."""
+"""The limit on buffered output. Output piles up for a few seconds until a paused or unreachable broker is disconnected."""
 
 
 class Publisher:
@@ -84,7 +84,7 @@ class Publisher:
         try:
             key = routing_key(self._me, sealed.receiver, word)
             self._channel.basic_publish(EXCHANGE, key, sealed.data, properties, mandatory=True)
-        except AMQPError as error:  # closed a moment ago; the link will notice
+        except AMQPError as error:  # the channel has just closed; ``Link`` will detect that and reconnect
             raise LinkLost(str(error) or type(error).__name__) from error
 
 

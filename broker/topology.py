@@ -37,7 +37,7 @@ DEAD_EXCHANGE = "gitquorum.dead"
 DEAD_QUEUE = "gitquorum.dead-letters"
 INSPECT_QUEUE = "gitquorum.inspect"
 OPERATOR = "gitquorum-operator"
-"""A user for people. It may read ``gitquorum.inspect`` and the dead letters, and use the management UI."""
+"""The broker user for human operators. It may read ``gitquorum.inspect`` and the dead letters, and use the management UI."""
 
 _MINUTE_MS = 60_000
 _WEEK_MS = 7 * 24 * 60 * _MINUTE_MS
@@ -52,13 +52,13 @@ QueueType = Literal["classic", "quorum"]
 QUORUM_MEMBERS = 3
 """Replicas of a quorum queue. RabbitMQ 3.10 defaults to five, 4.x to three."""
 DELIVERIES_MAX = 20
-"""How many times an unacknowledged message is redelivered before it is dead-lettered. The message may be crashing its node."""
+"""How many times a message is redelivered before it is dead-lettered. This stops a message that keeps crashing its receiver."""
 INSPECTIONS_MAX = 1_000_000
 """The delivery limit of the queues that people inspect. It is high, because every inspection requeues all messages."""
 
 NODE_CONNECTIONS_MAX = 16
-"""A node needs two connections. If it is cut off, they stay open until the broker misses their heartbeats (about 18 s), and by
-then the node may have reconnected several times. A node that leaks connections hits this limit without affecting its peers."""
+"""A node needs two connections, but after a partition its old connections linger for about 18 s, and it may reconnect several
+times meanwhile. A node that leaks connections hits this limit without affecting its peers."""
 NODE_CHANNELS_MAX = 64
 """A node needs two channels, and briefly three more while it declares its queues. This limit allows four per connection."""
 OPERATOR_CONNECTIONS_MAX = 16
@@ -176,7 +176,7 @@ def for_cluster(members: Sequence[NodeId], inspect_length: int, queue_type: Queu
 
 
 def permissions(node: NodeId) -> Permissions:
-    """Permissions of the broker user with the node's name: no more than ``for_node`` and the traffic need.
+    """Returns the permissions of a node's broker user: the minimum needed to declare ``for_node`` and to exchange messages.
 
     To declare a queue with a dead-letter exchange, a user needs write on the exchange. To bind a queue, it needs write on the
     queue, and read on the exchange and on the topic. So a node cannot bind its queue to another node's messages or dead
@@ -258,7 +258,7 @@ def definitions(
 
 
 def definitions_of_new(node: str, password: str, members: Sequence[NodeId]) -> dict[str, Any]:
-    """Returns what a running broker must import for a new node: its user and higher limits. Nodes declare their own queues."""
+    """Returns the user and the raised limits to import into a running broker for a new node. The node declares its queues."""
     alone = definitions([NodeId(node)], {node: password}, 0)
     alone["parameters"][0]["value"] = dict(vhost_limits(members))
     return {part: alone[part] for part in ("users", "permissions", "topic_permissions", "parameters")}

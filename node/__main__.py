@@ -74,7 +74,7 @@ def serve(
 
 def main(arguments: list[str] | None = None) -> int:
     """Runs the command. Every expected failure becomes one line on stderr and an exit code."""
-    if arguments is None:  # if arguments are given, the caller owns the process
+    if arguments is None:  # if arguments are passed, this runs inside the caller's process, whose GC must stay enabled
         gc.disable()  # ``resume_collection`` enables it again
     try:
         app(arguments, standalone_mode=True)

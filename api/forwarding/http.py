@@ -59,7 +59,7 @@ class HttpForwarding:
         self._config = config
 
     def around(self, app: ASGIApp) -> ASGIApp:
-        """Middleware for an application that serves repositories. It belongs inside ``RequestMiddleware``."""
+        """Wraps an application that serves repositories. This middleware must run inside ``RequestMiddleware``."""
 
         async def routed(scope: Scope, receive: Receive, send: Send) -> None:
             if scope["type"] != "http":
@@ -237,7 +237,7 @@ class _Relay:
             await self._start(response.status, self._headers(response))
             async for piece in response.content.iter_any():
                 await self._send({"type": "http.response.body", "body": piece, "more_body": True})
-            if self._body.ended:  # finish now: a client that knows the length is about to send its next request
+            if self._body.ended:  # finish now: once the client has read Content-Length bytes, it sends its next request
                 await self._finish()
 
     def _headers(self, response: aiohttp.ClientResponse) -> list[tuple[bytes, bytes]]:

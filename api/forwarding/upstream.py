@@ -29,13 +29,13 @@ from node.service.routing import NodeRouting, RoutedRequest
 PATH = "/replicate/forward/"
 CONTEXT_HEADER, SIGNATURE_HEADER = "x-gitquorum-forwarded", "x-gitquorum-signature"
 OFFER_HEADER = "x-gitquorum-offer"
-"""The value is ``read`` or ``write`` in a request that the voter may decline, and ``declined`` if the response declines it."""
+"""Marks a request that the voter may decline; the value is ``read`` or ``write``. A voter that declines sends ``declined``."""
 
 CONNECT_S, IDLE_S = 2.0, 12.0
 SILENT_S = 5.0
 """How long a voter that has accepted a request may appear to be down before this node abandons the request."""
 STALL_S = 3600.0
-"""How long a live voter may send nothing after the end of the request."""
+"""How long to wait for data from a live voter after the whole request has been sent."""
 PIECE_BYTES = 256 * 1024
 
 _ERRORS = (aiohttp.ClientError, OSError)
@@ -56,17 +56,17 @@ class VoterLost(Exception):
 class Outgoing:
     repository: RepoId
     method: str
-    """GET or HEAD if the request is safe to repeat, otherwise POST: aiohttp retries PUT and DELETE by itself."""
+    """The method is GET or HEAD if the request is safe to repeat, and otherwise POST, as aiohttp would retry PUT and DELETE."""
     target: str
     """Percent-encoded path below ``PATH``, with the query."""
     context: str
-    """The ASCII data that this node vouches for. It is signed together with the target."""
+    """ASCII data that this node signs together with ``target``, so that the voter can trust it."""
     write: bool
     """Whether the request needs a voter rather than a read replica."""
     headers: Sequence[tuple[str, str]] = ()
     body: Callable[[], AsyncIterator[bytes]] | None = None
     buffered: bool = False
-    """Whether ``body`` can be read again. If so, the next voter can be tried after a voter reports that it has not acted."""
+    """Whether ``body`` can be resent. If so, the request can go to the next voter when a voter reports that it did nothing."""
     node: NodeId | None = None
     """If set, the only node to try."""
 
@@ -78,7 +78,7 @@ class Upstream:
         self.routing = routing
         self._tls = tls
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
-        """Sessions, keyed by whether each request gets a new connection."""
+        """The client sessions. The key is true for the session that opens a new connection for every request."""
 
     async def close(self) -> None:
         for session in list(self._sessions.values()):
@@ -135,7 +135,7 @@ class Upstream:
         return RoutedRequest(self.routing, via), txn, context
 
     async def consider(self, scope: Scope, repository: RepoId) -> None:
-        """Raises ``Problem`` to decline an offer if this node is cut off. The receiver calls it after ``accept``."""
+        """Declines an offered request by raising ``Problem`` if this node is cut off. Call this method after ``accept``."""
         offer = dict(scope["headers"]).get(OFFER_HEADER.encode())
         if offer is not None and await self.routing.cut_off(repository, write=offer == b"write"):
             log_entry_of(scope).route = "peer"
@@ -157,7 +157,7 @@ class Upstream:
 
 
 class _Request(aiohttp.ClientRequest):
-    """Suppresses the exception that aiohttp leaks if the connection closes before ``100 Continue``. The response reports it."""
+    """Suppresses aiohttp's stray exception when a connection closes before ``100 Continue``. Reading the response fails too."""
 
     async def write_bytes(self, *args: Any, **kwargs: Any) -> None:
         with suppress(ConnectionError):

@@ -38,7 +38,7 @@ RECEIVE_PACK = (
 )
 
 PIECE_BYTES = 64 * 1024
-"""The size of one piece; a stalled client keeps a few in memory. A piece of only annotated tags may be twice this size."""
+"""The size of one piece. A stalled client ties up a few pieces in memory. Annotated tags can double the size of a piece."""
 _LINE_BYTES = 46
 """The length of a line, excluding the ref name."""
 

@@ -24,7 +24,7 @@ AT_ONCE_MIN = 4
 """The budget always has room for this many maximum-size requests, even if the configured maximum is raised."""
 
 WAIT_S = 45.0
-"""How long a request waits for memory. No keepalive can be sent yet, and proxies disconnect after 60 idle seconds."""
+"""How long a request may wait for memory. No keepalives are sent meanwhile, and proxies time out after 60 idle seconds."""
 
 _BUSY = "too many large requests at this moment"
 
@@ -39,7 +39,7 @@ class Budget:
     """The memory that all large requests share."""
 
     def __init__(self, request_bytes_max: int, waiting_max: int) -> None:
-        """``waiting_max`` bounds the queue. The connection limit does not, as a request keeps waiting after a disconnect."""
+        """``waiting_max`` limits the queue length. The connection limit is not enough: requests stay queued on disconnect."""
         self.held = 0
         self._bytes_max = max(BYTES_MAX, AT_ONCE_MIN * request_bytes_max)
         self._queue_slots = waiting_max
@@ -68,7 +68,7 @@ class Budget:
         self._freed.set()
 
     def keep(self, key: Hashable, body: bytes) -> bytes:
-        """Takes over a body and its reservation until the last ``drop``. Returns the first body stored under ``key``."""
+        """Stores a body, and holds its reserved memory until the last ``drop``. Returns the first body stored under ``key``."""
         if key in self._copies:
             self.release(len(body))
         copy = self._copies.setdefault(key, _Copy(body))

@@ -36,7 +36,7 @@ _PRIVATE: Header = (b"cache-control", b"private, no-store")
 
 
 def offered(service: Service, config: Config, name: RepositoryName, register: Register) -> bool:
-    """Whether to advertise bundles for a repository. This needs level 2, because older nodes do not forward requests."""
+    """Whether to advertise bundles for a repository. Requires cluster level 2, because older nodes do not forward requests."""
     fits = config.bundle_bytes_min <= register.pack_bytes < config.bundles_bytes_max
     return fits and service.access.snapshot.lists.enabled and not region_of(name)
 

@@ -62,13 +62,13 @@ class GitExchange:
         self.position: Position | None = None
         """The repository's position, once it has been read. Every response includes it."""
         self.consistency: ReadConsistency | None = None
-        """The consistency at which the repository was read. Every response includes it too."""
+        """The consistency at which the repository was read. It is included in every response."""
         self.client = ""
         """Identifies the client for fair queuing."""
         self.warning = ""
         """A warning about the client's token, shown during a push."""
         self.moved = ""
-        """The notice for a client that used a former name (``moved.py``). It is set only for an authorized request."""
+        """The notice for a client that used the repository's former name (``moved.py``). Set only after authorization."""
         self.log_entry = log_entry_of(scope)
         self.txn = take_txn(scope)
         self.started = False

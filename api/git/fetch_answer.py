@@ -19,7 +19,7 @@ from node.service.read.shared_answer import Waiting
 RESULT = b"application/x-git-upload-pack-result"
 ERROR_BYTES_MAX = 1000
 ONCE, OVERWRITTEN = b"\n\n", b"\r"
-"""Line endings for messages. git before 2.44 strips one trailing newline, and prints a line only if another one remains."""
+"""Line endings for messages. git before 2.44 strips one trailing newline, so a line needs two newlines to be printed."""
 
 _ERR = b"ERR "
 
@@ -69,7 +69,7 @@ class FetchAnswer:
             await self._exchange.write(piece)
 
     async def refuse(self, said: str) -> None:
-        """Sends an error to a client that has waited, in the error side-band. Git prints it and exits."""
+        """Sends an error in the error side-band, to a client that was told to wait. Git prints the error and exits."""
         self.begun = True
         await self._exchange.write(pkt(b"\x03" + printable_lines(said).encode()[:ERROR_BYTES_MAX] + b"\n") + FLUSH_PKT)
 

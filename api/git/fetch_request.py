@@ -25,7 +25,7 @@ REF_PREFIXES_MAX = 65_536
 
 _V0_WORDS = (b"want ", b"have ", b"shallow ", b"deepen ", b"deepen-since ", b"deepen-not ", b"deepen-relative", b"filter ")
 _MALFORMED = re.compile(rb"shallow (?![0-9a-f]{40}\Z)|deepen(-since)? (?![0-9]+\Z)")
-"""Matches malformed lines that git would echo in an error message, where the client's text could pass for git's own words."""
+"""Matches malformed lines. git would quote such a line in an error, which would let a client fake git's error messages."""
 _V2_CAPABILITIES = (b"agent", b"object-format", b"server-option")
 _WHO_ASKS = re.compile(rb"(agent|session-id)=[!-~]*")
 """Matches printable ASCII only: git ignores the capabilities after a NUL, and treats a tab as a separator."""
@@ -55,7 +55,7 @@ class LsRefs:
     symrefs: bool = False
     unborn: bool = False
     prefixes: tuple[str, ...] = ()
-    """Selects refs that start with one of these, or all refs if empty. Invariant: sorted, and none is a prefix of another."""
+    """Selects refs by prefix. An empty tuple selects all refs. Invariant: the prefixes are sorted; none starts with another."""
 
     def wanted(self, names: Sequence[RefName]) -> Sequence[RefName]:
         """Returns the requested refs among the sorted ``names``. Uses bisection, because there may be 65,000 prefixes."""
@@ -152,7 +152,7 @@ def _fetch(arguments: list[bytes]) -> Objects:
 
 
 def _add(asked: "_Hash", line: bytes | Special) -> None:
-    """Hashes the line with its framing, so that different lists of lines never produce the same bytes."""
+    """Hashes the line with its framing, so that two different lists of lines never produce the same hash input."""
     asked.update(framed(line))
 
 

@@ -19,7 +19,7 @@ class Translated(NamedTuple):
 
     commands: Sequence[Command]
     written_as: Mapping[str, str | None]
-    """Maps a pushed ref to the name under which it is written, or to ``None`` if the repository already stores that value."""
+    """Maps each pushed ref to the name that is actually written, or to ``None`` if the pushed value is already stored."""
 
 
 def names_kept_refs(commands: Sequence[Command]) -> bool:
@@ -27,8 +27,8 @@ def names_kept_refs(commands: Sequence[Command]) -> bool:
 
 
 def translate(commands: Sequence[Command], refs: Mapping[RefName, Ref]) -> Translated:
-    """Only nodes create conflict refs, so a pushed conflict ref that this repository lacks is written below
-    ``refs/recovered/``. A restore does the same."""
+    """Translates commands for kept refs. Only nodes may create conflict refs, so if a client pushes a conflict ref that this
+    repository lacks, the ref is written under ``refs/recovered/`` instead. Restoring a backup works the same way."""
     translated: list[Command] = []
     written_as: dict[str, str | None] = {}
     created: set[Command] = set()

@@ -1,4 +1,4 @@
-"""Tells a client that uses a repository's former name where the repository is now.
+"""Reports a repository's new location to a client that uses its former name.
 
 The notice reveals the current name, which may be private, so callers send it only after they have authorized the request. An
 HTTP redirect is not used: git drops a URL's credentials when it follows a redirect, and some clients do not follow redirects.
@@ -27,7 +27,7 @@ def notice(name: RepositoryName, base_url: str) -> str:
 
 
 class NoticeInserter:
-    """Inserts a notice into the answer to a fetch, where the side-bands of the pack begin.
+    """Inserts a notice into the response to a fetch, just before the side-band packets that carry the pack.
 
     The earlier rounds of a negotiation have no pack, so the user sees the notice once.
     """

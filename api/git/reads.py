@@ -39,8 +39,8 @@ async def to_fetch(service: Service, exchange: GitExchange, name: RepositoryName
 
 
 async def for_capabilities(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """Reads locally for the v2 capabilities, which reveal only that the repository exists. The later request for refs consults
-    the peers. If that request is certain to fail, the error is raised now, because git displays errors best at this step."""
+    """Reads the local copy, because the v2 capabilities reveal only that the repository exists. Peers are asked later, for the
+    refs. If the request for refs is certain to fail, the error is raised now, because git displays errors best at this step."""
     register = await service.reads.require_exists(name, fresh.consistency, client=exchange.client)
     exchange.position, exchange.consistency = register.position, Consistency.LOCAL
     return register
@@ -49,9 +49,9 @@ async def for_capabilities(service: Service, exchange: GitExchange, name: Reposi
 async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """Returns the refs that a push is compared with. If no majority is reachable, the local state is enough: the coordinator
     rechecks the old values and reports, for each ref, which nodes are missing from the quorum. But if the repository is missing
-    locally, the peers must confirm that, however long it takes, because the repository may have just been created.
+    locally, this node waits as long as necessary for its peers' answer, because the repository may have just been created.
 
-    While the node is catching up (after a restart, say), this read waits like any other, as stale refs would fail the push."""
+    While the node is catching up (after a restart, say), the short timeout is disabled, as stale refs would fail the push."""
     try:
         async with asyncio.timeout(None) as deadline:
             timer = asyncio.get_running_loop().call_later(READ_TO_PUSH_S, _expire_unless_behind, deadline, name)
@@ -73,8 +73,8 @@ def _expire_unless_behind(deadline: asyncio.Timeout, name: RepositoryName) -> No
 
 
 async def find(service: Service, exchange: GitExchange, name: RepositoryName) -> None:
-    """Checks that the repository of a push exists. A local copy is proof enough, because the coordinator rechecks everything
-    else. The peers are consulted only if this node has no copy."""
+    """Checks that the target repository of a push exists. A local copy is sufficient, because the coordinator rechecks
+    everything else. The peers are asked only if this node has no copy."""
     try:
         register = await service.reads.read(name, Consistency.LOCAL)
     except RepositoryAbsent:

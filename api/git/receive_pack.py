@@ -42,7 +42,7 @@ from node.services import Service
 
 SKIP_BYTES_MAX = 256 * 1024
 SKIP_S = 2.0
-"""Limits for discarding the rest of the body before answering a push that is refused or needs no pack."""
+"""Limits on discarding the unread request body. They apply when a push is refused or needs no pack."""
 
 LINGER_S = 600.0
 """How long the rest of a large body is drained after the report, because git sends its whole pack before it starts to read."""
@@ -106,7 +106,7 @@ async def answer_push(
 
 
 async def refuse_oversized(exchange: GitExchange, what: Problem) -> None:
-    """Refuses on the error side-band. git would show only the status of an HTTP error, and a report must list every ref."""
+    """Refuses the push on the error side-band: git hides the text of HTTP errors, and a report would have to list every ref."""
     exchange.log_entry.refuse(what)
     exchange.linger = (LINGER_BYTES, LINGER_S)
     await exchange.answer(HTTPStatus.OK, RESULT, pkt(f"\x03nothing was written: {what.detail}\n".encode()) + FLUSH_PKT)
@@ -150,8 +150,8 @@ async def _push(
     pack: AsyncIterator[bytes],
     band: SideBand,
 ) -> tuple[Outcome | NodeError, Mapping[str, str | None]]:
-    """Returns the outcome (or the error that prevented the write) and ``Translated.written_as``. Before the response starts,
-    most errors are raised instead. Stock git is the exception, because it shows only the status of an HTTP error."""
+    """Returns the outcome (or the error that prevented the write) and ``Translated.written_as``. If the response has not
+    started, most errors are raised instead, unless the client is stock git, which shows only the status of an HTTP error."""
     commands: Sequence[Command] = request.commands
     written_as: Mapping[str, str | None] = {}
     try:

@@ -99,7 +99,7 @@ async def parse_request(body: bytes, version: int) -> FetchRequest:
 
 async def _stream(exchange: GitExchange, asked: Objects, answer: AsyncIterator[bytes | Stored | Waiting]) -> None:
     """Streams the response until it ends or the client disconnects. A disconnect is noticed even while the client is queued.
-    Finally closes the source of the response."""
+    The source of the response is always closed."""
     try:
         await exchange.until_gone(_send_all(FetchAnswer(exchange, asked), exchange.log_entry, answer))
     finally:

@@ -104,7 +104,7 @@ class GitHubApi:
         self._app = RequestMiddleware(routed(self._serve), request_log, explain=_explain)
 
     def handles(self, scope: Scope) -> bool:
-        """Whether the request is for this API. A repository named ``api/v3`` keeps its pages in the web UI."""
+        """Whether the request is for this API. Web UI pages of a repository named ``api/v3`` are excluded."""
         path = f"{scope['path']}/"
         return path.startswith(f"{PREFIX}/") and (path.split("/")[3] in _ROOTS or not (self._web and self._web.handles(scope)))
 
@@ -123,7 +123,7 @@ class GitHubApi:
             raise problem("no-such-path", NOT_OFFERED)
         request = Request({**scope, "method": method, "route": route, "path_params": found.groupdict()}, receive)
         await self._authorizer(request)
-        if method == "POST" and "origin" in request.headers:  # cross-site POSTs of other media types need no preflight
+        if method == "POST" and "origin" in request.headers:  # require JSON: other types can bypass the CORS preflight
             check_media_type(request)
         if any(map(_CONTROL.search, request.query_params.values())):
             raise problem("invalid-request", "The query has a control character.")

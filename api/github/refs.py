@@ -140,7 +140,7 @@ def _protection(req: ApiRequest) -> Callable[[str], bool]:
 async def _page(
     req: ApiRequest, paging: Paging, wanted: Callable[[str], bool], *, newest_first: bool = False, is_slow: bool = False
 ) -> list[RefName]:
-    """Set ``is_slow`` if ``wanted`` does pattern matching, which can block the event loop too long even with few refs."""
+    """Pass ``is_slow`` if ``wanted`` matches patterns, because matching can block the event loop even if there are few refs."""
 
     def select() -> list[RefName]:
         return sorted(filter(wanted, visible(req.register.refs)), key=_version if newest_first else None, reverse=newest_first)

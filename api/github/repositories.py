@@ -45,7 +45,7 @@ class _NewFork(Struct):
 
 
 async def user(req: ApiRequest) -> Response:
-    """Answers for any valid name, because any name can own repositories. So it does not reveal which accounts exist."""
+    """Returns a user for every valid name, because any name can own repositories. This also hides which accounts exist."""
     named = "owner" in req.parts
     login = check_owner(req.parts["owner"].lower()) if named else req.login
     unknown = dict.fromkeys(("company", "blog", "location", "email", "hireable", "bio"))
@@ -99,7 +99,7 @@ async def show(req: ApiRequest, status: int = 200) -> Response:
 
 
 async def create(req: ApiRequest) -> Response:
-    """Unlike on GitHub, a repository is private unless the request says otherwise."""
+    """Creates a repository. Unlike on GitHub, the repository is private by default."""
     asked = req.decode_body(_NewRepository)
     name = RepositoryName.new(f"{req.parts.get('owner') or _own_name(req)}/{asked.name}")
     new = _created(req, name, await req.service.names.create(name, by=req.by, head=None, key=None))

@@ -40,7 +40,7 @@ JSON = "application/json; charset=utf-8"
 NOT_OFFERED = "Not Found: gitquorum offers only the Git part of GitHub's API, and not this endpoint."
 BODY_BYTES_MAX = 8 * 1024**2
 BODY_COPIES = 3
-"""How many copies of a body are in memory at once: the body itself, the job and the pack."""
+"""How many copies of a request body are in memory at once: the original, one in the worker's job, and one in the pack."""
 PAGES_MAX = 100_000
 NO_REV = Rev("", "")
 LATEST = Freshness(Consistency.LINEARIZABLE)
@@ -60,7 +60,7 @@ class Paging(NamedTuple):
 
 
 def rest_workers(environment: Mapping[str, str]) -> Workers:
-    """Creates a pool apart from the web UI's, as programs send many requests at once, and git blame must not delay commits."""
+    """Creates a worker pool separate from the web UI's: API clients send bursts, and git blame must not delay commits."""
     limiter = ConcurrencyLimiter("REST requests", at_once=3, at_once_each=2, waiting=512, wait_s=10.0, each="client")
     return Workers(environment, nice=0, limiter=limiter)
 
@@ -76,7 +76,7 @@ class Backend:
 
     @asynccontextmanager
     async def open(self, request: Request, fresh: Freshness = LATEST) -> AsyncIterator["ApiRequest"]:
-        """Reads the body of a request that the authorizer has admitted. For a read request, looks up the repository instead."""
+        """Prepares an authorized request. For a write, reads the request body. For a read, looks up the repository."""
         if self.workers is None:
             raise problem("no-such-path", "This node does not serve the contents of repositories.")
         req = ApiRequest(request, self.service, self.config, self.workers, request.path_params, by(request), backend=self)
@@ -106,7 +106,7 @@ class ApiRequest(PageRequest):
         return self.created or named(self.request)
 
     def full_name(self, register: Register) -> str:
-        """The name that clients know a repository by."""
+        """Returns the repository's name as shown to clients."""
         return self.service.access.snapshot.lists.shown(register)
 
     def settings(self, register: Register) -> RepositoryRecord:
@@ -173,7 +173,7 @@ class ApiRequest(PageRequest):
         return result
 
     def link(self, paging: Paging, total: int | None) -> None:
-        """Sets the ``Link`` header for paging. ``total`` is ``None`` if an unknown number of items follows."""
+        """Sets the ``Link`` header for paging. ``total`` is ``None`` if more items follow but their number is unknown."""
         pages = {"prev": paging.page - 1, "first": 1} if paging.page > 1 else {}
         if total is None:
             pages["next"] = paging.page + 1

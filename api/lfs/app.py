@@ -67,7 +67,7 @@ class Lfs:
                     raise problem("method-not-allowed", headers={"Allow": ", ".join(handlers)})
                 by = await self._service.access.credential(secret_of(shown(scope), basic=True), tickets=True)
                 name = await self._service.access.resolve(name, by)
-                if pattern.startswith("objects/"):  # only the home repository has locks
+                if pattern.startswith("objects/"):  # outposts serve files, but locks exist only in the home repository
                     name = nearest(self._service.access, name, scope)
                 call = Call(self._service, self._config, self._rate_limiter, scope, exchange, name, by)
                 return await handlers[exchange.method](call, *found.groups())

@@ -235,7 +235,7 @@ class AccessRoutes:
         return answer(shown, headers=headers)
 
     async def _created_ms(self, name: RecordName) -> float:
-        """Returns when the name began to refer to its current repository. An earlier repository may have had another owner."""
+        """Returns when the current repository got this name. Before that, the name may have belonged to another owner."""
         if "/" not in name:
             return 0
         lists = self._service.access.snapshot.lists

@@ -12,7 +12,7 @@ from node.protocol.model.register import Register
 
 UPDATES_PER_REQUEST_SHOWN = 1_000
 UPDATES_PER_PAGE_SHOWN = 10_000
-"""A page ends once it has this many ref updates. Its last change may add 64 requests, so a page has at most 74,000 updates."""
+"""A page ends once it has this many ref updates. The last change may contain 64 requests, so the maximum is 74,000 updates."""
 
 
 def history_page(register: Register, entries: Sequence[HistoryEntry]) -> HistoryAnswer:
@@ -49,7 +49,7 @@ def entry_of(entry: HistoryEntry) -> Entry:
 
 
 def _submission(request: Request) -> Submission:
-    """Omits the ``Idempotency-Key``, which concerns only the client that sent it."""
+    """Converts a request for display. Its ``Idempotency-Key`` is omitted, because only the sender needs the key."""
     return Submission(
         transaction_id=request.txn,
         actor=request.actor,

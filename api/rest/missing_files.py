@@ -1,4 +1,4 @@
-"""Lists the large files that a repository points to but does not store. An admin accepts their loss with ``PATCH /access``."""
+"""Lists the large files that a repository points to but does not store. Admins mark such files lost with ``PATCH /access``."""
 
 from bisect import bisect_right
 
@@ -67,7 +67,7 @@ class MissingFileRoutes:
         register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
         missing = await service.missing_files.of(register, SEARCH_WAIT_S)
         if missing.files and fresh.consistency is Consistency.LINEARIZABLE and await service.access.try_refresh():
-            missing = await service.missing_files.of(register, 0)  # an admin may just have accepted the loss
+            missing = await service.missing_files.of(register, 0)  # an admin may have just marked the files as lost
         first = bisect_right(missing.files, after)
         following = write_cursor(missing.files[first + limit - 1]) if first + limit < len(missing.files) else None
         page = MissingFilePage(

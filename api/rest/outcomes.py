@@ -47,7 +47,7 @@ def committed_on(outcome: Outcome) -> list[NodeId]:
 
 
 def origin(outcome: Outcome, me: NodeId) -> NodeId:
-    """Returns the node that received the original request. That may not be this node, if the request is a retry."""
+    """Returns the node that received the original request. For a retried request, it may differ from this node."""
     requests = outcome.change.requests if outcome.change is not None else ()
     return next((request.node for request in requests if request.txn == outcome.txn), me)
 

@@ -436,7 +436,7 @@ class RepositoryRoutes:
     ) -> Response:
         """Committed changes with their certificates, oldest first."""
         register = await self._read(request, name, fresh)
-        # The journal may be one change ahead of the applied state. A response shows no change later than its own version.
+        # The journal may be one change ahead of the applied state, so omit changes newer than the version in the response.
         entries = [
             entry
             for entry in await self._service.inspector.history(

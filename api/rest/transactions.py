@@ -90,7 +90,7 @@ async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, 
 
 
 async def _confirm_rights(access: Access, by: Credential) -> None:
-    """Picks up newly granted rights. ``decide`` queries a majority, except for cluster admins, who already have all rights."""
+    """Refreshes the access records: ``decide`` queries a majority, unless the caller is a cluster admin and has all rights."""
     decision = await access.decide(by, Right.ADMIN)
     if decision.answer is Ruling.UNKNOWN:
         raise AccessRefused(decision)

@@ -94,7 +94,7 @@ class Connections:
         return Load(len(self.served), 0, self.limits.connections_max, self.refused)
 
     def by_side(self, peers_path: str) -> Counter[str]:
-        """Counts client and peer connections. A connection belongs to a peer if its last request went to ``peers_path``."""
+        """Counts client and peer connections. A connection counts as a peer's if its last request was for ``peers_path``."""
         paths = ((each.scope or {}).get("path", "") for each in self.served)
         return Counter("peers" if path.startswith(peers_path) else "clients" for path in paths)
 
@@ -109,7 +109,7 @@ class Connections:
             connection.check(now, crowded)
 
     def release(self, connection: "Connection") -> bool:
-        """Frees a refused client's slot at once. Returns False if too many connections are lingering to allow another."""
+        """Frees a refused client's slot at once. Returns False if the limit on lingering connections has been reached."""
         self.served.discard(connection)
         if len(self.leaving) >= self.limits.leaving_max:
             return False
@@ -132,7 +132,7 @@ class Connection(HttpToolsProtocol):
         connections: Connections,
     ) -> None:
         super().__init__(config, server_state, app_state, _loop)
-        # uvicorn enables leniency for data after "Connection: close". Here such data ends the connection.
+        # uvicorn tells the parser to tolerate data after "Connection: close". This server closes the connection instead.
         self.parser.set_dangerous_leniencies(lenient_data_after_close=False)
         self._connections = connections
         self._limits = connections.limits
@@ -440,7 +440,7 @@ class Connection(HttpToolsProtocol):
 
     @property
     def expects_request(self) -> bool:
-        """Whether a request is about to arrive. Clients do not retry a dropped request unless the connection was reused."""
+        """Whether a request is about to arrive. Clients retry a dropped request only if it was sent on a reused connection."""
         waits = self._phase is ConnectionPhase.HEAD or (self._phase is ConnectionPhase.IDLE and self.cycle is None)
         return waits and self.loop.time() - self._since < self._limits.first_request_s
 

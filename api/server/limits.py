@@ -14,19 +14,19 @@ class Limits:
     """The limits of one listening socket. Times are in seconds."""
 
     connections_max: int = 512
-    """Connections served at once. Further ones get a 503 and are closed."""
+    """The maximum number of concurrent connections. Additional connections receive a 503 and are closed."""
     crowded_share: float = 0.5
     """Once this fraction of ``connections_max`` is exceeded, clients get only ``crowded_patience_s`` to send their headers."""
     crowded_patience_s: float = 2.0
     leaving_max: int = 128
-    """How many refused connections may linger to receive their error. Further ones are reset."""
+    """How many refused connections may stay open to receive their error response. Additional connections are reset."""
     header_timeout_s: float = 10.0
     """The time allowed for the headers, counted from the start of a new connection, or from the first byte on a reused one.
     nginx allows 60 s and Apache's mod_reqtimeout 20 s, but a git client sends its headers in one packet."""
     keep_alive_s: float = 30.0
     """The idle timeout. It exceeds aiohttp's 15 s, so that a peer's pool never reuses a socket that is closing."""
     body_stall_s: float = 30.0
-    """At least ``body_bytes_min`` of a request body must arrive in each wait of this length (``Config.body_timeout_s``)."""
+    """A client must send at least ``body_bytes_min`` of its body within each period this long (``Config.body_timeout_s``)."""
     body_bytes_min: int = 1024
     write_stall_s: float = 30.0
     """The time in which a client must read at least ``write_bytes_min`` of the data buffered for it."""
@@ -40,7 +40,7 @@ class Limits:
     chunk_overhead_max: int = 64 * 1024
     """Chunk sizes, extensions and trailers may take up this many bytes, plus sixteen for each byte of the body."""
     drain_s: int = 10
-    """How long running requests may take to finish after SIGTERM. A request that arrives later gets at least this long too."""
+    """How long running requests may take to finish after SIGTERM. Requests that arrive after SIGTERM get at least as long."""
     first_request_s: float = 1.0
     """How long a newly opened connection may take to send its request after SIGTERM."""
 

@@ -53,8 +53,8 @@ async def serve(
     cut: asyncio.Event | None = None,
 ) -> bool:
     """Serves until SIGTERM, SIGINT or ``stop``, then drains. Setting ``cut`` stops the server without waiting for requests.
-    Returns whether a signal was received at any point. Uses TLS if there is a ``certificate``. ``busy`` returns whether work
-    that arrived through another port needs this port to stay open.
+    Returns whether a signal was received at any point. Uses TLS if there is a ``certificate``. While ``busy()`` is true, this
+    port stays open for the sake of requests that arrived on another port.
 
     Raises:
         OSError: the address cannot be listened on.

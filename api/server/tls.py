@@ -19,7 +19,7 @@ HANDSHAKE_RECORD = 22
 RECORD_BYTES_MAX = 16 * 1024
 """The maximum payload of one TLS record."""
 UNREAD_BYTES_MAX = 1024**2
-"""If this much output is unread, the server disconnects a client that triggers further TLS-level replies (KeyUpdate)."""
+"""Once this much output is unread, a client that triggers more TLS replies (by sending KeyUpdate) is disconnected."""
 
 log = structlog.get_logger(__name__)
 
@@ -41,7 +41,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         self._established = False
         """Whether the handshake is complete."""
         self._early = bytearray()
-        """Output that was written before the handshake completed. This can only be an error response."""
+        """Output that was written before the handshake completed. Only error responses are written that early."""
         self._ending = False
         """Whether ``write_eof`` was called."""
         self._open_after_eof: bool | None = None
@@ -92,7 +92,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
     def _choose_context(self, peers: PeerTls, data: bytes) -> bool:
         """Requires a node certificate if the first record offers the peer protocol. Returns whether that record is complete.
 
-        ``ssl`` cannot start to require certificates in mid-handshake. A client that is misjudged here gains no advantage.
+        ``ssl`` cannot start to require certificates in mid-handshake. A client gains nothing by being mistaken for a peer.
         """
         self._hello += data
         if self._hello[0] == HANDSHAKE_RECORD and len(self._hello) < 5 + int.from_bytes(self._hello[3:5]):
@@ -116,7 +116,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         return True
 
     def _decrypted(self) -> tuple[bytes, bool]:
-        """Returns the decrypted input, and whether the client has signaled its end."""
+        """Returns the decrypted input, and whether the client has signaled the end of its input."""
         pieces = []
         try:
             while piece := self._tls.read(RECORD_BYTES_MAX):

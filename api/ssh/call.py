@@ -59,7 +59,7 @@ class Call:
 
     @asynccontextmanager
     async def request(self, route: str, *, pack: bool = False, shows: bool = True) -> AsyncIterator[GitExchange]:
-        """Authorizes and logs each request anew (S2). ``shows`` marks a response with refs or objects, which is audited.
+        """Authorizes and logs each request separately (S2). Set ``shows`` to audit a response that reveals refs or objects.
 
         Raises:
             Failed: for every refusal.
@@ -99,7 +99,7 @@ class Call:
             ssh_context.request_log.end(log_entry, scope)
 
     async def read(self, exchange: GitExchange) -> Register:
-        """Rechecks access, then reads. A client can delay the end of its request until after it has lost access."""
+        """Rechecks access, then reads the repository. A client could stall its request until after its access is revoked."""
         await self.check()
         return await reads.to_fetch(self.ssh_context.service, exchange, self.name, self.fresh)
 
@@ -108,5 +108,5 @@ class Call:
 
 
 def not_found(reason: str) -> str:
-    """Adds the prefix that VS Code matches to recognize a missing repository."""
+    """Adds the message prefix by which VS Code recognizes a missing repository."""
     return f"Repository not found: {reason}"

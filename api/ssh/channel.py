@@ -55,7 +55,7 @@ class Channel:
         ipc.send(self._exits, ipc.Exit(code, printable_lines(errors)[: ipc.TEXT_MAX]))
 
     async def delivered(self) -> None:
-        """Waits after ``exit`` for the client to leave, because megabytes may still be in flight to a slow client."""
+        """Waits for the client to disconnect after ``exit``, because megabytes may still be in flight to a slow client."""
         self.when_gone = None
         self._stop_polling()
         self._data.close()
@@ -85,7 +85,7 @@ class Channel:
         return bool(self._unread)
 
     async def poll(self, bytes_max: int, until_at: float) -> bytes | None:
-        """Returns raw input: empty at EOF, ``None`` on timeout. Avoids ``sock_recv``, which can lose bytes if cancelled."""
+        """Returns raw input, ``b""`` at EOF, or ``None`` on timeout. Avoids ``sock_recv``: cancelling it can lose bytes."""
         readable = asyncio.Event()
         self._loop.add_reader(self._data, readable.set)
         try:
@@ -111,7 +111,7 @@ class Channel:
         self._unread = data + self._unread
 
     def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes, None]:
-        """Yields the input, with a request body's time limits. The caller must detect where it ends. Raises ``BodyRefused``."""
+        """Yields the input, under the time limits for request bodies. The caller must find the end. Raises ``BodyRefused``."""
         return RequestBody(self._receive, _OPEN_ENDED, self._config).pieces(bytes_max + READ_BYTES, what)
 
     async def packets(self, bytes_max: int, what: str, share: Share) -> AsyncGenerator[bytes | Special, None]:
@@ -153,7 +153,7 @@ class Channel:
         return {"type": "http.disconnect"}
 
     def _pack(self) -> Receive:
-        """Returns a ``receive`` that ends at the pack's SHA-1 trailer: JGit and libgit2 send no EOF before the report (S5)."""
+        """Returns a ``receive`` that stops after the pack's SHA-1 trailer, as JGit and libgit2 keep their input open (S5)."""
         before, last = sha1(usedforsecurity=False), b""
 
         async def receive() -> Message:

@@ -40,7 +40,7 @@ async def run(ssh_context: SshContext, command: Command, by: Credential, channel
 
 
 async def execute(ssh_context: SshContext, command: Command, by: Credential, channel: Channel) -> None:
-    """Raises ``Failed``. It may also raise ``Elsewhere``, but only before any input or output."""
+    """Runs the command. Raises ``Failed`` on error. ``Elsewhere`` can be raised only before any input or output."""
     if found := _GIT.fullmatch(command.line):
         name = await _name(ssh_context, by, found[3])
         await _git(ssh_context, channel, by, f"git-{found[1]}", name, command.protocol)

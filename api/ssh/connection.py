@@ -20,7 +20,7 @@ IDLE_S = 60.0
 NEXT_COMMAND_S = 1.0
 """How long a stopping node waits for a connection's first command, or for the client to disconnect after its last command."""
 TRIES = 3
-"""How many times to try to reach a majority before disconnecting. A disconnect makes the user retype the passphrase."""
+"""The number of attempts to reach a majority before disconnecting. After a disconnect, the user must retype the passphrase."""
 
 _CROWDED = "this node has too many SSH connections: try again in a moment, or ask another node"
 
@@ -129,7 +129,7 @@ class SshConnection:
                         raise _Ended
                     idle.reschedule(None)
                     channel = Channel(sockets[0], sockets[1], self._address, self._ssh_context.config)
-                    if len(self._running) >= 2 * ipc.COMMANDS_MAX:  # pushes outlast their channels
+                    if len(self._running) >= 2 * ipc.COMMANDS_MAX:  # a push keeps running after its channel closes
                         channel.exit(1, "ERROR: this connection has too many commands")
                         channel.close()
                         continue

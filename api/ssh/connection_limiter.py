@@ -1,4 +1,4 @@
-"""Limits connections and shares them fairly. When all slots are taken, the client with the most slots loses its oldest one."""
+"""Limits connections fairly. When the limit is reached, the client with the most connections loses its oldest connection."""
 
 from ipaddress import IPv6Address, ip_address, ip_network
 from math import inf
@@ -14,7 +14,7 @@ Who = TypeVar("Who", bound=Evictable)
 
 
 class ConnectionLimiter(Generic[Who]):
-    """Evicts a connection only if its client has at least ``lead`` more slots than the new client, or after ``sure_s``."""
+    """A connection is evicted only if it is ``sure_s`` old, or its client has ``lead`` more connections than the new client."""
 
     def __init__(self, count: int, *, lead: int, sure_s: float = inf) -> None:
         self._sure_s = sure_s

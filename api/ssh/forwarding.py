@@ -28,7 +28,7 @@ from node.service.routing import Elsewhere, require_local
 from node.ssh import ipc
 
 DATA, END, PADDING = b"\x01", b"\x02", b"\x03"
-"""``END`` closes the command's input, or carries its exit status."""
+"""Packet kinds. In a request, ``END`` closes the command's input. In a response, it carries the exit status."""
 DATA_BYTES_MAX = 32 * 1024
 PADDING_BYTES, PADDING_S = 1024, 5.0
 """Padding is needed because a client may be silent for hours (S6), but the voter's server drops a request body that stalls."""

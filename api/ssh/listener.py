@@ -27,7 +27,7 @@ from node.ssh.fork_server import ForkServer
 SIGNING_IN_MAX = 100
 """High enough for legitimate bursts, such as ``git submodule update --jobs 32``."""
 SIGN_IN_SURE_S = 10.0
-"""After this time, a new connection may evict one that is signing in, even if both share an address (a load balancer's)."""
+"""After this time, a connection that is still signing in may be evicted, even by one from the same (proxy) address."""
 SIGNED_IN_MAX = 128
 
 POLL_S, CLOSED_POLL_S = 1.0, 0.1
@@ -37,7 +37,7 @@ log = structlog.get_logger(__name__)
 
 
 class SshListener:
-    """Runs the SSH port if ``host_keys`` exist. ``serves`` tests whether reads are served; ``report`` gets the port's state."""
+    """Serves SSH if ``host_keys`` exist. ``serves()`` is true while the node serves reads. ``report`` gets the port's state."""
 
     def __init__(
         self,
@@ -152,7 +152,7 @@ class SshListener:
                     self._connections.spawn(connection.run(self._admit)).add_done_callback(partial(self._left, connection))
         except (BlockingIOError, ConnectionError):
             self._signing_in.refused += 1
-        except OSError as error:  # out of file descriptors: the listener would stay readable forever
+        except OSError as error:  # out of file descriptors: close the port, or the event loop would retry accept endlessly
             if self._failures.admits():
                 log.warning("ssh connection refused", reason=str(error))
             self._close()

@@ -23,10 +23,10 @@ from node.service.read.upload_pack import UploadPackRequest
 
 NAK = pkt(b"NAK\n")
 CHECK_SHARE = 8
-"""git is called whenever unchecked haves reach 1/CHECK_SHARE of all haves. Clients send 32 per round, and a process per round
-would cost too much if a client has 100,000 commits that this node lacks. So a have may be acknowledged in a later round."""
+"""git is called when 1/CHECK_SHARE of all haves are unchecked, so a have may be acknowledged in a later round. Clients send 32
+haves per round, and running git every round would cost too much if a client has 100,000 commits that this node lacks."""
 HAVES_MAX = 4096
-"""The maximum number of unchecked haves, and of common haves. Further haves are ignored, which only makes the pack larger."""
+"""Limits both the unchecked haves and the common haves. Additional haves are ignored, which only makes the pack larger."""
 
 _HAVE = re.compile(rb"have [0-9a-f]{40}")
 

@@ -32,7 +32,7 @@ async def push(call: Call) -> None:
             return
         if request.sends_pack:
             await channel.more(PACKING_S)
-        channel.when_gone = None  # don't cancel on disconnect: a truncated pack fails, and a complete push runs and is logged
+        channel.when_gone = None  # don't cancel on disconnect: a truncated pack fails anyway, and a complete push must finish
         async with call.request("push", pack=request.sends_pack) as exchange:
             await reads.find(service, exchange, call.name)
             async with aclosing(exchange.body.pieces(config.pack_bytes_max, "the pack", USE_IMPORT)) as pack:

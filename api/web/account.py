@@ -60,7 +60,7 @@ async def change(req: PageRequest) -> Page | Response:
 
 
 async def _create(req: PageRequest, fields: Fields) -> Page:
-    """Creates a token. A redirect would require storing the secret, so there is none. Resubmitting creates no second token."""
+    """Creates a token and shows it without a redirect, so the secret is never stored. Resubmitting creates no second token."""
     name, days = fields.get("name", "").strip(), fields.get("days", "")
     may = next((each for each in MAY if each == fields.get("may")), None)
     if may is None or days not in DAYS:
@@ -79,7 +79,7 @@ async def _create(req: PageRequest, fields: Fields) -> Page:
 
 
 async def _revoke(req: PageRequest, fields: Fields) -> Page | Response:
-    """Revokes a token, together with the token that it replaced in a rotation, as the CLI does."""
+    """Revokes a token. Like the CLI, it also revokes the token's predecessor if the token was rotated."""
     name = check_token_name(fields.get("name", ""))
     own = req.who.name.rpartition("/")[2] in (name, f"{name}~")
     message = "Clients that use it lose access. That cannot be undone."

@@ -19,7 +19,7 @@ Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
 FETCH, READ, ADMIN = (Needs(right, On.REPOSITORY) for right in (Right.FETCH, Right.READ, Right.ADMIN))
 WRITE = Needs(Right.WRITE, On.REPOSITORY)
 VISITOR = Needs(Right.NONE, On.SELF)
-"""Requires no sign-in, but does require up-to-date access records. An ``EVERYBODY`` page is served even without them."""
+"""Requires up-to-date access records, but no sign-in. By contrast, ``EVERYBODY`` pages are served even with stale records."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -86,7 +86,7 @@ class Web:
             await authorization.admit(req, address, self._rate_limiter, self._watchers)
         except NotFound:
             if address and address.download and not (req.signed_in or req.from_browser):
-                # wget, Maven and urllib send a password only when challenged. Absent repositories get the same answer.
+                # wget, Maven and urllib send a password only after a 401. A nonexistent repository returns the same 401.
                 raise problem("unauthenticated", "Send a token, as the password or in Authorization: Bearer.") from None
             raise
         assert address is not None

@@ -69,7 +69,7 @@ def _is_repeat_visit(req: PageRequest, watchers: Watchers) -> bool:
 
 
 async def _identify(req: PageRequest, address: Address | None) -> None:
-    """Identifies the viewer. A session whose token is no longer valid is anonymous. An invalid token in a header is refused."""
+    """Identifies the viewer. An invalid token in a session makes the viewer anonymous; in a header, it is refused."""
     access, request = req.service.access, req.request
     secret = secret_of(authorizations(request), basic=True) if address and address.download else ""
     by = await access.credential(secret) if secret else access.session(request.cookies.get(COOKIE, ""))

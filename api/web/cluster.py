@@ -59,7 +59,7 @@ def _page(req: PageRequest, state: NodeState, **values: Any) -> Page:
 
 
 async def _activity(req: PageRequest) -> tuple[Activity | None, str]:
-    """Returns recent activity or an error message. Rechecks permissions, as they may be revoked while the journal is read."""
+    """Returns recent activity or an error message. Permissions are rechecked, as they may change while the journal is read."""
     try:
         found = await req.service.overview.activity(
             lambda repository: req.may(Right.READ, repository), SHOWN, earlier=req.may(Right.ADMIN, CLUSTER)

@@ -1,4 +1,4 @@
-"""gzip for pages (RFC 1951, 1952). The layout differs for each viewer, but a large body is compressed and hashed only once."""
+"""gzip for pages (RFC 1951, 1952). A large page body is compressed and hashed once, then wrapped in each viewer's layout."""
 
 import gzip
 import struct

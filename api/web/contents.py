@@ -20,7 +20,7 @@ from node.workers.links import fits
 PAGES_MAX = 100_000
 QUERY_LENGTH_MAX = 200
 MISSING_WAIT_S = 0.25
-"""How long the front page waits for the search for missing large files. If it takes longer, a later visit shows the result."""
+"""How long the front page waits for the list of missing large files. If the list is not ready, a later visit shows it."""
 
 
 async def front(req: PageRequest) -> Page | Response:
@@ -46,7 +46,7 @@ async def of_other_servers(req: PageRequest) -> Response:
     if found is None:
         raise NotFound
     rev, path = found
-    if rev.oid and rev_of(req.register, rev.word) != rev:  # a ref has the same name as this abbreviated id
+    if rev.oid and rev_of(req.register, rev.word) != rev:  # a ref's name is identical to this abbreviated id
         if not (oid := (await run_page(req, "archive", rev)).oid):
             raise NotFound
         rev = Rev(oid, oid)
@@ -115,7 +115,7 @@ async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, pat
 
 
 async def _unless_gone(req: PageRequest, job: Job[R]) -> R:
-    """Runs the job, or dequeues it if the client disconnects. A running job finishes, as killing its worker would cost more."""
+    """Runs the job. A disconnect cancels a queued job, but not a running job, because killing the worker would cost more."""
 
     async def watch() -> None:
         while (await req.request.receive())["type"] != "http.disconnect":

@@ -85,7 +85,7 @@ def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
 
 
 def check_token(req: PageRequest, fields: Fields) -> None:
-    """Requires the session's own token, so a stolen cookie cannot widen access. A thief may own some other valid token."""
+    """Requires the token that started this session, so a stolen cookie cannot widen access even with another valid token."""
     secret = unquote(fields.get("token", "").rpartition("#")[2].strip())  # an operator may paste the whole address
     shown = req.service.access.signing_in(secret)
     if not (shown.operator if req.by.operator else shown == req.by):

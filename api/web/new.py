@@ -34,7 +34,7 @@ async def create(req: PageRequest) -> Page | Response:
 
 
 def owners(req: PageRequest) -> list[str]:
-    """Returns the owners (own account, groups) under which the viewer may create repositories. Cluster admins may use any."""
+    """Returns the viewer's account and the groups in which it may create repositories. Cluster admins may use any owner."""
     snapshot, me = req.service.access.snapshot, req.who.holder
     own = (me, *snapshot.groups.get(me, ())) if snapshot.user(me) else ()
     return [name for name in own if req.may(Right.ADMIN, OwnerId(name))]

@@ -69,7 +69,7 @@ class PageRequest:
     by: Credential = field(default_factory=Credential)
     who: Who = ANONYMOUS
     stale_cookie: bool = False
-    """Whether the cookie's token is invalid. If so, the cookie is deleted, because each rejection costs a majority read."""
+    """Whether the cookie's token is invalid. Such a cookie is deleted, because rejecting it takes a majority read each time."""
     client: str = ""
     """Identifies the client for fair queuing."""
     found: Register | None = None
@@ -98,7 +98,7 @@ class PageRequest:
 
     @property
     def from_browser(self) -> bool:
-        """Whether the client is a browser. Java's HTTP client also accepts HTML, so it is recognized by its user agent."""
+        """Whether the client is a browser. Java's HTTP client also accepts HTML, so it is excluded by its user agent."""
         accept, agent = (self.request.headers.get(name, "") for name in ("accept", "user-agent"))
         return ("text/html" in accept or accept.startswith("image/")) and not agent.startswith("Java")
 
@@ -121,7 +121,7 @@ class PageRequest:
         return self.request.query_params.get(name, "")
 
     def number(self, name: str, least: int, most: int) -> int:
-        """Returns an integer query parameter, clamped to the range. A value that is not a number yields ``least``."""
+        """Returns an integer query parameter, clamped to the range. Returns ``least`` if the parameter is not a number."""
         text = self.query(name)
         return min(max(int(text), least), most) if text.isascii() and text.isdigit() and len(text) < 10 else least
 

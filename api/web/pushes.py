@@ -24,7 +24,7 @@ from node.workers.links import Links
 
 CHANGES_SHOWN = 30
 ROWS_MAX = 136
-"""A list is cut off after the change that brings it to this many rows. That change may contain up to 64 pushes."""
+"""The list ends once it has this many rows. Its last change is shown in full, and may contain up to 64 pushes."""
 REFS_SHOWN = 100
 
 
@@ -66,7 +66,7 @@ def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
 
 
 async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
-    """Returns the latest entries up to ``until``. If the changes are large, only the last, smaller batch is returned."""
+    """Returns the latest entries up to ``until``. If history returns them in several batches, only the newest batch is used."""
     since = max(0, until - CHANGES_SHOWN)
     entries: Sequence[HistoryEntry] = ()
     while since < until and (found := await req.service.inspector.history(req.name, since, until - since, earlier=admin)):

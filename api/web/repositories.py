@@ -46,7 +46,7 @@ async def index(req: PageRequest) -> Page | Response:
 
 
 async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -> list[Changed]:
-    """Returns the first ``count`` readable matches. Pages are numbered: a cursor would leak activity in hidden repositories.
+    """Returns the first ``count`` readable matches. Paging is by number, as a cursor would leak hidden repositories' activity.
 
     Permission is checked first, because the running time of ``fits`` could leak the names of hidden repositories."""
     found: list[Changed] = []

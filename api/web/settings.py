@@ -112,8 +112,8 @@ def _trash_days(req: PageRequest) -> int:
 
 
 async def _protect(req: PageRequest, fields: Fields) -> Page | None:
-    """Sets a protection rule. A rule that lists names asks for the token again, because it may replace a stricter rule, even
-    one that was just added. A rule with empty lists needs no token, because it cannot widen access."""
+    """Sets a protection rule. If the rule lists any names, the user must re-enter the token, because the rule may replace a
+    stricter one that was just added. If the rule lists no names, no token is needed, because it cannot widen access."""
     typed = fields.get("pattern", "").strip()
     lists = {how: names for how in ("push", "force") if (names := fields.get(how, "").lower().replace(",", " ").split())}
     try:

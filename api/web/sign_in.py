@@ -18,7 +18,7 @@ _OWN = re.compile(r"/(?![/\\])[!-~]{0,2000}")
 
 
 async def ask(req: PageRequest) -> Page | Response:
-    """Shows the form. ``next`` defaults to the referrer, so no page embeds its own URL. That keeps all 404 pages identical."""
+    """Shows the form. ``next`` defaults to the referrer, so that pages need not embed their URL and all 404s are identical."""
     back = _own(req.query("next") or _referrer(req))
     return RedirectResponse(req.root + back, 303) if req.service.access.open else _form(req, back)
 
@@ -48,7 +48,7 @@ def _form(req: PageRequest, back: str, problem: str = "") -> Page:
 def _with_cookie(req: PageRequest, to: str, value: str, for_s: int) -> Response:
     answer = RedirectResponse(req.root + to, 303, {"cache-control": "no-store"})
     secure = req.request.headers["origin"].lower().startswith("https:")
-    if req.root:  # delete any cookie that was set before public_url had a path, or it would survive signing out
+    if req.root:  # also delete a cookie from before public_url had a path; otherwise the user would stay signed in
         answer.delete_cookie(COOKIE)
     answer.set_cookie(COOKIE, value, max_age=for_s, path=req.root or "/", httponly=True, samesite="lax", secure=secure)
     return answer

@@ -1,4 +1,4 @@
-"""The page that confirms and restores a former value of a ref. The list of pushes links to it."""
+"""The confirmation page for restoring a ref to an earlier value. The list of pushes links to this page."""
 
 from starlette.responses import Response
 
@@ -38,5 +38,5 @@ def _page(req: PageRequest, typed: SubmittedForm) -> Page:
 
 
 def _update(fields: Fields, old: str) -> RefUpdate:
-    """Raises ``NameRefused``."""
+    """Builds the ref update from the form. Raises ``NameRefused``."""
     return RefUpdate(RefName(fields.get("ref", "")), Oid(old), Oid(fields.get("to", "")))

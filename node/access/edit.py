@@ -127,8 +127,8 @@ def new_hook(
 
 
 def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool = False) -> Changed:
-    """Records which account added or changed each CI job and SSH key. Only a cluster admin may attribute one to another
-    account, which an import needs to do."""
+    """Records which account added or changed each CI job and SSH key. Only a cluster admin may name a different account as the
+    author; imports rely on this."""
 
     def stamp(before: Mapping[str, Given], after: Mapping[str, Given]) -> dict[str, Given]:
         return {
@@ -163,7 +163,7 @@ def check_issuers(access: Snapshot, changed: Changed, known: Sequence[str]) -> N
 
 
 def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> Right:
-    """Returns the right that a patch needs on each name. An account's token may revoke itself and the token it replaced."""
+    """Returns the right that a patch needs on each name. An account's token may revoke itself and its own predecessor."""
     held = access.tokens.get(by.sha256)
     if held and access.user(held.holder):
         for names in ([held.name], [held.name, f"{held.name}~"]):
@@ -293,7 +293,7 @@ def _check_links(access: Snapshot, changed: Changed, name: str, subjects: set[tu
 
 def _check_size(name: str, record: Record | None) -> None:
     if isinstance(record, User):
-        record = msgspec.structs.replace(record, disabled=True)  # leave room to disable the account
+        record = msgspec.structs.replace(record, disabled=True)  # count the flag, so that disabling never exceeds the limit
     if record is not None and len(encode(record)) > RECORD_BYTES_MAX:
         raise RecordRefused(f"{name} has more than {RECORD_BYTES_MAX} bytes of settings: grant to groups, not to accounts")
     if len(tokens_of(record)) > TOKENS_MAX:

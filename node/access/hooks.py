@@ -78,7 +78,7 @@ def split_url(url: str) -> tuple[str, str]:
 
 
 def check_pattern(pattern: str) -> str:
-    """Returns where the pattern needs admin rights: a repository, an owner, or ``*``. Raises ``NameRefused``."""
+    """Returns the repository, owner or ``*`` on which admin rights are needed to use the pattern. Raises ``NameRefused``."""
     try:
         if pattern == ALL:
             return pattern

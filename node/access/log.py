@@ -54,7 +54,7 @@ def changes_of(change: Change, blobs: Mapping[Oid, bytes]) -> Iterator[RecordCha
 
 
 def holder_of(actor: str) -> str:
-    """Returns the holder of a credential: ``ada`` for ``ada/laptop``, ``acme/web`` for ``acme/web/ci``."""
+    """Returns a credential's holder. For example, ``ada`` holds ``ada/laptop``, and ``acme/web`` holds ``acme/web/ci``."""
     return actor.rpartition("/")[0]
 
 

@@ -20,7 +20,7 @@ VALID_S = 600
 LENGTH_MAX = 512
 
 PAGE = NodeId(":page")
-"""The recipient of a secret that is valid only for the web UI's sign-in form, on any node. No node has this id."""
+"""A pseudo node id. A secret addressed to this id is accepted only by the web UI's sign-in form, on any node."""
 PAGE_VALID_S = 60
 
 

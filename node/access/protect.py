@@ -41,7 +41,7 @@ def refused(
     rules, has = {**ALWAYS, **access.repository(repository).protect}, right_of(access, who, repository)
 
     def barred(how: str, allowed: Mapping[str, Sequence[str]]) -> Callable[[RefName], str]:
-        """Returns a function that maps a ref to the reason why a rule bars this client, or to an empty string if allowed."""
+        """Returns a function that takes a ref and returns why this client may not update it, or an empty string."""
         reasons = {
             head if pattern == "HEAD" else pattern: _needs(how, names, who)
             for pattern, names in allowed.items()
@@ -88,7 +88,7 @@ def full_pattern(pattern: str) -> str:
 
 
 def _shadow_of(pattern: str) -> str:
-    """Returns the pattern of the shadowing refs: git tries ``refs/release/1`` before a tag or branch ``release/1``."""
+    """Returns the pattern of refs that can shadow a match: git prefers ``refs/release/1`` to a tag or branch ``release/1``."""
     namespace, _, short = pattern.removeprefix("refs/").partition("/")
     return f"refs/{short}" if namespace in ("heads", "tags") and "/" in short else ""
 

@@ -46,7 +46,7 @@ RESERVED = frozenset(
 """Names that no account or group may use, because they have a special meaning in records, history or URLs."""
 
 KEYS_TAG = RefName("refs/tags/keys")
-"""Not a record. Every change that adds an SSH key moves this tag, so racing changes cannot give a key two holders (S3)."""
+"""This tag is not a record. Adding an SSH key always updates it, so concurrent changes cannot give one key two holders (S3)."""
 
 
 RULES_MAX = 100
@@ -105,7 +105,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     tokens: Mapping[str, Token] = {}
     keys: Mapping[str, Key] = {}
     links: Mapping[str, str] = {}
-    """Company logins: maps each issuer to a subject (``sub``). Names and e-mail addresses are avoided: they get reassigned."""
+    """Company logins, as a map from issuer to subject (``sub``). Names and e-mail addresses are unsafe: they can be reused."""
     quota_bytes: Quota | None = None
 
     def __post_init__(self) -> None:
@@ -173,7 +173,7 @@ Name = OwnerId | RepoId | HookName
 
 
 def tag_of(name: str) -> RefName:
-    """No part of a ref name may begin with a dot, so the tag of ``acme/.github`` ends in ``acme/%2Egithub``."""
+    """Returns a record's tag. A ref component may not begin with a dot, so ``acme/.github`` becomes ``acme/%2Egithub``."""
     if name.startswith(PREFIX):
         return RefName(f"refs/tags/hook/{name.removeprefix(PREFIX)}")
     return RefName(f"refs/tags/{'repo' if '/' in name else 'owner'}/{name.replace('/.', '/%2E')}")
@@ -299,7 +299,7 @@ def subjects_of(record: Record | None) -> set[tuple[str, str]]:
 
 
 def mentioned(record: Record | None) -> set[str]:
-    """Returns the accounts and groups that this record grants something to."""
+    """Returns the accounts and groups to which this record grants a right."""
     match record:
         case Group(members=members):
             return set(members)

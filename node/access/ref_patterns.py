@@ -17,7 +17,7 @@ from node.protocol.model.names import NameRefused, check_writable_ref
 LIMIT_PATTERNS_MAX = 20
 
 WILDCARDS_LEVEL = 3
-"""The cluster level that a pattern needs unless it is plain."""
+"""The minimum cluster level for patterns that are not plain (a ref, or a prefix followed by one ``*``)."""
 WILDCARDS_LENGTH_MAX = 200
 """The maximum length of a pattern that is not plain. It bounds the matching work per character of a ref name."""
 

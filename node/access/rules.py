@@ -31,7 +31,7 @@ Target = Name | RepositoryName
 """The object on which a right is required. A repository is given by its id, or as a name returned by ``Access.resolve``."""
 
 WARNING_DAYS = 14
-"""Each push warns about a token's expiry during this many final days of its lifetime."""
+"""Pushes print a warning when the token expires within this many days."""
 
 
 class Right(IntEnum):
@@ -97,7 +97,7 @@ def _closed(access: Snapshot, holder: str, right: Right, on: Name) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """The identity that an issuer has signed (``logins.py``)."""
+    """An identity from a JWT that an issuer has signed (``logins.py``)."""
 
     issuer: str
     subject: str
@@ -116,7 +116,7 @@ class Credential:
     login: Login | None = None
     """A company login, or a CI job's login."""
     flaw: str = ""
-    """Why the presented value is not a valid credential, and what to do."""
+    """An error message with advice, set if the client presented an invalid credential."""
     unsure: str = ""
     """Why this node cannot verify the credential at the moment."""
     maker: str = ""
@@ -124,7 +124,7 @@ class Credential:
     actor: str = ""
     """The ``Who.name`` that an outpost has recorded for a push (H6). A client cannot set this."""
     expired: Token | Key | None = None
-    """The token or key that ``actor`` pushed with, if it has since expired and then been removed or replaced."""
+    """The token or key that ``actor`` used for the push. Set only if it has since expired and been removed or replaced."""
     key: str = ""
     """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP, this field is set only from a ticket."""
     only: tuple[RepoId, Right] | None = None
@@ -137,7 +137,7 @@ class Credential:
 
 @dataclass(frozen=True, slots=True)
 class Who:
-    """The identity that the records assign to a credential."""
+    """The identity of a credential's holder, according to the access records."""
 
     name: str
     """The name in history and logs, such as ``ada/laptop``, ``acme/web/ci`` or ``operator/node-1``."""
@@ -171,7 +171,7 @@ ANONYMOUS = Who("anonymous", Right.FETCH)
 
 
 def identify(access: Snapshot, credential: Credential, now: datetime, on: Name = CLUSTER, shown: str = "") -> Who:
-    """Identifies a credential's holder. ``on`` matters only for a CI job, which several repositories may admit."""
+    """Identifies a credential's holder. ``on`` is used only for CI jobs, because one job may access several repositories."""
     if credential.operator:
         return Who(f"operator/{credential.operator}", Right.OPERATOR, CLUSTER)
     if credential.flaw or credential.unsure:
@@ -213,7 +213,7 @@ def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
 
 
 def _actor(access: Snapshot, actor: str, expired: Token | Key | None) -> Who:
-    """Identifies the author of an outpost's push. The credential must still exist, unless it expired after being checked."""
+    """Identifies the author of an outpost's push. The credential must still exist, unless it expired after the push."""
     holder, _, name = actor.rpartition("/")
     if holder == "operator":
         return Who(actor, Right.OPERATOR, CLUSTER)
@@ -246,7 +246,7 @@ def _hook_of(access: Snapshot, maker: str) -> Who:
 
 
 def _signed_in(access: Snapshot, login: Login, on: Name, shown: str) -> Who:
-    """Identifies a login as its linked account. If no account is linked, looks for a CI job that a repository admits."""
+    """Returns the account that is linked to the login. If there is none, looks for a matching CI job in a repository."""
     issuer, subject = login.issuer, login.subject
     records = sorted(access.subjects.get((issuer, subject), ()))
     for name in records:
@@ -278,7 +278,7 @@ class Ruling(Enum):
     """The client is answered exactly as if the repository did not exist."""
     FORBIDDEN = "forbidden"
     UNKNOWN = "unknown"
-    """This node cannot read every record, or lacks an issuer's keys, so a refusal could be wrong. Another node may decide."""
+    """This node cannot decide, because a record is unreadable or an issuer's keys are missing. Another node may be able to."""
 
 
 class Decision(NamedTuple):

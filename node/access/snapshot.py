@@ -31,7 +31,7 @@ Entry = TypeVar("Entry")
 
 _NOTHING_SET = RepositoryRecord()
 _UNREADABLE = RepositoryRecord(archived=True)
-"""The fallback for an unreadable record. It is private and refuses pushes, because the record may contain protection rules."""
+"""Replaces an unreadable record. The repository becomes private and refuses pushes, as its protection rules are unknown."""
 
 
 class HeldToken(NamedTuple):
@@ -50,9 +50,9 @@ class Snapshot:
     records: Mapping[str, Record] = field(default_factory=dict)
     """The records by name: ``ada``, ``acme``, ``acme/web``."""
     tokens: Mapping[str, HeldToken] = field(default_factory=dict, repr=False)
-    """The tokens, indexed only by the SHA-256 of the secret: a public key or a name must never pass as a password."""
+    """The tokens, indexed only by the SHA-256 of the secret, so that a public key or a name is never accepted as a password."""
     subjects: Mapping[tuple[str, str], frozenset[str]] = field(default_factory=dict, repr=False)
-    """The records that name each (issuer, subject) pair. This is a separate index, so a subject never passes as a password."""
+    """The records that mention each (issuer, subject) pair. A separate index ensures that no subject works as a password."""
     groups: Mapping[str, Sequence[str]] = field(default_factory=dict, repr=False)
     """The groups that each account is a member of."""
     unreadable: Mapping[RefName, str] = field(default_factory=dict)

@@ -21,7 +21,7 @@ class Held(NamedTuple):
 
     @property
     def identity(self) -> tuple[str, ...]:
-        """What a client must present to authenticate. Renaming the credential or editing its limits does not change it."""
+        """Identifies the proof that a client must present. It stays the same if the credential's name or limits change."""
         match self.value:
             case Token(sha256=sha256):
                 return "token", sha256
@@ -45,7 +45,7 @@ def held(record: Record | None, label: str) -> Held | None:
 
 
 def expired(credential: Held, before: Record | None, after: Record | None, at: datetime) -> Token | None:
-    """Returns the token if this change removes it only because it has expired. Creating a token purges the expired ones.
+    """Returns the token if this change removes it only because it has expired. Creating a token purges all expired tokens.
 
     The purge uses the cluster's clock, whereas history records one node's clock. Any other removal is deliberate, and
     counts as a revocation even after the expiry."""

@@ -29,7 +29,7 @@ class NodeRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
     region: str = ""
     """The node's region. Empty means the cluster's home region."""
     former_urls: tuple[str, ...] = ()
-    """Addresses that an operator has replaced. If the ``members`` setting still lists one of them, ``url`` is used instead."""
+    """The node's previous addresses. If the ``members`` setting still lists a previous address, ``url`` is used instead."""
 
     def address(self, configured: str | None) -> str:
         return self.url if configured is None or configured in self.former_urls else configured
@@ -74,7 +74,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def supersedes(self, other: "NodeList") -> bool:
         """Whether this is a later list of the same cluster (I5).
 
-        The higher version wins unless that list lacks a member, since a founder may have been rolled back and then edited it.
+        The higher version wins, unless it lacks a member: a founder may have edited an old list after being rolled back.
         """
         return not other.has_admitted_more(self) and (self.version > other.version or self.has_admitted_more(other))
 

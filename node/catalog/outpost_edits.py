@@ -37,7 +37,7 @@ def erased(access: Snapshot, home: RepoId, outpost: Outpost, step: Transition) -
 
 
 def abandoned(lists: Lists, home: RepoId, outpost: Outpost) -> Tags:
-    """Abandons an outpost, even if its voters are unreachable. If they come back, the outpost's folders stay on their disks."""
+    """Abandons an outpost, even if its voters are unreachable. Voters that come back keep the outpost's folders on disk."""
     own = lists.get(outpost.id)
     assert own is not None, "both listings are written together"
     return _with(lists, home, outpost.region) | naming.listed(lists, outpost.id, replace(own, state="abandoned"))

@@ -1,4 +1,4 @@
-"""How a message names a repository that an operator may have to act on.
+"""Formats a repository's name for messages, so that an operator can pass it to a command.
 
 A name can be reused for another repository, and some repositories have no name. So the text includes the option ``--id ID``,
 unless the repository is live and its name equals its ID.

@@ -34,7 +34,7 @@ TRASH_DAYS = "trash-days"
 ENABLED_TAG, COMPLETE_TAG = RefName(CLUSTER_PREFIX + ENABLED), RefName(CLUSTER_PREFIX + COMPLETE)
 
 State = Literal["live", "trash", "outpost", "erasing", "erased", "abandoned", "recovering"]
-"""See ``recovery/recoverer.py`` for the last two states. An abandoned id is neither moved nor restored."""
+"""A repository's state. ``recovery/recoverer.py`` explains the last two. Abandoned repositories are never moved or restored."""
 Action = Literal["renamed", "trashed", "undeleted", "erased"]
 
 
@@ -91,7 +91,7 @@ class Outpost(_Strict, frozen=True):
     writes: Writes = "cut-off"
     policy: Policy = "keep-both"
     state: Literal["starting", "active", "removing"] = "starting"
-    """Clients use the outpost only while it is active, which is after it has received home's refs and before removal (H11)."""
+    """Clients use the outpost only while it is active: from when it has the home repository's refs until removal (H11)."""
 
 
 class Listing(_Strict, frozen=True):
@@ -103,14 +103,14 @@ class Listing(_Strict, frozen=True):
     """The name as its owner spells it. It is not stored if it equals the id."""
     state: State = "live"
     placed_by: str = ""
-    """The id that determines the repository's placement, if that is not the repository's own id."""
+    """The id that is used to place the repository on nodes. Set only if it differs from the repository's own id."""
     home: str = ""
-    """The region whose nodes vote on the repository, if that is not the cluster's home region."""
+    """The region whose nodes vote on the repository. Set only if it differs from the cluster's home region."""
     follows: str = ""
-    """The id of the predecessor, which is the repository that previously had the name that this one was created with."""
+    """The id of the repository that previously used this repository's original name."""
     last: Transition | None = None
     pending: bool = False
-    """Whether the label for ``last`` may be missing. Until it is written, the previous name stays reserved (N5)."""
+    """Whether the label for ``last`` may be unwritten. The previous name stays reserved until the label is written (N5)."""
     settings: RepositoryRecord | None = None
     """The repository's settings, kept here while it is in the trash."""
     until_ms: int = 0
@@ -238,8 +238,8 @@ class Lists:
         return listing.state == "live" if listing else not self.complete or repository == REGISTER.key
 
     def subject(self, repository: str) -> RepoId:
-        """Returns the name under which an id's rights are looked up (N4). For a deleted repository, only the owner's rights
-        apply, because the repository's name may be reused."""
+        """Returns the name under which a repository's rights are looked up (N4). For a deleted repository, only the owner's
+        rights apply, because the repository's name may be reused."""
         listing = self.entries.get(repository, NO_ENTRY).listing
         if listing and listing.outpost_of:
             return self.subject(listing.outpost_of)
@@ -266,7 +266,7 @@ def requested_name(name: RepositoryName) -> RepositoryName:
 
 
 def folder_of(name: RepositoryName) -> str:
-    """The ``Register.name`` of a new repository: the name if it differs from the id only in case, and otherwise the id."""
+    """Returns ``Register.name`` for a new repository. This is the id, unless the name differs from the id only in case."""
     return str(name) if str(name).lower() == name.key else name.key
 
 

@@ -43,8 +43,8 @@ class Unfinished(Exception):
 
 
 def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: str, *, reuse: bool = True) -> Tags:
-    """Lists a new repository (N1), which inherits no settings. With ``reuse``, it takes over the id, voters and version of an
-    erased repository of the same name. Raises ``NameTaken`` and ``Unfinished``."""
+    """Adds a new repository to the list (N1), without inheriting any settings. With ``reuse``, it takes over the id, voters and
+    version of an erased repository of the same name. Raises ``NameTaken`` and ``Unfinished``."""
     lists, repository = access.lists, name.key
     _check_free(lists, name)
     reuse &= lists.home_id(name.key) == name.key
@@ -80,7 +80,7 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
 def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
     """Trashes a repository and removes its outposts, or erases it (N6). Raises ``Unfinished`` and ``RecordRefused``."""
     before = _settled(access.lists, repository)
-    if before.outposts and step.action == "erased":  # their pushes must reach home first (H11)
+    if before.outposts and step.action == "erased":  # the outposts' pushes must reach the home repository first (H11)
         regions = ", ".join(each.region for each in before.outposts)
         undelete = "undelete it, and " * (before.state == "trash")
         raise RecordRefused(f"its outposts ({regions}) may have pushes that have not reached home: {undelete}remove them first")
@@ -111,7 +111,7 @@ def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: 
 
 
 def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:
-    """Completes ``step`` once its label is written and any erasure is done. Returns no tags if another node completed it."""
+    """Completes ``step``, after its label is written and any data is erased. Returns no tags if another node was first."""
     listing = lists.get(repository)
     if listing is None or not listing.pending or listing.last != step:
         return {}
