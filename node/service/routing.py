@@ -1,4 +1,4 @@
-"""Decides whether this node serves a client's request, and otherwise which nodes to forward it to."""
+"""Decides whether this node serves a client's request or forwards it, and chooses the nodes to forward it to."""
 
 import asyncio
 import math
@@ -23,13 +23,13 @@ from node.replica.transfer.moves import Transfers
 from node.service.disk import Disk
 
 TRIES = 3
-"""How many voters are tried for one request. If they all fail, the repository is located again and as many more are tried."""
+"""The number of voters tried per round. If all fail, the repository is located again and a second round follows."""
 WATCH_S = 0.25
 FRESH_BEATS = 1.5
 """A peer that has answered within this many heartbeat intervals is assumed to be reachable without a query."""
 
 SIGNATURE_S = 600
-"""How long a signature is valid. It tolerates as much clock skew as an operator's secret does."""
+"""How long a signature is valid. This allows for the same clock skew as an operator's secret."""
 USED_MAX = 32_768
 _FORM = Form("forwarded", 4)
 
@@ -39,7 +39,7 @@ class Elsewhere(Exception):
     handler has done so far must be safe to repeat. It is not a ``NodeError``, which handlers turn into refusals."""
 
     def __init__(self, repository: RepoId, *, read: bool = False, node: NodeId | None = None) -> None:
-        """``read`` means that a read replica can serve the request. ``node``, if set, is the only node that can."""
+        """``read`` means that a read replica can serve the request. If ``node`` is set, only that node can serve it."""
         super().__init__(f"this node has no copy of {repository}")
         self.read = read
         self.node = node
@@ -60,7 +60,7 @@ class NodeRouting:
         disk: Disk,
     ) -> None:
         self.stopping = False
-        """The node was told to stop, and leaves new requests to other voters."""
+        """Whether the node is shutting down. If so, it forwards new requests to other voters."""
         self._env, self._fence, self._cluster, self._transfers = env, fence, cluster, transfers
         self._locator = cluster.locator
         self._registry = registry
@@ -83,7 +83,7 @@ class NodeRouting:
             del pins[repository]
 
     async def _serves(self, repository: RepoId, read: bool) -> bool:
-        """Whether to serve the request here. Also true if forwarding would not help; the handler then refuses the request."""
+        """Whether to serve the request locally. Also true if forwarding is futile, in which case the handler refuses it."""
         request = current()
         forwarded, listing = request is not None and request.via is not None, self._cluster.catalog.get(repository)
         if (
@@ -152,8 +152,8 @@ class NodeRouting:
         return self._locator.first(repository, replica.voters.nodes) != self._env.config.me
 
     async def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
-        """Yields the nodes to try, best first: the voters, and for a read also the read replicas. Requesting the next node
-        means that the previous one failed. All nodes send a repository's writes to the same voter, to avoid competing claims.
+        """Yields the nodes to try, best first: the voters, and for a read also the read replicas. The caller advances only if
+        a node has failed. All nodes send a repository's writes to the same voter, to avoid competing claims.
         Raises ``ReadUnavailable``."""
         locator, tried = self._locator, set[NodeId]()
         for node in () if write else self._nearby_read_replicas(repository)[:TRIES]:
@@ -185,7 +185,7 @@ class NodeRouting:
         return sorted((node for node in ranked if self._distance(node) < home), key=self._distance)
 
     def _distance(self, node: NodeId) -> tuple[float, bool]:
-        """Returns a sort key. Within a region only the zone counts, so that random latency does not defeat caching."""
+        """Returns a sort key. Within a region, it compares zones instead of latency, whose jitter would defeat caching."""
         nodes = self._cluster.nodes
         if nodes.region_of(node) != nodes.region:
             return self._cluster.peers.heartbeats.round_trip_s(node), True
@@ -232,11 +232,11 @@ class RoutedRequest:
     via: NodeId | None = None
     """The node that forwarded the request."""
     failure: Exception | None = None
-    """Why forwarding failed. The handler is run again and gets this error, which it reports in its own format."""
+    """The error from forwarding. The handler is rerun with this error, so that it can report the error in its own format."""
     repository: RepoId | None = None
     """The repository that the request was forwarded for. The forwarding node chooses between the home and an outpost."""
     consistency: str = ""
-    """The default consistency of the forwarding node, which is the node that the client chose."""
+    """The default consistency level of the node that the client originally contacted."""
     outpost: str = ""
     """The region of the outpost that serves the request."""
     pinned: set[tuple[RepoId, bool]] = field(default_factory=set)
@@ -276,7 +276,7 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
 
 
 def require_first(repository: RepoId) -> None:
-    """Raises ``Elsewhere`` unless this node is the first live voter. Use it after ``require_local``, for single-node work."""
+    """Raises ``Elsewhere`` unless this node is the first live voter. For single-node work; call ``require_local`` first."""
     request = current()
     if request is not None and request.via is None and request.failure is None and request.routing.defers(repository):
         raise Elsewhere(repository)

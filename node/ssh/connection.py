@@ -47,9 +47,9 @@ SIGNATURES = (
 
 KEEPALIVE_S = 30
 WINDOW_BYTES = 1024**2
-"""How many unacknowledged bytes a client may send per command. The process buffers four times as much per command."""
+"""How many unacknowledged bytes a client may send per command. The process buffers up to four times this amount."""
 UNSENT_BYTES_MAX = 256 * 1024
-"""Limits unsent data in the kernel. With megabytes buffered there, a slow client would seem idle for a minute."""
+"""Limits unsent data in the kernel's buffer. A slow client would seem idle for a minute while it drained megabytes."""
 LINGER_S = 2.0
 """How long the connection stays open after the node has stopped, so that its last output can reach the client."""
 
@@ -109,7 +109,7 @@ class _Connection(asyncssh.SSHServerConnection):
         self._has_room.set()
 
     async def reload_config(self) -> None:
-        """Does nothing, since no setting depends on the user name. The inherited method would start a thread to reload them."""
+        """Does nothing, since no setting depends on the user name. The base method would start a thread to reload settings."""
 
 
 class Server(asyncssh.SSHServer):
@@ -142,7 +142,7 @@ class Server(asyncssh.SSHServer):
         return True
 
     async def validate_public_key(self, username: str, key: asyncssh.SSHKey) -> bool:
-        """asyncssh also calls this for keys that are only offered, so ``verify`` is wrapped to record the signing key (S1)."""
+        """Also called for keys that the client merely offers, so ``verify`` is wrapped to record which key signed (S1)."""
         fingerprint, verify = fingerprint_of(key.public_data), key.verify
 
         def noting(data: bytes, sig: bytes) -> bool:

@@ -1,4 +1,4 @@
-"""The node's handle on the fork server, a process that starts with the first connection and exits after an idle period.
+"""Manages the fork server, a process that starts with the first connection and exits after an idle period.
 
 No process has to be killed. Each one exits when its socket to the node closes, which also happens when the node dies.
 """
@@ -28,7 +28,7 @@ class ForkServer:
 
     def __init__(self) -> None:
         self.problem = ""
-        """Why the fork server cannot start, or an empty string. Shown by /health."""
+        """The reason why the fork server cannot start, or an empty string if there is none. Shown by /health."""
         self._line: socket.socket | None = None
         self._idle: asyncio.TimerHandle | None = None
         self._processes = Tasks()

@@ -1,4 +1,4 @@
-"""The messages between a connection's process and its node. Each is one packet on their private socket pair."""
+"""The messages between a connection's process and the node. Each message is one packet on a private socket pair."""
 
 import socket
 from collections.abc import Sequence
@@ -18,7 +18,7 @@ COMMANDS_MAX = 10
 
 
 class Offered(msgspec.Struct, frozen=True, tag=True):
-    """The client has offered a public key, which proves nothing yet. The node replies with ``Known``."""
+    """The client has offered a public key, but has not proved that it owns the key. The node replies with ``Known``."""
 
     fingerprint: str
 
@@ -30,7 +30,7 @@ class Known(msgspec.Struct, frozen=True, tag=True):
 
 
 class Proved(msgspec.Struct, frozen=True, tag=True):
-    """The client has proved that it holds this key by signing with it (S1)."""
+    """The client has proved that it owns this key by sending a signature (S1)."""
 
     fingerprint: str
 

@@ -11,7 +11,7 @@ from node.ssh.ipc import TEXT_MAX, Command, Exit
 
 READ_BYTES = 256 * 1024
 ALL_BYTES = 2**30
-"""Each read drains the buffer, because asyncssh reopens the client's whole window on any read, even if data is left unread."""
+"""Large enough to drain the buffer in one read. asyncssh reopens the client's whole window even after a partial read."""
 
 NODE_GONE = Exit(1, "ERROR: this node has ended the command, or has stopped: a push may or may not have been committed")
 
@@ -54,12 +54,12 @@ async def _up(process: Process, data: socket.socket) -> None:
 
 async def _down(process: Process, data: socket.socket, exits: socket.socket, has_room: asyncio.Event) -> None:
     loop = asyncio.get_running_loop()
-    with suppress(ConnectionResetError):  # the node closed with unread input; all its output has already been received
+    with suppress(ConnectionResetError):  # the node closed with input unread, but its output has arrived in full
         while piece := await loop.sock_recv(data, READ_BYTES):
             process.stdout.write(piece)
             await process.stdout.drain()
             await has_room.wait()
-            await asyncio.sleep(0)  # yield to the loop: none of the calls above blocks while both sides are fast
+            await asyncio.sleep(0)  # yield to the loop, since the calls above never block if both sides are fast
     said = ipc.read(await loop.sock_recv(exits, ipc.BYTES_MAX))
     ended = said if isinstance(said, Exit) else NODE_GONE
     if ended.errors:

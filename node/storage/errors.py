@@ -37,7 +37,7 @@ def mentions_environment(stderr: str) -> bool:
 
 
 def permission_denied(path: Path, data_dir: Path | None = None) -> PermissionDenied:
-    """Returns an error that names the file or folder that blocks access to ``path``, and the command that fixes it. Paths are
+    """Returns an error that names the file or folder blocking access to ``path``, and suggests a command as a fix. Paths are
     absolute only if ``data_dir`` is given."""
     blocking = next(each for each in (path, *path.parents) if os.path.lexists(each))
     if os.access(blocking, os.R_OK | os.W_OK) and not os.access(blocking.parent, os.W_OK):

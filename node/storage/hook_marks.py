@@ -50,7 +50,7 @@ class SqliteMarks:
                 return work(db)
         except (sqlite3.Error, UnicodeError) as error:
             if not getattr(error, "sqlite_errorname", "").startswith(_NO_DAMAGE):
-                with suppress(OSError):  # the next call fails again and reports it
+                with suppress(OSError):  # if this fails, the next call reports the error
                     self._path.unlink()
             raise StorageError(f"{self._path}: {error}") from error
 

@@ -13,7 +13,7 @@ LOCK_NAME = ".lock"
 
 
 class DataDirectoryLock:
-    """Held from ``acquire`` to ``release`` or to the process's end. git does not inherit it (the descriptor closes on exec)."""
+    """The lock lasts from ``acquire`` until ``release`` or process exit. git does not inherit it, as it is closed on exec."""
 
     def __init__(self, descriptor: int, path: Path) -> None:
         self._descriptor: int | None = descriptor

@@ -26,7 +26,7 @@ _writing = threading.Lock()
 
 
 def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | None:
-    """Returns the newer of the two lists, or ``None`` if both are missing or damaged (the next heartbeat restores them)."""
+    """Returns the newer of the two stored lists, or ``None`` if neither is readable. The next heartbeat rewrites the files."""
     own, nodes = DiskFolder.of_data(data_dir).read()
     other, copy = DiskFolder.of_key(private_key).read() if private_key else (None, None)
     if copy is None or (own and other and foreign(own.founders, other.founders)):
@@ -35,7 +35,7 @@ def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | No
 
 
 class DiskFolder:
-    """The two files in one location: the data directory, or beside the key."""
+    """The node list and the founding record in one location, which is either the data directory or the key's folder."""
 
     def __init__(self, folder: Path, prefix: str) -> None:
         self.nodes_file = folder / f"{prefix}nodes.json"
@@ -81,7 +81,7 @@ class DiskFolder:
             return None
 
     def _read_founding(self) -> FoundingRecord | None:
-        """A damaged file no longer names the cluster, but still shows that the node belonged to a cluster."""
+        """Reads the founding record. A damaged file does not identify the cluster, but proves that the node belonged to one."""
         try:
             blob, checksum = _read(self.founding_file, "founding")
             if sha256(blob).hexdigest() == checksum:

@@ -51,7 +51,7 @@ class Threads:
         return await asyncio.wrap_future(self._submit(partial(function, *args, **kwargs)))
 
     def finish(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Job[T]:
-        """Like ``run``, but always waits for the end of ``function``. A cancellation of the caller is raised after that."""
+        """Like ``run``, but if the caller is cancelled, waits for ``function`` to finish before raising the cancellation."""
         job: Job[T] = Job()
         self._submit(partial(function, *args, **kwargs)).add_done_callback(partial(_resolve, job))
         return job

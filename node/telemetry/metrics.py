@@ -13,7 +13,7 @@ from node.replica.transactions.times import PHASES
 PREFIX = "gitquorum_"
 
 PEERS = ("each other member",)
-"""Stands for the ids of the other members."""
+"""A placeholder for the ids of the other members."""
 FOUND = ()
 """Marks a label whose values are not known until the metric is read."""
 

@@ -12,7 +12,7 @@ from http import HTTPStatus
 from node.telemetry.text import CONTENT_TYPE
 
 CONNECTIONS_MAX = 8
-"""Beyond this limit, a new connection evicts the oldest, so that idle clients cannot lock Prometheus out."""
+"""Above this limit, each new connection closes the oldest connection, so that idle clients cannot lock Prometheus out."""
 CONNECTION_S = 5.0
 REQUEST_BYTES_MAX = 16 * 1024
 

@@ -130,7 +130,7 @@ class Readings:
         if (sizes := self.usage.sizes()) is not None:
             yield Reading("repositories", sizes.repositories)
             yield Reading("repositories_bytes", sizes.bytes)
-            if self.env.config.metrics_names:  # client-chosen names appear in labels only on request (W3)
+            if self.env.config.metrics_names:  # labels include user-chosen names only if configured (W3)
                 yield from each("repository_bytes", sizes.largest)
 
     def _moves(self) -> Iterator[Reading]:

@@ -1,4 +1,4 @@
-"""Sends transactions to ``otlp_url`` as spans. All failed or slow ones are sent; the rest are sampled at ``trace_share``.
+"""Sends transactions to ``otlp_url`` as spans: every failed or slow transaction, and a ``trace_share`` sample of the rest.
 
 No push waits for this (W4). A finished transaction is only queued. One task sends the queued traces, one request at a time.
 Traces that overflow the queue or that the receiver refuses are dropped and counted. ``tx show`` still has their records.
@@ -20,7 +20,7 @@ from node.telemetry.spans import Json, Link, export, link_of, spans_of
 WAITING_MAX = 256
 BATCH_MAX = 10
 PAUSE_S = 1.0
-"""The pause before each request. It limits the rate to 10 transactions a second, and lets late votes and links arrive."""
+"""The pause before each request. It limits the rate to 10 transactions a second, and leaves time for late votes and links."""
 TIMEOUT_S = 10.0
 SLOW_MS = 1000.0
 
@@ -74,7 +74,7 @@ class Traces:
                 self._note(await self._post(session, spans), len(traces))
 
     async def _latest(self, record: TransactionRecord) -> TransactionRecord:
-        """Returns the record, updated with any late votes. The outcome stays the one that the client was told."""
+        """Returns the record with any late votes added. The outcome that was reported to the client is not changed."""
         if record.outcome is not OutcomeKind.COMMITTED:
             return record
         try:
@@ -84,7 +84,7 @@ class Traces:
         return kept if kept is not None and kept.outcome is record.outcome else record
 
     async def _post(self, session: aiohttp.ClientSession, spans: list[Json]) -> str:
-        """Sends the spans. Returns why the receiver did not accept them, or an empty string. Only the status is read."""
+        """Sends the spans. Returns the reason for a failure, or an empty string on success. Ignores the response body."""
         config = self._env.config
         assert config.otlp_url
         try:

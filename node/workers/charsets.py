@@ -1,4 +1,4 @@
-"""Decodes text of unknown encoding: by its byte order mark, as UTF-8, or as chardetng (Firefox's detector) guesses.
+"""Decodes text of unknown encoding, using its byte order mark, UTF-8, or the guess of chardetng (Firefox's detector).
 
 Undecodable bytes are kept, and ``visible`` shows them as escapes. Paths are never transcoded: links need their exact bytes.
 """
@@ -22,7 +22,7 @@ _WIDE = {
     codecs.BOM_UTF16_BE: "UTF-16BE",
 }
 _CODECS = {"Shift_JIS": "cp932", "EUC-KR": "cp949", "GBK": "gb18030", "Big5": "big5hkscs", "windows-874": "cp874"}
-"""Maps web encoding names to Python codecs, for names that Python lacks or uses for a smaller character set."""
+"""Maps web encoding names to Python codecs, where Python does not know the name or uses it for a smaller character set."""
 
 
 def decode(raw: bytes, charset: str = "") -> str:

@@ -1,4 +1,4 @@
-"""Runs git for one job. Every process has a time limit and an output limit, and has ended when its call returns.
+"""Runs git for one job. Every process has limits on time and output, and exits before the call that started it returns.
 
 Git gets object ids, never user input as an option or a revision. Paths come after ``--``, and are literal.
 """
@@ -241,7 +241,7 @@ class Git:
 
 
 def is_plain(path: str) -> bool:
-    """Whether the path is normalized. No tree contains any other path, and git's error for one would look like damage."""
+    """Whether the path is normalized. Trees contain no other paths, and git's error for such a path looks like damage."""
     return not {"", ".", ".."} & set(path.split("/"))
 
 

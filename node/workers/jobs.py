@@ -8,15 +8,15 @@ import msgspec
 
 HEAD_BYTES = 4
 RESULT_BYTES_MAX = 8 * 1024**2
-"""The limit on a page or a JSON body. The blame of a long file with many commits is the largest page."""
+"""The maximum size of a page or JSON body. The largest pages are blames of long files with many commits."""
 PARTIAL_CACHE_S = 60.0
-"""How long a result is cached if something was left out for lack of time."""
+"""How long to cache a result that is incomplete because time ran out."""
 
 GIT_S = 4.5
 """The time limit for a whole job. The node kills the process half a second later."""
 
 BEYOND_GIT = re.compile(r"Timestamp (too large|before)|path too long|working-tree-encoding|memory")
-"""Git's errors for content that it can store but not show. Anyone with push access can cause them; they are not damage."""
+"""Matches git's errors for content that it can store but not show. Any pusher can cause them, so they do not mean damage."""
 
 IMAGES = {
     ".png": "image/png",

@@ -27,7 +27,7 @@ from node.workers.jobs import GIT_S, HEAD_BYTES, Job, R, Result, framed
 AT_ONCE = 2
 """The number of concurrent jobs. Each client runs at most one job, and all anonymous users count as one client."""
 WAITING, WAIT_S = 64, 5.0
-"""One client may fill a quarter of the queue. The queue is long enough that abandoned requests do not crowd out a user."""
+"""The queue's length and timeout. Each client may fill a quarter, which leaves room for its abandoned requests."""
 NICE = 10
 START_S = 20.0
 JOB_S = GIT_S + 0.5

@@ -14,9 +14,9 @@ PLAIN = (".adoc", ".asciidoc", ".creole", ".mediawiki", ".org", ".pod", ".rdoc",
 SYMLINKS_MAX = 4
 
 _SUFFIXES = (*MARKDOWN, *RST, *PLAIN, "")
-"""In order of preference."""
+"""The README suffixes, in order of preference."""
 _README = re.compile(rf"readme([._-][a-z]{{2}}(?:[_-][a-z]{{2,4}})?)??({'|'.join(map(re.escape, _SUFFIXES))})")
-"""The first group is the language of a translation."""
+"""Matches a README's file name. The first group captures the language code of a translation."""
 
 
 def find_readme(git: Git, top: str, entries: list[Entry]) -> Entry | None:

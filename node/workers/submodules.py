@@ -40,7 +40,7 @@ class _Address(NamedTuple):
 
     @property
     def server(self) -> tuple[str, str, int]:
-        """Identifies the server. HTTP and HTTPS count as one, because a proxy commonly redirects the first to the second."""
+        """Identifies the server. HTTP and HTTPS URLs are treated as equal, because proxies commonly redirect HTTP to HTTPS."""
         return self.scheme.replace("https", "http"), self.host, self.port
 
 

@@ -1,4 +1,4 @@
-"""The fetches of one node: identical requests share an answer, and answers queue for a turn.
+"""Schedules a node's fetches: identical requests share one answer, and each answer waits for its turn to run git.
 
 A limited number of ``git upload-pack`` processes run at once. The next turn goes to the client that holds the fewest turns, and
 ties go to the one that has waited longest. Waiting clients are told how many fetches are ahead. Identical requests for the same
@@ -30,16 +30,16 @@ KEEP_S = 60.0
 """How long an answer that was requested twice is kept, and how long a request is remembered."""
 
 KEPT_MAX = 256
-"""The maximum number of cached answers. Each keeps its first piece and its last part in memory."""
+"""The maximum number of cached answers. Each cached answer keeps its beginning and its end in memory."""
 
 STORED_BYTES_MAX = 1024**3
-"""The limit for all answers in the spool together."""
+"""The maximum total size of all answers in the spool."""
 ALONE_BYTES_MAX = 64 * 1024**2
-"""The spool limit for an answer with a single reader. Beyond it, the beginning is discarded and git waits for the reader."""
+"""The spool limit for a single-reader answer. Above it, the oldest bytes are discarded and git waits for the reader."""
 
 STRICTER_S = 30.0
-"""A git process keeps its turn while it waits for its reader. The speed required of readers rises by ``PACE_BYTES_PER_S`` for
-every ``STRICTER_S`` that another fetch has waited. The slowest reader is dropped first, which resets the required speed."""
+"""git keeps its turn while it waits for a reader. So the minimum speed for readers rises by ``PACE_BYTES_PER_S`` for every
+``STRICTER_S`` that another fetch has waited. The slowest reader is dropped first, and the minimum speed is then reset."""
 
 POSITIONS_S = 1.0
 """How long queue positions are cached. Hundreds of readers may each ask for their position every few seconds."""
@@ -52,12 +52,12 @@ REMEMBERED_MAX = 1024
 class _WaitingAnswer:
     answer: SharedAnswer
     turn: "asyncio.Future[str]"
-    """Resolves to the client that the turn is charged to."""
+    """Resolves to the client whose count of turns includes this turn."""
     since: float
 
 
 class Turns:
-    """Limits how many answers are produced at once. A shared answer's turn is charged to the client with the fewest turns."""
+    """Limits how many answers are produced at once. A shared answer counts against its client with the fewest turns."""
 
     def __init__(self, at_once: int, clock: Clock) -> None:
         self._at_once = self._free = at_once
@@ -77,7 +77,7 @@ class Turns:
         return Load(self._at_once - self._free, len(self._waiting), self._at_once, self._refused)
 
     def before(self, answer: SharedAnswer) -> int | None:
-        """How many answers are ahead of this one, as of a moment ago; ``None`` if it is not waiting."""
+        """Returns the number of answers queued before this answer (briefly cached), or ``None`` if it is not queued."""
         now = self._clock.now()
         if now >= self._positions_until:
             self._positions = {waiter.answer: place for place, (_, waiter) in enumerate(self._order())}
@@ -104,7 +104,7 @@ class Turns:
             self._release(client)
 
     def _order(self) -> list[tuple[str, _WaitingAnswer]]:
-        """The order in which waiters get turns, assuming that no other turn is given back."""
+        """Returns the order in which waiters would be served if no other turn were released."""
         held, ranked = self._held.copy(), []
         for waiter in self._waiting:
             client = _lightest(waiter.answer, held)
@@ -137,9 +137,9 @@ class Turns:
             self._positions.pop(answer, None)
 
     def _release(self, client: str) -> None:
-        """Passes the turn to the next waiter. A waiter that was just cancelled removes itself."""
+        """Passes the turn to the next waiter. Skips cancelled waiters, which remove themselves from the queue."""
         order = self._order()
-        self._held -= Counter([client])  # only after computing the order, as in ``concurrency_limiter.py``
+        self._held -= Counter([client])  # decrement after computing the order, as ``concurrency_limiter.py`` does
         for following, waiter in order:
             if not waiter.turn.done():
                 self._waiting.remove(waiter)
@@ -163,7 +163,7 @@ class Fetches:
         self._store = store
         self._free_bytes_min = free_bytes_min
         self._answers: dict[Hashable, SharedAnswer] = {}
-        """The latest answer to each request. Readers may join it while it is open."""
+        """The latest answer to each request. New readers may join an answer while it is open."""
         self._alive: dict[SharedAnswer, asyncio.Task[None] | None] = {}
         """Every answer that is being produced, read or cached, with the task that produces it."""
         self._kept: OrderedDict[SharedAnswer, asyncio.TimerHandle] = OrderedDict()
@@ -186,9 +186,9 @@ class Fetches:
         client: str = "",
         ready: Callable[[], Awaitable[None]] | None = None,
     ) -> AnswerReader:
-        """Returns a reader of the answer that ``make`` produces, or has produced for the same ``key``. ``doubt`` receives signs
-        that an answer may be corrupt although git reported no error, since git copies some data without parsing it. ``client``
-        is as in ``concurrency_limiter.py``. ``ready`` is awaited before the answer queues for a turn."""
+        """Returns a reader of the answer that ``make`` produces, or has produced for the same ``key``. ``doubt`` is called if
+        the answer may be corrupt despite git's success, since git copies some data unparsed. ``client`` identifies the caller
+        (see ``concurrency_limiter.py``). ``ready`` is awaited before the answer queues for a turn."""
         answer = self._answers.get(key)
         lately = self._clock.now() - self._requested_at.get(key, -KEEP_S) < KEEP_S
         if lately and (answer is None or not answer.readers):
@@ -256,7 +256,7 @@ class Fetches:
         answer.close()
 
     def _may_store(self, answer: SharedAnswer, size: int) -> bool:
-        """Whether ``size`` more bytes may go to the spool. To make room, answers without readers are dropped first, then those
+        """Whether ``size`` more bytes fit in the spool. To make room, it first drops answers without readers, and then answers
         whose readers are all too slow."""
         spare_bytes = self._store.free_bytes() - self._free_bytes_min
         if spare_bytes < size or (not answer.shared and answer.stored + size > ALONE_BYTES_MAX):
@@ -272,5 +272,5 @@ class Fetches:
 
     @property
     def _stored(self) -> int:
-        """The bytes in the spool, excluding answers that are being ended, whose space is about to be freed."""
+        """The number of bytes in the spool. Closed answers without readers are excluded, as they are about to be freed."""
         return sum(each.stored for each in self._alive if each.open or each.readers)

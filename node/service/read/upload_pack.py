@@ -22,7 +22,7 @@ class UploadPackRequest:
 
     body: bytes
     protocol: str
-    """The client's ``Git-Protocol`` header, or empty."""
+    """The client's ``Git-Protocol`` header, or an empty string if the client sent none."""
     same: bytes
     """A cache key. Two requests with the same key get the same answer from the same version."""
 
@@ -37,14 +37,14 @@ class FetchService:
         self.shared = fetches
 
     def expect_fetch(self, register: Register) -> None:
-        """Starts writing the files for refs that a client has been shown, while the client works out what to fetch."""
+        """Starts writing the advertised refs' files to disk, while the client is still deciding what to fetch."""
         if (replica := self._registry.peek(register.repository)) is not None:
             replica.write_out_soon()
 
     def upload_pack(
         self, register: Register, wanted: UploadPackRequest, *, client: str = ""
     ) -> AsyncIterator[bytes | Stored | Waiting]:
-        """Streams git's answer as fast as it is read; closing the iterator ends it. The first piece is ``bytes``. At most
+        """Streams git's output at the reader's pace; closing the iterator stops it. The first piece is ``bytes``. At most
         ``Config.fetches_max`` fetches run at once. While a fetch is queued, it yields a ``Waiting`` every few seconds.
 
         Raises, during iteration:
@@ -75,7 +75,7 @@ class FetchService:
                 git = self._store.reader.upload_pack(register.name, protocol=wanted.protocol, request=wanted.body)
                 async with aclosing(git) as pieces:
                     piece = await anext(pieces, b"")
-                    await self._read_repair.ensure_intact(register)  # git silently copies bytes that were corrupted meanwhile
+                    await self._read_repair.ensure_intact(register)  # git would silently send newly corrupted bytes
                     if run == RUNS_MAX or self._read_repair.repair_number(register.repository) == repairs:
                         begun = True
                         while piece:

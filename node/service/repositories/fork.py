@@ -1,8 +1,8 @@
-"""Forks a repository: a creation, followed by ordinary changes whose packs and large files are already on the disks.
+"""Forks a repository: creates it, then fills it with ordinary changes whose packs and large files are already on disk.
 
-    create   the first change names the parent, so that a retry recognizes the fork as its own
+    create   the first change records the parent, so that a retry can recognize the fork that it started
     files    large files are added by name only
-    packs    each node links them. All packs are added with the first refs, because their objects refer to each other
+    packs    each node hard-links the packs. They are all added with the first refs, as their objects refer to each other
     refs     the default branch comes last; until then, the fork is unfinished
 
 Forking requires ``WRITE`` on the parent, because packs also hold unreachable commits, which the fork's owner could then access.
@@ -39,17 +39,17 @@ from node.service.write.quotas import QuotaService, stored_bytes
 from node.service.write.writes import Writes
 
 TRIES = 3
-"""How many times a fork is tried. The parent may replace a pack during a try (K4)."""
+"""The maximum number of attempts at a fork. An attempt can fail if the parent replaces a pack meanwhile (K4)."""
 REFS_AT_ONCE = 20_000
 FORKS_MAX, FORKS_WAITING_MAX, FORK_WAIT_S = 4, 64, 30.0
 
 _ALONE = INLINE_TOTAL_BYTES_MAX + 1
-"""An ``inline_bytes`` value so large that no other request shares the change."""
+"""A value for ``inline_bytes`` that is too large for the request to be batched with other requests."""
 
 
 @dataclass(frozen=True, slots=True)
 class Forked:
-    """The result of a fork. ``outcome`` belongs to its last change. The figures are valid only if that change was committed."""
+    """The result of a fork. ``outcome`` is the last change's outcome. The counts are valid only if that change committed."""
 
     outcome: Outcome
     parent: Register
@@ -116,7 +116,7 @@ class Forks:
                 return Forked(created, parent)
             name = self._catalog.lists.resolve(name)
             if created.kind is OutcomeKind.REJECTED and not (await self.registry.get(name.key)).votes:
-                return Forked(created, parent)  # not a fork of this parent, or this node would vote on it
+                return Forked(created, parent)  # if it were a fork of this parent, this node would be its voter
             for _ in range(TRIES):
                 fork, finished = await self._unfinished(name, parent)
                 if finished:  # a repeated Idempotency-Key gets its original answer; other requests learn that the fork exists
@@ -138,7 +138,7 @@ class Forks:
         return Forked(replace(failed, kind=kind, reason=reason), parent)
 
     async def _unfinished(self, name: RepositoryName, parent: Register) -> tuple[Register | None, bool]:
-        """Return the fork, and whether it has its default branch yet. The fork is ``None`` if another writer has changed it."""
+        """Returns the fork (``None`` if another writer has changed it), and whether its default branch exists yet."""
         try:
             fork = await self.reads.read(name, Consistency.LINEARIZABLE)
         except RepositoryAbsent:  # it was deleted meanwhile
@@ -155,7 +155,7 @@ class Forks:
 
 
 class _Filling:
-    """One attempt to add to ``fork`` whatever it still lacks from ``parent``. It never moves an existing ref."""
+    """One attempt to copy the missing content from ``parent`` to ``fork``. It never moves an existing ref."""
 
     def __init__(
         self, env: Environment, forks: Forks, parent: Register, fork: Register, admit: Callable[[], Awaitable[Who]]
@@ -169,7 +169,7 @@ class _Filling:
         self._admit = admit
 
     async def run(self) -> Outcome | None:
-        """The outcome of the last change; ``None`` if there was nothing to do. Raises ``_NotCommitted``."""
+        """Returns the outcome of the last change, or ``None`` if there was nothing to do. Raises ``_NotCommitted``."""
         parent, fork, last = self._parent, self._fork, None
         files = [each.file for name, each in parent.files.items() if name not in fork.files]
         for first in range(0, len(files), FILES_PER_REQUEST_MAX):
@@ -190,7 +190,7 @@ class _Filling:
         return last
 
     async def _check_bucket(self) -> None:
-        """Check that the parent still lists its files. Voters do not check the bucket, so nothing else proves they exist."""
+        """Checks that the parent still lists its large files. This is the only proof that they exist in the bucket."""
         now = await self._forks.reads.read(RepositoryName.parse(self._parent.name), Consistency.LINEARIZABLE)
         if any(name not in now.files or now.files[name].file != each.file for name, each in self._parent.files.items()):
             self._fail(f"large files were removed from {self._parent.name} meanwhile")

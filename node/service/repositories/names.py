@@ -1,7 +1,7 @@
-"""Creates, renames, deletes and undeletes repositories through the list.
+"""Creates, renames, deletes and undeletes repositories by editing the list of repositories.
 
-A creation writes its list entry, then the repository (N1, N2). Every other operation is decided by writing a transition to the
-list, and is answered once ``transitions.py`` has finished that transition (N5).
+Creating a repository writes its list entry first, then the repository (N1, N2). Every other operation commits a transition to
+the list, and returns once ``transitions.py`` has finished that transition (N5).
 """
 
 import asyncio
@@ -39,7 +39,7 @@ TRASH_DAYS_MAX = 3650
 
 
 class NameService:
-    """Handles the requests to one node that change a repository's name or state."""
+    """Handles this node's requests to change a repository's name or state."""
 
     def __init__(
         self,
@@ -98,8 +98,8 @@ class NameService:
         return replace(outcome, reason=f"{found} exists") if outcome.reason.endswith(" exists") else outcome
 
     async def _reservation(self, name: RepositoryName, parent: Register | None, home: str) -> Callable[[Snapshot], Tags]:
-        """Returns the edit that reserves the name. A fork uses its parent's nodes. A reused name uses its predecessor's nodes,
-        so that earlier idempotency keys can be found."""
+        """Returns the edit that reserves the name. A fork is placed on its parent's nodes. A repository that reuses a name is
+        placed on the previous repository's nodes, so that earlier idempotency keys can be found."""
         catalog = self._catalog
         if not catalog.complete and catalog.get(name.key) is None:
             await self._writer.adopt(name.key)
@@ -122,14 +122,14 @@ class NameService:
         return reserve
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
-        """Deletes a repository. It goes to the trash, if the cluster has one and the deletion is not ``permanent``."""
+        """Deletes a repository. Moves it to the trash if the trash is enabled and ``permanent`` is false."""
         admit = partial(self._access.require, by, Right.ADMIN, name)
         who = await admit()
         actor = who.name
 
         def edit(access: Snapshot) -> Tags:
             listing = _listing(access.lists, name, "live")
-            if listing.key != requested_name(name).key:  # the caller may believe that the rename has left a copy behind
+            if listing.key != requested_name(name).key:  # refuse an old name: the caller may think that it refers to a copy
                 reason = f"the repository was renamed to {listing.name}, and can be deleted only by that name"
                 raise AccessRefused(Decision(Ruling.HIDDEN, who, reason))
             kept = access.lists.trash_days and not permanent and name.owner_id != SYSTEM
@@ -187,7 +187,7 @@ class NameService:
         return [(each, listing) for each in found if (listing := access.lists.get(each))]
 
     async def undelete(self, repository: RepoId, new: RepositoryName | None, *, by: Credential) -> Outcome:
-        """Restores a repository from the trash under its last name, unless ``new`` is given."""
+        """Restores a repository from the trash, under the name ``new`` if given and otherwise under its last name."""
 
         async def admit() -> Who:
             who = await self._admit_trash(by, repository)
@@ -214,7 +214,7 @@ class NameService:
         return await self._decided(repository, actor, edit, admit)
 
     async def set_trash_days(self, days: int, *, by: Credential) -> None:
-        """Sets how long repositories deleted from now on stay in the trash. Raises ``ReadUnavailable`` if the write fails."""
+        """Sets how long newly deleted repositories stay in the trash. Raises ``ReadUnavailable`` if the write fails."""
         actor = (await self._access.require(by, Right.ADMIN)).name
         await self._writer.enable(actor)
         await self._writer.update(actor, lambda lists: {} if lists.trash_days == days else {TRASH_DAYS: b"%d" % days})
@@ -222,11 +222,11 @@ class NameService:
     # ------------------------------------------------------------ shared steps
 
     async def admit_name(self, by: Credential, name: RepositoryName) -> Who:
-        """Requires the right to take or release this name. Rights on an earlier repository of this name do not count."""
+        """Requires the right to take or release this name. Ignores rights on an earlier repository with the same name."""
         return await self._access.require(by, Right.ADMIN, name.key if name.key == REGISTER.key else name.owner_id)
 
     async def _admit_trash(self, by: Credential, repository: RepoId) -> Who:
-        """Requires admin rights for a repository in the trash, where only rights on the owner count."""
+        """Requires admin rights on the owner of a trashed repository. Rights on the repository itself are ignored."""
         return await self._access.require(by, Right.ADMIN, RepositoryName.parse(repository))
 
     async def _check_exists(self, name: RepositoryName) -> None:
@@ -285,7 +285,7 @@ class NameService:
 
 
 def _listing(lists: Lists, name: RepositoryName, state: State) -> Listing:
-    """Raises ``RepositoryAbsent`` unless the client's name still refers to this repository, and it is in this ``state``."""
+    """Returns the listing. Raises ``RepositoryAbsent`` if the name now means another repository, or ``state`` differs."""
     listing, asked = lists.get(name.key), requested_name(name)
     if listing is None or listing.state != state or (asked is not name and lists.id_of(asked.key) != name.key):
         raise RepositoryAbsent(f"{asked} is not in the trash" if state == "trash" else f"repository {asked} does not exist")

@@ -8,12 +8,12 @@ from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
 
 LISTED = "list"
-"""The ``SummaryPage.journal`` of a page taken from the list of repositories. In that case, no other member need be asked."""
+"""The value of ``SummaryPage.journal`` for a page from the list of repositories. No other member need then be asked."""
 
 
 @dataclass(frozen=True, slots=True)
 class Signers:
-    """Who signs the certificates of a cluster."""
+    """The nodes that sign a cluster's certificates."""
 
     cluster: str
     keys: Mapping[NodeId, tuple[str, ...]]
@@ -22,7 +22,7 @@ class Signers:
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """A listed repository, as one node knows it."""
+    """One node's view of a listed repository."""
 
     id: RepoId
     name: str
@@ -32,7 +32,7 @@ class Copy:
     voters: VoterSet
     """The newest voter set that this node knows."""
     unrestored: bool
-    """Whether this node may have forgotten what it stored (P6)."""
+    """Whether this node may have lost data that it had stored for this repository (P6)."""
     history_missing: bool = False
     """Whether this node has skipped part of the history, and its last attempt to download that part has failed (K10)."""
 

@@ -26,7 +26,7 @@ COPIES_PAGE = 1000
 
 
 class NodeSnapshots:
-    """Serves what a backup reads of this node's journal and repositories. The caller checks rights."""
+    """Serves this node's journal and repositories to a backup. The caller checks rights."""
 
     def __init__(
         self,
@@ -70,7 +70,7 @@ class NodeSnapshots:
         return CopyPage(tuple(found), ids[-1] if len(ids) == COPIES_PAGE else None)
 
     async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:
-        """Returns the journal's rows from the first to the last of these sorted ids."""
+        """Returns the journal's rows for the range of ids that the sorted ``ids`` span."""
         rows, after = dict[RepoId, Held](), ids[0][:-1] if ids else ""
         while ids and after < ids[-1] and (page := await self._storage.journal.held(after, COPIES_PAGE)):
             rows.update((row.repository, row) for row in page)
@@ -78,7 +78,7 @@ class NodeSnapshots:
         return rows
 
     async def _refresh(self) -> None:
-        """Refreshes the lists, because this node may have missed a new repository or the enabling of the lists."""
+        """Refreshes the lists, since this node may not know yet that a repository was created or the lists were enabled."""
         if self._storage.journal.levels.current.sending > LOWEST:
             await self._cluster.catalog.refresh()
 
@@ -123,7 +123,7 @@ class NodeSnapshots:
         raise ReadUnavailable(f"no reachable node has the certificate of version {version}; {advice}")
 
     async def _with_value(self, register: Register) -> Register:
-        """Commits an empty update if the last change is from release c5eb477, and so lacks the ``value`` that a proof needs."""
+        """Commits an empty update if the last change was written by release c5eb477, which omits the proof's ``value``."""
         last = await self._entries(self._env.config.me, register.repository, register.position.version)
         if not last or last[0].change.value:
             return register
@@ -141,7 +141,7 @@ class NodeSnapshots:
         return (await self._cluster.peers.request(node, question, timeout_s=QUERY_TIMEOUT_S)).entries
 
     async def pack(self, repository: RepoId, name: str) -> AsyncIterator[bytes] | None:
-        """Streams the pack, then its index. Returns ``None`` if the repository no longer lists it."""
+        """Streams the pack, then its index. Returns ``None`` if the repository no longer lists the pack."""
         register = (await self._registry.get(repository)).register
         if register.packs.get(name) is None:  # the snapshot may have come from another voter
             register = await self.present(repository)

@@ -1,7 +1,7 @@
 """Finishes changes of a repository's name or state (N5, N6), and empties the trash.
 
-The change is already committed in the list of repositories. The rest is idempotent, so any node may do it: write the label,
-delete the repository if it is being erased, and clear ``pending``. Normally the node that received the request does it.
+The change is already committed in the list of repositories. Three idempotent steps remain, which any node may run: write the
+label, delete the repository if it is being erased, and clear ``pending``. Normally the node that got the request runs them.
 """
 
 import asyncio
@@ -49,7 +49,7 @@ class Transitions:
         return Transition(action, before.name, actor, self._cluster.peers.heartbeats.wall_ms(), self._catalog.version, key)
 
     async def change(self, actor: str, edit: Callable[[Snapshot], Tags], admit: Admit = always) -> Outcome | None:
-        """Calls ``ListWriter.change``, after finishing any earlier transition that blocks it."""
+        """Calls ``ListWriter.change``. If an earlier transition blocks the change, finishes that transition first."""
         for _ in range(TRIES):
             try:
                 return await self._writer.change(actor, edit, admit)
@@ -90,7 +90,7 @@ class Transitions:
     async def _submit(
         self, kind: ChangeKind, repository: RepoId, request: Request, *, listed: int | None = None, after: int | None = None
     ) -> Outcome | None:
-        """``listed`` makes the coordinator reject a second label for one transition."""
+        """Submits a label or deletion. ``listed`` lets the coordinator reject a duplicate label for the same transition."""
         outcome = await self._writes.submit(kind, RepositoryName.parse(repository), request, always, listed=listed, after=after)
         if outcome.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
             raise ReadUnavailable(outcome.reason)

@@ -11,7 +11,7 @@ from node.service.write.protection import Refusals
 
 
 def select(commands: Sequence[Command], level: int, *, client: bool = True) -> tuple[Sequence[RefUpdate], Refusals]:
-    """Returns the commands that can become a change at this cluster level, and the reasons for refusing the others."""
+    """Returns the commands that are valid at this cluster level, and the reason for each refused command."""
     times = Counter(command.ref for command in commands)
     updates: list[RefUpdate] = []
     refusals: Refusals = {}

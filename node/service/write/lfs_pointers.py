@@ -20,13 +20,13 @@ MOVE_BYTES = 8 * 1024**2
 
 
 class Adopter(Protocol):
-    """Adds the large files of a repository's relatives to it. ``service/lfs/files.py`` implements it."""
+    """Adds large files from related repositories to a repository. ``service/lfs/files.py`` implements it."""
 
     async def adopt(self, register: Register, names: Collection[Digest], *, by: Credential) -> Register: ...
 
 
 def looks_like_a_move(register: Register, updates: Sequence[RefUpdate], quarantine: Quarantine) -> bool:
-    """Whether the push looks like a migration, so that a warning justifies a search by git. Ordinary pushes must not wait."""
+    """Whether the push looks like a migration. Only then is it worth running git just to warn about missing files."""
     return not register.refs or len(updates) > 2 or sum(pack.size_bytes for pack in quarantine.packs) >= MOVE_BYTES
 
 

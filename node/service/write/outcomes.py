@@ -1,4 +1,4 @@
-"""Lets clients look up a transaction's record, or look up its outcome at the URL that comes with an ``unknown`` outcome.
+"""Lets clients look up a transaction's record, or resolve an ``unknown`` outcome through the URL that was returned with it.
 
 Looking up a hidden transaction must take the same steps as looking up a missing one, so rights are checked within the lookup.
 
@@ -51,12 +51,12 @@ class Outcomes:
         requests stay visible. Looking up a hidden record takes the same steps as looking up a missing one."""
         self._registry.check()
         record = await self._records.find(txn, partial(self._shown, by, earlier=earlier))
-        if record is not None:  # only a voter has the history, and can tell if the record is from a deleted repository
+        if record is not None:  # only a voter can tell from its history whether the record predates a deletion
             await require_local(record.repository)
         return record
 
     async def _shown(self, by: Credential, record: TransactionRecord, *, earlier: bool = False) -> bool:
-        """Whether the client may see the record: it must be a reader or the sender (e.g. of access edits). Queries no peer."""
+        """Whether the client may see the record, as a reader of the repository or as the sender. Queries no peer."""
         if not self._access.open:
             decision = self._access.judge(by, Right.READ, record.repository)
             if decision.answer is not Ruling.ALLOWED and decision.who.name != record.actor:
@@ -66,19 +66,19 @@ class Outcomes:
         return await self._records.follows(record, (await self._registry.get(record.repository)).register.deleted_at_version)
 
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
-        """Returns the outcome and position for a client whose outcome was ``unknown`` at this base, even if no node has a
+        """Resolves an ``unknown`` outcome at this base, returning the outcome and position even if no node has a
         record. Without a majority, the outcome may stay unknown. Returns ``None`` if ``by`` may not read the repository, or if
         the id belongs to another repository. If that other repository is hidden from ``by``, the id is treated as unused.
 
         Raises:
-            AccessRefused: this node does not know the rights.
+            AccessRefused: this node cannot determine the client's rights.
             VersionNotReached, Busy, NotAMember.
         """
 
         async def counts(record: TransactionRecord) -> bool:
             return record.repository == base.repository or await self._shown(by, record)
 
-        on = SELF if base.repository == REGISTER.key else base.repository  # every account may edit its tokens in that register
+        on = SELF if base.repository == REGISTER.key else base.repository  # any account may edit its own tokens in ``REGISTER``
         decision = await self._access.decide(by, Right.READ, on)
         if decision.answer is Ruling.UNKNOWN:
             raise AccessRefused(decision)
@@ -99,7 +99,7 @@ class Outcomes:
         return Ruling.ALLOWED in rulings
 
     async def _checked(self, txn: TxnId, base: Base, fate: Fate, counts: Shown) -> TransactionRecord | None:
-        """Builds the answer. A visible transaction found in history is never reported as aborted, even if ``base`` is wrong."""
+        """Builds the answer. Never reports an abort for a visible transaction that is in history, even if ``base`` is wrong."""
         if fate.kind is OutcomeKind.UNKNOWN:
             return _bare(txn, base, fate.kind, reason=fate.reason)
         found = await self._journal.find(txn) if fate.kind is OutcomeKind.ABORTED else None

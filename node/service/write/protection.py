@@ -28,7 +28,7 @@ REWINDS_MAX = 64
 """The maximum number of refs in one push whose ancestry git checks."""
 
 JUDGED_S = 30.0
-"""How long a push waits for its turn to run the ``pre_receive`` program."""
+"""The maximum time that a push waits for a slot to run the ``pre_receive`` program."""
 
 Refusals = dict[RefName, str]
 """Maps each refused ref to the reason."""
@@ -39,7 +39,7 @@ class ProtectionVerdict(NamedTuple):
 
     refusals: Refusals
     grounds: object
-    """The access records on which the verdict is based. They must be unchanged when the push reaches the front of the queue."""
+    """The access records behind the verdict. They must still be unchanged when the push reaches the front of the queue."""
     head: RefName | None
     """The default branch as this node knew it. The node may be behind, so the coordinator checks it again."""
 
@@ -57,7 +57,7 @@ class Protector:
             waiting=config.writes_waiting_max,
             wait_s=JUDGED_S,
         )
-        """This limiter is separate from the limit on packs, because the program may be slow and access edits also use packs."""
+        """Separate from the pack limiter, so that a slow program does not block access edits, which also use packs."""
         self._registry = registry
         self._access = access
 
@@ -92,7 +92,7 @@ class Protector:
             judged.refusals.update(await self._held(name.outpost, updates))
         left = [update for update in updates if update.ref not in judged.refusals]
         if all(update.deletes and update.ref.startswith(TEMPORARY_PREFIXES) for update in left):
-            return judged  # a program that forbids all deletions would keep an imported or restored repository incomplete
+            return judged  # skip the hook: if it forbade deleting these refs, an import or restore could never finish
         if self._program and (reason := await self._by_program(name, who, say, left, quarantine, revalidation)):
             judged.refusals.update(dict.fromkeys((update.ref for update in left), reason))
         return judged

@@ -1,4 +1,4 @@
-"""Runs a push from its first byte to its outcome. Every transport for git clients calls it; it knows nothing of HTTP.
+"""Runs a push from its first byte to its outcome. All git transports use this module, which is independent of HTTP.
 
     select     remove bad names and duplicates                              ``bad_refs.py``
     receive    git checks the pack in a quarantine                          ``storage/git/receive/quarantine.py``
@@ -6,7 +6,7 @@
     protect    the repository's rules and the operator's program allow it   ``protection.py``
     reserve    its pack fits into the quotas                                ``quotas.py``
     complete   during a sweep, add needed objects that no ref reaches (K3)  ``storage/git/receive/completion.py``
-    point      the repository has the large files that it points to (L4)    ``lfs_pointers.py``
+    point      the repository has the large files that the push needs (L4)  ``lfs_pointers.py``
     submit     copy large packs to a quorum (O3), let the coordinator decide
 
 If a step refuses a command, the other commands continue, unless the push is atomic. Before ``submit``, nothing is visible or
@@ -76,7 +76,7 @@ class PushRequest:
     access_version: int | Unset = UNSET
     """See ``Request.access_version``."""
     by: Credential | None = None
-    """The client. Its rights decide which related repositories may supply large files. ``None`` for the node's own pushes."""
+    """The client, whose rights determine which related repositories may supply large files. ``None`` for internal pushes."""
     say: Callable[[str], None] = lambda text: None
     source_bytes: int = 0
     """See ``ObjectStore.receive``."""
@@ -84,7 +84,7 @@ class PushRequest:
 
 @dataclass(slots=True)
 class _Push:
-    """The state of one push, which the steps of ``Pushes`` advance."""
+    """The state of one push. Each step of ``Pushes`` updates it."""
 
     request: PushRequest
     pusher: Pusher
@@ -99,7 +99,7 @@ class _Push:
     head: RefName | None = None
     """The default branch at the time when the protection rules were applied."""
     deleted_at_version: int = 0
-    """The version of the last deletion when the pack was checked. A later deletion removes objects that the pack refers to."""
+    """The version of the repository's last deletion when the pack was checked. A later deletion invalidates that check."""
     marked: int = 0
     """The repository's last garbage collection mark when the pack was checked (K3)."""
     dropped: int = 0
@@ -107,7 +107,7 @@ class _Push:
     has_files: bool = False
     """Whether the repository ever had a large file, so that pointers must be checked (L4)."""
     unswept: bool = False
-    """Whether git may have seen objects that a sweep removes."""
+    """Whether git may have validated the pack against objects that a sweep will remove."""
 
     def checked_against(self, register: Register) -> None:
         self.marked, self.dropped = register.marked, register.dropped
@@ -241,7 +241,7 @@ class Pushes:
         push.deleted_at_version = register.deleted_at_version
         push.checked_against(register)
         if replica.register.exists:
-            name = RepositoryName.parse(replica.register.name)  # the folder has the case that the creator chose
+            name = RepositoryName.parse(replica.register.name)  # the folder name keeps the creator's capitalization
         return await self._storage.store.receive(
             name,
             push.txn,
@@ -276,7 +276,7 @@ class Pushes:
         push.refusals |= refusals
 
     async def _decide_within_quotas(self, push: _Push, quarantine: Quarantine) -> Outcome:
-        """Reserves quota and submits the push. If the pack does not fit, only the push's deletions are submitted."""
+        """Reserves quota and submits the push. If the pack exceeds a quota, only the push's ref deletions are submitted."""
         try:
             reservation = await self._quotas.reserve(push.request.name.key, sum(map(size_of, quarantine.packs)))
         except QuotaExceeded as error:
@@ -321,10 +321,10 @@ class Pushes:
         except NodeError:
             if push.has_files:
                 raise
-            return set()  # only a warning is lost, and ``lfs/missing.py`` still reports the files
+            return set()  # skipping the warning is harmless: ``lfs/missing.py`` still reports the files
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
-        """Adds to the pack the unreachable objects that the push needs, because a sweep keeps only reachable objects (K3)."""
+        """Adds any unreachable objects that the push needs to its pack, because a sweep keeps only reachable objects (K3)."""
         replica = await self._registry.get(push.request.name.key)
         register = replica.register
         await replica.write_out_objects()
@@ -387,7 +387,7 @@ class Pushes:
 
 
 class _Arriving(AsyncIterator[bytes]):
-    """The rest of a large pack. The stopwatch starts at its last byte, so that upload time is not charged to this node."""
+    """Streams the rest of a large pack. Starts the stopwatch at the last byte, so that timings exclude the upload."""
 
     def __init__(self, pack: AsyncIterator[bytes], watch: Stopwatch, clock: Clock) -> None:
         self._pack = pack

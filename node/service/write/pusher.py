@@ -16,7 +16,7 @@ from node.service.write.writes import Admit
 
 
 class ClientPusher:
-    """A client with a credential, for the duration of one push."""
+    """The client that is sending a push, with its credential."""
 
     def __init__(
         self, access: Access, protector: Protector, name: RepositoryName, by: Credential, say: Callable[[str], None]
@@ -35,7 +35,7 @@ class ClientPusher:
         return self._who.name
 
     async def admit(self) -> Who:
-        """Raises ``AccessRefused`` if the client may not write now, or if the rules that ``protect`` applied have changed."""
+        """Raises ``AccessRefused`` if the client may no longer write, or if the rules have changed since ``protect`` ran."""
         who = await self._access.require(self._by, Right.WRITE, self._name.key)
         if self._judged is not None and self._judged.grounds != self._protector.grounds(self._name, who):
             reason = "the protection rules for these refs changed while the push was waiting: push again"

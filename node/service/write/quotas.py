@@ -27,7 +27,7 @@ from node.service.access.authorizer import Access
 
 COUNT_AGE_S_MAX = 1.0
 REST_TIMES = 10
-"""The result of a slow count is cached. Its lifetime is the duration of the count multiplied by this factor."""
+"""The result of a slow count is cached for this many times as long as the count took."""
 PAGE = 500
 
 
@@ -40,7 +40,7 @@ class QuotaUsage(NamedTuple):
 
 @dataclass(slots=True)
 class _Tally:
-    """What one node knows of the usage under one quota."""
+    """One node's estimate of the usage that counts toward one quota."""
 
     counted_bytes: int = 0
     counted_at: float = -inf
@@ -66,14 +66,14 @@ class QuotaService:
         """The usage under each name for which a cluster admin has set a quota."""
 
     def limits(self, repository: str) -> Mapping[str, int]:
-        """The quotas that apply to a repository, by name: its own and its owner's."""
+        """Returns the repository's own quota and its owner's quota, keyed by name."""
         records, name = self._access.snapshot.records, self._access.snapshot.lists.subject(repository)
         owner = name.partition("/")[0]
         names = () if owner == SYSTEM else (name, owner)
         return {name: limit for name in names if (limit := quota_of(records.get(name))) is not None}
 
     async def reserve(self, repository: str, size_bytes: int) -> AbstractContextManager[None]:
-        """Reserves space for a write. Returns a context to enter at once and exit after the write. Raises like ``check``."""
+        """Reserves space. Enter the returned context at once, and exit it after the write. Raises the errors of ``check``."""
         await self.check(repository, size_bytes)
         return _reserved([self._tallies[name] for name in self.limits(repository)], size_bytes)
 
@@ -112,7 +112,7 @@ class QuotaService:
         return await self._sum(sorted(ids), exact=exact)
 
     async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
-        """Sums the repositories' sizes. For a repository with outposts, uses the maximum reported by its home or an outpost."""
+        """Sums the repositories' sizes. If a repository has outposts, its largest reported size is used."""
         catalog = self._cluster.catalog
         outposts = [outpost.id for each in map(catalog.get, ids) if each for outpost in each.outposts]
         found = await self._cluster.locator.find_all([*ids, *outposts], sizes=True)

@@ -1,4 +1,4 @@
-"""Revalidation: a push is not refused for objects that only this node lacks.
+"""Rechecks a push, so that it is not refused merely because this node lacks objects that other nodes have.
 
 A load balancer may show a client the refs of one node and send its push to another node that lags, or a file on this node may
 be damaged. In both cases git cannot find committed objects. The node repairs the damage or catches up, and checks the push
@@ -27,7 +27,7 @@ class Revalidation:
     """Brings this node up to date for one push, within ``CATCH_UP_S`` in total."""
 
     def __init__(self, reads: Reads, read_repair: ReadRepair, name: RepositoryName, register: Register) -> None:
-        """``register`` is the value that this node knew when the push began."""
+        """``register`` is this node's state of the repository at the start of the push."""
         self._on_disk = True
         self._reads = reads
         self._read_repair = read_repair
@@ -46,7 +46,7 @@ class Revalidation:
         return "" if self._on_disk else " (this node has not written the latest pushes to its disk yet; try again)"
 
     async def write_objects(self, replica: ReplicaHost) -> None:
-        """Writes committed objects to disk before git reads them. If that fails, ``lag_note`` says so."""
+        """Writes committed objects to disk before git reads them. ``lag_note`` reports any failure."""
         self._on_disk = await replica.write_out_objects()
 
     async def recover_from(self, refusal: str) -> bool:

@@ -1,4 +1,4 @@
-"""Undo: the former values of a repository's refs, and the write that restores one.
+"""Lists the former values of a repository's refs, and restores a ref to a former value.
 
 The reflog is a view of the repository's history. A restore is a push without objects, so rights, protection, ``pre_receive``
 and webhooks apply as usual, and a concurrent sweep cannot remove the restored objects (K3).
@@ -44,7 +44,7 @@ async def reflog(
 ) -> tuple[list[ReflogEntry], int | None]:
     """Returns the updates up to version ``until``, newest first, and the ``until`` of the next page.
 
-    ``ref`` is a full or short name; an empty string matches all refs. Versions are never split, so a page may exceed ``limit``.
+    ``ref`` is a full or short name, or "" for all refs. A page may exceed ``limit``, because it contains only whole versions.
     """
     name, created = RepositoryName.parse(register.name), register.deleted_at_version + 1
     until = min(until, register.position.version)
@@ -56,7 +56,7 @@ async def reflog(
         changes = [entry.change for entry in await inspector.history(name, until - size, size)]
         if not changes or changes[0].base.version != until - size:
             raise RepositoryAbsent(f"repository {name} has just been deleted")
-        if len(changes) < size:  # the journal limits the bytes of one read
+        if len(changes) < size:  # the journal may return fewer changes, to limit the size of a read
             size = len(changes)
             continue
         searched += sum(change.update_count for change in changes)

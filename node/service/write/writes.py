@@ -36,7 +36,7 @@ Admit = Callable[[], Awaitable[object]]
 """Raises ``AccessRefused`` unless this change is allowed now."""
 
 STALE_POLL_S = 1.0
-"""How long a large push that appears to be stale waits for a majority to confirm the conflict."""
+"""How long to wait for a majority to confirm that a large push is stale."""
 
 
 async def always() -> None:
@@ -104,7 +104,7 @@ class Writes:
         return await self._alone(ChangeKind.UPDATE, name, (await admit()).name, admit, head=head)
 
     async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
-        """Submits the mark that starts a garbage collection (K3); the nodes do the rest. If ``now`` is true, only objects that
+        """Submits the mark that starts a garbage collection on the nodes (K3). If ``now`` is true, only objects that
         are reachable from the current refs are kept. Also raises ``ReadRefused``."""
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
         actor = (await admit()).name
@@ -232,7 +232,7 @@ class Writes:
         async with self.limiter.turn(name.key, client_of(request.actor)):
             batch = await self._batcher.join()
             try:
-                for stale in (False, True):  # a request authorized against an outdated list is checked again (N5)
+                for stale in (False, True):  # retry once if the request was authorized against an outdated list (N5)
                     if stale:
                         await catalog.refresh()
                         if not ((routed := current()) and routed.via):  # a forwarding node may report the original id

@@ -1,1 +1,1 @@
-"""Bare repositories, quarantine and stage: everything that runs git or reads its file formats."""
+"""All code that runs git or reads its file formats: bare repositories, the quarantine and the stage."""

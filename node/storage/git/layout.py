@@ -25,7 +25,7 @@ CONFIG = b"""\
 \tallowAnySHA1InWant = false
 \tallowReachableSHA1InWant = true
 """
-"""The order of the last two settings matters: turning off ``allowAnySHA1InWant`` also turns off the other setting."""
+"""The last two settings must stay in this order: disabling ``allowAnySHA1InWant`` also disables the other setting."""
 
 
 def is_complete(folder: Path) -> bool:
@@ -43,7 +43,7 @@ def complete(folder: Path) -> None:
 
 
 def usable(folder: Path) -> bool:
-    """Returns whether the folder exists and its owner may read and write it. Checks the mode bits, which also works as root."""
+    """Whether the folder exists and its owner may read and write it. Uses the mode bits, so the check also works for root."""
     try:
         mode = folder.lstat().st_mode
     except (FileNotFoundError, NotADirectoryError):

@@ -20,10 +20,10 @@ TRASH = ".trash"
 RESCUED = ".rescued"
 """The folder for replicas whose history diverged from the cluster's. They are out of service, and kept for an operator."""
 HOME = ".git-home"
-"""These private folders cannot clash with an owner's folder, because an owner's name never begins with a dot."""
+"""These private folders cannot clash with an owner's folder, because owner names never begin with a dot."""
 
 REMEMBERED_MAX = 4096
-"""The number of repositories whose counters and names are cached. Evicting a repository has the same effect as a restart."""
+"""The maximum number of repositories with cached counters and names. An eviction loses no more than a restart would."""
 
 
 class Locations:

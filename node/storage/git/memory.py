@@ -35,7 +35,7 @@ class Watched(Protocol):
 
 
 class MemoryWatch:
-    """Kills the largest processes when total memory exceeds the limit. Thread-safe. The thread exits with the last process."""
+    """Kills the largest processes when total memory exceeds the limit. Thread-safe. Its thread runs only while processes do."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
@@ -71,7 +71,7 @@ def _bytes_of(groups: Collection[int]) -> Counter[int]:
     held: Counter[int] = Counter()
     try:
         pids = psutil.pids()
-    except OSError:  # no descriptor is free; the next check tries again
+    except OSError:  # out of file descriptors; the next check tries again
         return held
     for pid in pids:
         with suppress(OSError, psutil.Error):  # the process has exited, or belongs to another user

@@ -50,11 +50,11 @@ REASON_LENGTH_MAX = 600
 _PATH = re.compile(r"(?:'|\")?/[^\s'\"]*/([^\s/'\"]+)(?:'|\")?")
 
 VERSION_MIN = (2, 31)
-"""Older versions do not know ``GIT_CONFIG_COUNT``. They would ignore every limit and safeguard that is set by configuration."""
+"""Older versions ignore ``GIT_CONFIG_COUNT``, and with it every limit and safeguard that is passed as configuration."""
 
 
 def version_of(said: str) -> tuple[int, int] | None:
-    """Parses the output of ``git --version``; vendors append words of their own."""
+    """Parses the output of ``git --version``, ignoring any suffix that a vendor has added."""
     match = re.match(r"git version (\d+)\.(\d+)", said)
     return (int(match[1]), int(match[2])) if match else None
 
@@ -77,7 +77,7 @@ class GitLimits:
     """How long a prestarted process may stay idle before it is terminated."""
 
     def cpu_s_for(self, stored_bytes: int) -> int:
-        """The CPU limit for work on this many bytes of stored packs. ``cpu_s_max`` alone would limit a repository's size."""
+        """Returns the CPU limit for work on this many bytes of packs. A fixed ``cpu_s_max`` would cap a repository's size."""
         return self.cpu_s_max + stored_bytes // SLOWEST_BYTES_PER_S
 
 
@@ -85,22 +85,22 @@ def pack_bytes_in(objects: Path) -> int:
     """The size of the packs in an object directory. Blocking."""
     total = 0
     for pack in objects.glob("pack/*.pack"):
-        with suppress(OSError):  # an obsolete pack may be deleted at any time, and git reports an unreadable pack
+        with suppress(OSError):  # an obsolete pack may vanish at any time; unreadable packs are left for git to report
             total += pack.stat().st_size
     return total
 
 
 class Git:
-    """The path of git, and how to start it."""
+    """Locates git and starts its processes."""
 
     def __init__(self, home: Path, limits: GitLimits, threads: Threads) -> None:
         found, self.version = find_git()
         self.seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         """The run times of git processes, by command."""
         self.home = home
-        """The empty HOME of every git process. It is also a git directory without refs for processes that need only objects."""
+        """The empty HOME of every git process. It doubles as an empty git directory for commands that only need objects."""
         self._running: dict[object, Path] = {}
-        """The folder of each process that may read objects. An entry exists from before the process starts until it exits."""
+        """The folder of each process that may read objects. Entries are added before the spawn, and removed at exit."""
         self._binary = found
         self.limits = limits
         self.threads = threads
@@ -129,8 +129,8 @@ class Git:
             # This program writes no commit graph, and git would trust the parents listed in an incorrect graph.
             "core.commitGraph": "false",
             "pack.useBitmaps": "false",  # only processes that serve clients read bitmaps (K5)
-            # Larger files are streamed, and git looks for no deltas between them. Only a file that a client sent as a delta is
-            # completely in memory, together with its source.
+            # Larger files are streamed, and git does not search them for deltas. Such a file is loaded into memory (with its
+            # delta source) only if the client sent it as a delta.
             "core.bigFileThreshold": "16m",
             "pack.windowMemory": "64m",
             **settings,
@@ -214,7 +214,7 @@ class Git:
 
 
 class Spawned:
-    """A running process whose pipes are not on the loop yet; used in worker threads only."""
+    """A running process whose pipes are not yet attached to the event loop. Used only in worker threads."""
 
     def __init__(
         self, process: "subprocess.Popen[bytes]", errors: IO[bytes], seconds: Histogram, running: dict[object, Path]
@@ -280,7 +280,7 @@ class Spawned:
 
 
 class GitProcess:
-    """A git process with its pipes on the loop."""
+    """A git process whose pipes are attached to the event loop."""
 
     def __init__(
         self,

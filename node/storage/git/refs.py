@@ -41,7 +41,7 @@ class Touched:
         """Changed files that ``StatCache`` has not recorded yet."""
 
     def file(self, path: str | Path, *, written: bool = True) -> None:
-        """Marks a file and its directory for syncing. ``written`` is false if the file was correct already."""
+        """Marks a file and its directory for syncing. Pass ``written=False`` if the file did not have to be rewritten."""
         path = str(path)
         self.paths |= {path, path.rpartition("/")[0]}
         if written:
@@ -95,7 +95,7 @@ class RefFiles:
         (self._folder / "refs" / "heads").mkdir(parents=True, exist_ok=True)
 
     def point_head(self, ref: RefName, *, anew: bool = False) -> None:
-        """Writes HEAD as a symbolic ref. If it is correct already and ``anew`` is false, it is only synced."""
+        """Writes HEAD as a symbolic ref. A HEAD that is already correct is only synced, unless ``anew`` is true."""
         path, text = f"{self._folder}/HEAD", f"ref: {ref}\n".encode()
         if anew or not _says(path, text):
             self._write(path, text)
@@ -115,7 +115,7 @@ class RefFiles:
         peeled = {DulwichRef(ref.encode()): ObjectID(v.peeled.encode()) for ref, v in table.items() if v.peeled}
         file = BytesIO()
         write_packed_refs(file, refs, peeled)
-        # The peeled value of every annotated tag is known, and the refs are sorted by their bytes: git may rely on both.
+        # The header promises git that every annotated tag has its peeled value, and that the refs are sorted bytewise.
         text = file.getvalue().replace(b" peeled\n", b" peeled fully-peeled sorted \n", 1)
         self._write(f"{self._folder}/packed-refs", text)
 

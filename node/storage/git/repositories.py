@@ -51,7 +51,7 @@ class Repositories:
         """The ``pack_base`` of the last applied pack, by repository."""
 
     def apply(self, changes: Sequence[Change], after: Register, sources: Sources) -> None:
-        """Writes consecutive changes that lead to ``after`` (V6). A deletion must be passed alone; ``after`` gives the name."""
+        """Writes consecutive changes that result in ``after`` (V6), which names the repository. Pass a deletion by itself."""
         with self.writes.writing(after.name):
             if changes[0].kind is ChangeKind.DELETE:
                 self._remove(after.name)
@@ -109,7 +109,7 @@ class Repositories:
             for pack, inline in packs:
                 base = pack_base(folder, pack)
                 if holds(base, pack):
-                    continue  # an earlier change wrote the pack; do not replace a possibly synced file with an unsynced one
+                    continue  # an earlier change wrote the pack; a rewrite could replace a synced file with an unsynced file
                 write_small(base, inline)
                 self.writes.touched_of(name).written |= {f"{base}.pack", f"{base}.idx"}
                 self.writes.early.setdefault(name, set()).add(pack.sha256)
@@ -182,7 +182,7 @@ class Repositories:
                 add_pack(folder, pack, sources, self.writes.touched_of(name))
 
     def _ensure(self, name: str, head: RefName) -> Path:
-        """Returns the repository's folder. Creates it if it is missing, and completes it if a power cut left it incomplete."""
+        """Returns the repository's folder, after creating it if needed or adding any parts lost in a power cut."""
         found = self.locations.find(name)
         touched = self.writes.touched_of(name)
         self.locations.spelling[RepositoryName.parse(name).key] = name
@@ -220,13 +220,13 @@ class Repositories:
         self.writes.removed(name)
 
     def trash(self, name: str) -> None:
-        """Removes a repository that does not exist according to the journal, regardless of its state on disk."""
+        """Removes a repository's folder, whatever its state. Used when the journal shows that the repository does not exist."""
         with self.writes.writing(name):
             self._remove(name)
 
     @contextmanager
     def alone(self, name: str) -> Iterator[Path | None]:
-        """Locks the repository against this class's writes, and yields its folder if it exists."""
+        """Blocks this class's writes to the repository, and yields its folder, or ``None`` if it has no folder."""
         with self.writes.lock(name):
             self.locations.spelling.setdefault(RepositoryName.parse(name).key, name)
             yield self.locations.find(name)

@@ -34,7 +34,7 @@ FOREIGN = ("shallow", "info/grafts", "commondir", "objects/info/alternates")
 """Files that this program never writes. They make git read a truncated history, or another repository's refs and objects.
 For example, running ``git fetch --depth`` in the folder creates ``shallow``."""
 ALWAYS = ("HEAD", "config", "packed-refs", INDEX_OVER_PACKS, *FOREIGN)
-"""These files are checked even if they did not exist before, because git reads them no matter who wrote them."""
+"""These files are always checked, even if this program never wrote them, because git reads them whenever they exist."""
 
 
 FOLDERS = (".", "objects/pack", "refs")
@@ -42,7 +42,7 @@ FOLDERS = (".", "objects/pack", "refs")
 
 
 def signature(path: str | Path) -> int:
-    """Returns a value that changes when the file does, or ``GONE`` if it cannot be read. For a folder only the mode counts,
+    """Returns a value that changes with the file, or ``GONE`` if the file is unreadable. For a folder, only the mode is used,
     because its timestamps change whenever a file is added or removed."""
     try:
         found = os.lstat(path)
@@ -54,7 +54,7 @@ def signature(path: str | Path) -> int:
 
 
 def _sealed(path: str) -> int:
-    """Marks a pack as correct by setting its modification time to whole seconds, and returns the file's signature."""
+    """Marks a pack as verified by rounding its mtime to whole seconds, and returns the file's signature."""
     if path.endswith(PACKS):
         with suppress(OSError):  # the file is gone or cannot be changed, so it is checked again later
             at_s = int(os.lstat(path).st_mtime)
@@ -72,7 +72,7 @@ def _pack_signature(path: str) -> int:
 
 
 class _StatEntry:
-    """One repository's files, by their path in it."""
+    """The cached signatures of one repository's files, keyed by relative path."""
 
     def __init__(self, files: dict[str, int]) -> None:
         self.files = files
@@ -106,7 +106,7 @@ class StatCache:
         return Suspicion(not stat_entry.proved, touched, len(files))
 
     def trust(self, name: str, folder: Path, suspicion: Suspicion) -> None:
-        """Trusts these files, except any that have changed since they were checked. The caller must block other writers."""
+        """Marks the suspect files as trusted, unless they changed after the check. The caller must block other writers."""
         unchanged = (file for file, then in suspicion.files.items() if signature(f"{folder}/{file}") == then)
         now = {file: _sealed(f"{folder}/{file}") for file in unchanged}
         with self._lock:

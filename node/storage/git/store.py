@@ -7,7 +7,7 @@
     DATA_DIR/.trash/                deleted repositories, until they are removed
     DATA_DIR/.git-home/             the empty home and git directory of index-pack
 
-This layer decides nothing: only the journal knows what is committed. All work on files happens in threads.
+This layer makes no decisions: only the journal records what is committed. All file I/O runs in threads.
 """
 
 import os
@@ -78,7 +78,7 @@ class DiskObjects:
 
     @property
     def load(self) -> Load:
-        """The load of pack validation."""
+        """The current load on the slots for pack validation."""
         return self._shared.load
 
     @property
@@ -120,7 +120,7 @@ class DiskObjects:
         # Hold the packs before looking for them: a pack that is found must not be condemned before this returns.
         self._stage.hold(change, change.packs)
         absent = await self._threads.run(self._absent, change, large) if large else ()
-        self._stage.release_absent(change, absent)  # skipped if the check raises: an earlier vote may rely on these holds
+        self._stage.release_absent(change, absent)  # not reached after an error, as an earlier vote may rely on the holds
         return absent
 
     def _absent(self, change: Change | Needs, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:
@@ -172,7 +172,7 @@ class DiskObjects:
         sources = Sources(small, self._stage.folder)
         await self._threads.finish(self._repositories.apply, changes, after, sources)
         self._stage.release(*changes)
-        self._stage.release_up_to(after.repository, after.position.version)  # promises can hold packs too
+        self._stage.release_up_to(after.repository, after.position.version)  # also releases packs held by promises
         if changes[-1].kind is ChangeKind.DELETE:
             self._threads.submit(self._repositories.empty_trash)
 
@@ -198,7 +198,7 @@ class DiskObjects:
     async def sync(self, name: str) -> str:
         await self._threads.finish(self._repositories.writes.sync, name)
         if self._repositories.added_enough_packs(name, NEW_PACKS):
-            # If git cannot be started, the sync has still succeeded, and the repository is only slower.
+            # A failure to start git does not fail the sync. It only leaves the repository slower.
             with suppress(StorageError):
                 return await self._threads.finish(self._repositories.indexes.index_packs, self._git, name)
         return ""

@@ -1,4 +1,4 @@
-"""Serializes a repository's writers. Records the files that they wrote, for later syncing and to detect outside changes.
+"""Serializes a repository's writers, and records the written files in order to sync them and to detect outside changes.
 
 Runs in worker threads. Locks are striped by name: each repository has exactly one lock, which it may share with others.
 """
@@ -49,7 +49,7 @@ class WriteTracker:
 
     @contextmanager
     def removing(self, name: str) -> Iterator[set[str]]:
-        """Blocks other writers (K4). The caller adds the paths that it removes, so that they are not reported as damage."""
+        """Blocks other writers (K4). The caller adds each removed path to the yielded set, so it is not reported as damage."""
         with self.writing(name):
             yield self.touched_of(name).written
 

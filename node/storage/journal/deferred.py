@@ -1,4 +1,4 @@
-"""Notes are writes that need no fsync of their own: marks of synced versions, late certificates and transaction records.
+"""Queues notes, which are writes that need no fsync of their own: synced versions, late certificates and transaction records.
 
 No promise depends on a note. After a crash, marks are recovered by replay and certificates are fetched from a peer; transaction
 records are only informational. So notes are written with the next transaction that is needed anyway. Until then this process

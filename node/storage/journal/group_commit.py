@@ -8,7 +8,7 @@ accumulate while a transaction is being synced. So the more writers there are, t
     an I/O error or damage       callers get ``StorageError``: their writes *may or may not* be on the disk. Every later
                                  write is refused, since fsync reports a lost write only once and then marks the page clean
                                  (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020)
-    the files are gone           likewise, even if the transaction succeeded: it can never be read again (``path_guard.py``,
+    the files are gone           treated as an I/O error even if the commit succeeded, as the data is lost (``path_guard.py``,
                                  ``wal_guard.py``)
 
 Every call into SQLite releases the interpreter lock, and a busy event loop may keep it for a whole switch interval. So a write
@@ -47,12 +47,12 @@ Work = Callable[[sqlite3.Connection], T]
 WAITING_MAX = 10_000
 WAITING_BYTES_MAX = 256 * 1024**2
 LINGER_S = 0.25
-"""How long notes and ``later`` writes wait to join another transaction before a transaction is started for them."""
+"""How long notes and ``later`` writes wait to share a transaction. After this time, they get their own transaction."""
 RETRY_S = 1.0
-"""Replaces ``LINGER_S`` after a failed transaction."""
+"""Used instead of ``LINGER_S`` after a transaction has failed."""
 ALONE_S_MAX = 900.0
 PROGRESS_OPS = 20_000
-"""The number of SQLite VM instructions between checks for whether an ``alone`` job must be interrupted."""
+"""An ``alone`` job checks for interruption after this many SQLite VM instructions."""
 
 
 @dataclass(slots=True)
@@ -149,7 +149,7 @@ class GroupCommit:
         self.failure = self.failure or f"no more writes are accepted until the node is restarted: {reason}"
 
     def lose(self, reason: str) -> None:
-        """Like ``fail``, but permanent: the data that was written can never be read again."""
+        """Like ``fail``, but for permanent loss: the written data can never be read again."""
         self.gone = self.failure = reason
 
     def finish(self) -> None:
@@ -180,7 +180,7 @@ class GroupCommit:
             self._connection.close()
 
     def check_open(self) -> None:
-        """Raises ``StorageError`` if nothing more will be written."""
+        """Raises ``StorageError`` if the journal no longer accepts writes."""
         if self.failure:
             raise DiskRefused(self.failure)
         if self._closing:
@@ -213,7 +213,7 @@ class GroupCommit:
         return writes
 
     def _transaction(self, writes: Sequence[_Write]) -> None:
-        """Commits the writes atomically, omitting any that fail individually. Exceptions go to the callers, not the thread."""
+        """Commits the writes in one transaction, skipping any write that fails. Exceptions are passed to the callers."""
         if self.failure:
             problem = DiskRefused(self.failure)
             self._notify([(write, None, problem) for write in writes])
@@ -265,7 +265,7 @@ class GroupCommit:
             self._fail((), _problem(error), fatal=True)
 
     def _write(self, writes: Sequence[_Write], notes: Notes) -> list[Result]:
-        """Runs the writes without savepoints. In the rare case that one fails, repeats them all, each in a savepoint."""
+        """Runs the writes without savepoints. If a write fails, which is rare, reruns each write in its own savepoint."""
         connection = self._connection
         changes = connection.total_changes
         connection.execute("BEGIN IMMEDIATE")
@@ -332,7 +332,7 @@ class GroupCommit:
         self._notify([(write, None, problem) for write in writes])
 
     def _put_back(self, failed: Sequence[_Write]) -> Sequence[_Write]:
-        """Requeues ``later`` writes at the front (J2). Returns the rest, plus any ``alone`` jobs that would jump the queue."""
+        """Requeues ``later`` writes at the front (J2). Returns the other writes, and ``alone`` jobs that would run early."""
         staying, refused = [write for write in failed if write.later], [write for write in failed if not write.later]
         with self._lock:
             while staying and self._writes and self._writes[0].alone:

@@ -62,7 +62,7 @@ T = TypeVar("T")
 TRANSACTIONS_MAX = 100_000
 
 DAMAGES_MAX = 1000
-"""The maximum number of damaged rows that are remembered. The scrub finds any others once these are repaired."""
+"""The maximum number of damaged rows to remember. The scrub finds any further damage after it has repaired these rows."""
 
 
 class SqliteJournal:
@@ -213,7 +213,7 @@ class SqliteJournal:
 
     @property
     def lost(self) -> str:
-        """The reason why the files at the journal's path may lack a write of this process, or an empty string. A closed journal
+        """The reason why the journal's files may be missing a write by this process, or an empty string. A closed journal
         can no longer identify its files, so it is considered lost if its files were ever missing."""
         if self._closed:
             return self.gone
@@ -290,7 +290,7 @@ class SqliteJournal:
 
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
         if self._waits(repository):
-            await self.flush()  # otherwise the replica would be loaded without its queued commit, and never learn of it (J3)
+            await self.flush()  # otherwise the replica would load without its queued commit, and never apply it (J3)
         # Read the notes before the query, so that a note that is written in between is not missed.
         noted = self._deferred.synced(repository)
         loaded = await self._query(lambda db: reads.load(db, repository, members))
@@ -373,8 +373,8 @@ class SqliteJournal:
         self._integrity.close()
         self._writer.write_last()
         if self.failed:
-            # Unless it is read-only, the last connection to close checkpoints and removes any file that has the log's name.
-            # That file may belong to another journal. If it is our log, the next start needs it: the stamp is still set.
+            # The last connection to close, unless read-only, checkpoints and deletes whatever file is at the log's path. That
+            # file may be another journal's log. Or it is this journal's log, which the next start needs as the stamp is set.
             self._writer.close()
             self._reads.close()
         else:

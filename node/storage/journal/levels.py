@@ -91,6 +91,6 @@ def _prepare(db: sqlite3.Connection, level: int) -> None:
 
 
 def _read_active(db: sqlite3.Connection) -> int:
-    """Returns the lowest level if the row is damaged. The node then learns the right level from its peers, and stores it."""
+    """Reads the active level. If its row is damaged, returns the lowest level; the node then relearns the level from peers."""
     active, checksum = db.execute("SELECT active, sum FROM level").fetchone() or (LOWEST, None)
     return int(active) if checksum == row_sum("level", active) else LOWEST

@@ -33,14 +33,14 @@ from node.storage.journal.tables.values import read_files, read_locks, read_pack
 T = TypeVar("T")
 
 HISTORY_PAGE_BYTES = 2 * 1024**2
-"""A page must fit in a message and be verifiable (R2), so it ends at the first certified change beyond this size."""
+"""A page ends at the first certified change beyond this size, so that it fits in a message and can be verified (R2)."""
 
 READERS = 2
 READS_MAX = 10_000
 
 
 class ReadPool:
-    """Reader threads with one connection each, and a bounded queue. Connects eagerly, since the file may be replaced later."""
+    """Reader threads with one connection each, and a bounded queue. They connect at once, as the file may be replaced later."""
 
     def __init__(self, path: Path, *, readers: int = READERS, reads_max: int = READS_MAX) -> None:
         """Raises ``sqlite3.Error``."""
@@ -86,7 +86,7 @@ class ReadPool:
 
 
 def _hold(connection: sqlite3.Connection) -> sqlite3.Connection:
-    """Reads once, to take the lock that the connection then keeps until it is closed."""
+    """Runs one read, so that the connection acquires its file lock. It keeps the lock until it is closed."""
     try:
         connection.execute("SELECT 1 FROM identity").fetchone()
     except BaseException:
@@ -189,7 +189,7 @@ def summaries(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list
 
 
 def changed(db: sqlite3.Connection, since: int, limit: int, *, departures: bool = True) -> tuple[int, list[Held]]:
-    """Returns a sequence number and a page of changed repositories. An empty page comes with the journal's latest number."""
+    """Returns a sequence number and a page of changed repositories. For an empty page, returns the latest number."""
     rows = db.execute(_READ_CHANGED, (since, 0 if departures else 1, limit)).fetchall()
     return rows[-1][0] if rows else sequence(db), [_held(*row[1:]) for row in rows]
 
@@ -230,7 +230,7 @@ def packs_in_use(db: sqlite3.Connection) -> set[str]:
 
 
 def transaction(db: sqlite3.Connection, txn: TxnId) -> TransactionRecord | None:
-    """Returns ``None`` for a damaged record too: records are only informational, and history has the outcome."""
+    """Returns the record, or ``None`` if it is missing or damaged. Records are informational; history stores the outcome."""
     row = db.execute("SELECT settled, submitted_at_ms, record, sum FROM transactions WHERE txn = ?", (txn,)).fetchone()
     if row is None or transaction_sum(txn, *row[:3]) != row[3]:
         return None
@@ -266,7 +266,7 @@ def register_of(
 
 
 def _indexed(db: sqlite3.Connection, repository: RepoId, version: int) -> HistoryEntry:
-    """Reads a change that an index points to. A missing change is damage: "not found" would imply it was never committed."""
+    """Reads a change that an index points to. Reports a missing change as damage, so it is not mistaken for uncommitted."""
     if (row := versions.at(db, repository, version)) is None:
         raise JournalDamaged(repository, DamagedPart.HISTORY, "a committed change is missing", version)
     return _entry(row)

@@ -186,7 +186,7 @@ def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = 
 
 
 def check_sqlite() -> None:
-    """Raises ``UnsupportedEnvironment`` if this SQLite cannot use a journal and would report a sound journal as malformed."""
+    """Raises ``UnsupportedEnvironment`` if this SQLite is unsuitable. It could report an intact journal as malformed."""
     found = sqlite3.sqlite_version
     if sqlite3.sqlite_version_info < SQLITE_MIN:
         raise UnsupportedEnvironment(f"a node needs SQLite {SQLITE_MIN[0]}.{SQLITE_MIN[1]} or newer, and Python uses {found}")
@@ -269,7 +269,7 @@ def _schema(connection: sqlite3.Connection) -> list[tuple[object, ...]]:
 
 @cache
 def _expected(number: int = SCHEMA) -> list[tuple[object, ...]]:
-    """Returns the schema that SQLite stores for this format. A corrupt letter in the stored schema could rename a column."""
+    """Returns the expected schema for this format. The check matters because one corrupt letter could rename a column."""
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as connection:
         _make_tables(connection)
         apply_steps(connection, SCHEMA, number)
@@ -309,9 +309,9 @@ def _identity(connection: sqlite3.Connection, node: NodeId, cluster: str) -> Ide
 
 
 def _flipped(connection: sqlite3.Connection) -> bool:
-    """Returns whether the format number is wrong because of damage, rather than because another program wrote the file."""
+    """Whether an unexpected format number was caused by damage, rather than written by another program."""
     try:
         *row, kept_sum = connection.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
     except (sqlite3.Error, TypeError):
-        return False  # a format without these columns
+        return False  # the file's format lacks these columns
     return any(row_sum("identity", number, *row[1:]) == kept_sum for number in FORMATS)

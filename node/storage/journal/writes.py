@@ -1,4 +1,4 @@
-"""How a write changes the rows, inside the writer's transaction: record, value, history and packs change together.
+"""Applies a write to the rows inside the writer's transaction, so that record, value, history and packs change atomically.
 
 ``perform`` rereads and verifies the acceptor record (``rows.py``), runs the operation on it (``protocol.acceptor``), and
 stores the result with all related rows. This module neither begins nor ends a transaction (``group_commit.py`` does). It makes
@@ -99,7 +99,7 @@ class OpWrite:
         return WriteVerdict.REPEATED
 
     def _commit(self, db: sqlite3.Connection, change: Change, row: RegisterRow) -> RegisterRow:
-        """``row`` must already have the position after ``change``. Returns the row with the value at that position."""
+        """Stores a committed change. ``row`` must already have the new position. Returns the row with the new value."""
         sequence = add_history(db, change, self.certificate, self.at_ms)
         _store_packs(db, change, "committed", self.packs)
         return values.store_change(db, row, change, sequence)
@@ -133,7 +133,7 @@ def add_history(
 
 
 def check_step(before: AcceptorRecord, after: AcceptorRecord) -> None:
-    """Checks the invariants that relate consecutive records, on every write. A record validates its own fields."""
+    """Checks the invariants between consecutive records, on every write. Each record validates its own fields separately."""
     if after.promised < before.promised or after.accepted_ballot < before.accepted_ballot:
         raise StorageError(f"invariant: a promised or accepted ballot would drop ({before} → {after}); nothing was written")
     if after.committed.version < before.committed.version:

@@ -30,7 +30,7 @@ from node.storage.lfs.incoming import PIECE_BYTES
 
 CONNECT_S = 5.0
 SILENCE_S = 25.0
-"""Must stay below git-lfs's timeout of 30 s."""
+"""The timeout for a silent connection. It must be shorter than git-lfs's timeout of 30 s."""
 ANSWER_BYTES_MAX = 4 * 1024**2
 RETRY_PAUSES_S = (0.1, 0.4, 1.0)
 
@@ -56,7 +56,7 @@ class S3Bucket:
         self._session: aiohttp.ClientSession | None = None
 
     async def check(self) -> None:
-        """Probes the bucket. A healthy bucket is only read, because in a versioned bucket each write would add a version."""
+        """Probes the bucket. While the bucket is healthy, the probe only reads, since writes pile up in a versioned bucket."""
         if not self.problem:
             with suppress(BucketFailed):
                 return await self._read_probe()
@@ -183,7 +183,7 @@ class S3Bucket:
         sent = {**request.headers, "Accept-Encoding": "identity", **({"Content-Length": str(file.size_bytes)} if file else {})}
         if self._session is None:  # the session must be created inside the event loop that uses it
             timeout = aiohttp.ClientTimeout(connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S)
-            connector = aiohttp.TCPConnector(limit=0)  # no limit: each client uses one, and ``connections_max`` caps clients
+            connector = aiohttp.TCPConnector(limit=0)  # unlimited: one connection per client, capped by ``connections_max``
             self._session = aiohttp.ClientSession(connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar())
         return await self._session.request(method, URL(url, encoded=True), data=body, headers=sent, allow_redirects=False)
 

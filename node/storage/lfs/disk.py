@@ -47,7 +47,7 @@ class DiskFiles:
         self._run, self._numbers = secrets.token_hex(4), count()
         self._kept: Counter[str] = Counter()
         self._spared: set[str] | None = None
-        """The files that have been in use since just before the current removal queried the journal."""
+        """The files to keep because they were in use at some point since the current removal began to query the journal."""
         self._unnamed_at: dict[str, dict[str, float]] = {}
         """When each file was first found unreferenced, by prefix and name."""
         self._dying: Collection[str] = ()
@@ -176,7 +176,7 @@ class _Reading:
             self._hash.update(piece)
         if piece and (self.left or self._hash is None or self._hash.hexdigest() == self._file.sha256):
             return piece
-        if os.path.samestat(os.fstat(self._opened.fileno()), self._path.stat()):  # otherwise a good copy has just replaced it
+        if os.path.samestat(os.fstat(self._opened.fileno()), self._path.stat()):  # skip if a good copy has just arrived
             self._path.replace(f"{self._path}{DAMAGED}")
         raise FileRefused("this node's copy is damaged")
 

@@ -1,4 +1,4 @@
-"""Writes one incoming large file to disk. Each transfer has its own temporary file, so none can corrupt another."""
+"""Writes an incoming large file to disk. Each transfer has its own temporary file, so transfers cannot corrupt each other."""
 
 import os
 from collections.abc import Callable

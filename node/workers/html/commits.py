@@ -13,7 +13,7 @@ from node.workers.html.rendering import render
 SHOWN = 50
 MESSAGE_BYTES_MAX = 64 * 1024
 LONG_SUBJECT = 200
-"""A subject with this many characters may be truncated: git cuts it at 400 columns, and a character may fill two."""
+"""A subject of this length may have been truncated: git cuts at 400 columns, and a character can be two columns wide."""
 CONTAINS_S = 0.05
 """How long git may search for the branches that contain a commit. The target for the whole page is 0.15 s."""
 CONTAINS_MAX = 5
@@ -70,7 +70,7 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
 
 
 def _having(refs: list[str], git: Git) -> list[str]:
-    """Selects the default branch, or a few others if it is not in ``refs``. Adds the oldest tag: the commit's first release."""
+    """Selects the default branch if ``refs`` has it, or else a few other branches. Adds the oldest tag (the first release)."""
     head = text_of(git.output("symbolic-ref", "HEAD")).strip() if refs else ""
     branches = sorted((ref for ref in refs if ref.startswith("refs/heads/")), key=lambda ref: ref != head)
     tags = [ref for ref in refs if ref.startswith("refs/tags/")]

@@ -19,7 +19,7 @@ from node.workers.jobs import IMAGES
 FOLDED_ABOVE = 400
 """A file with more changed lines than this is shown collapsed."""
 LINES_MAX, BYTES_MAX = 5000, 1024**2
-"""A larger diff shows only file names, and each file gets a page of its own."""
+"""The size limits of a diff. Above them, the page lists only file names, and each file has its own page."""
 FILE_LINES_MAX = 12_000
 FILES_MAX = 1000
 WIDE_FILES_MAX = 20
@@ -45,7 +45,7 @@ class File(ChangedFile):
 
     @property
     def encoding(self) -> str:
-        """The encoding to display, or "" for UTF-8. It explains why the lines of a re-encoded file differ but look the same."""
+        """The encoding to display, or "" for UTF-8. It is shown since the changed lines of a re-encoded file look identical."""
         return "" if set(self.charsets) <= {UTF_8} else " → ".join(dict.fromkeys(self.charsets))
 
     @property

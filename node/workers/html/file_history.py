@@ -11,7 +11,7 @@ from node.workers.charsets import text_of
 from node.workers.git import Git, TooMuch
 
 RESERVE_S = 1.0
-"""The part of the page's time limit that is reserved for the work after the search for earlier names."""
+"""The part of the page's time limit that the search for earlier names must leave for the remaining work."""
 
 
 @dataclass(slots=True)
@@ -38,7 +38,7 @@ def history_of(git: Git, commit: str, path: str, count: int) -> History:
         for added, parent in additions:
             if earlier := _earlier_path(git, history, parent, added, path):
                 history.renames[added] = earlier, path
-                # Omit older commits with this path. They changed another file, or predate a rename away from this path.
+                # Omit older commits for this path. They belong to another file, or precede a rename away from this path.
                 history.oids += oids if oids[-1] == added else _log(git, path, left, commit, f"^{parent}")[0]
                 commit, path = parent, earlier
                 break

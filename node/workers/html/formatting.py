@@ -19,7 +19,7 @@ from node.workers.revisions import short_name
 DAY_S = 86_400
 RECENT_S = 7 * DAY_S
 TIME_MAX_S = 253_402_300_799
-"""The end of the year 9999. A commit may claim any time."""
+"""The end of the year 9999. The limit is needed because a commit can contain any timestamp."""
 
 TEMPLATES = Path(__file__).with_name("templates")
 
@@ -69,7 +69,7 @@ def name(text: object) -> Markup:
 
 
 def when(at_s: float) -> Markup:
-    """Renders a time. A recent time becomes a placeholder, as the page may be cached; ``with_times`` fills in the age."""
+    """Renders a time. Because pages are cached, a recent time is a placeholder that ``with_times`` replaces with the age."""
     at_s = min(max(int(at_s), 0), TIME_MAX_S)
     at, now = datetime.fromtimestamp(at_s, UTC), datetime.now(UTC)
     words = f"\x00{at_s}\x00" if -DAY_S < now.timestamp() - at_s < RECENT_S else day(at, now)

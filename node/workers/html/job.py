@@ -18,13 +18,13 @@ class PageResult(Result):
     large_file: str = ""
     """The large file that the object points to, if it is a Git LFS pointer."""
     charset: str = ""
-    """The encoding of a raw file, or empty if it is binary."""
+    """The encoding of a raw file, or an empty string for a binary file."""
     has_blame: bool = False
     is_file: bool = False
     facts: str = ""
     """A file's line count and size."""
     hurried: bool = False
-    """Whether something was left out for lack of time."""
+    """Whether the page is incomplete because time ran out."""
     unfinished: bool = False
     """Whether the next request will continue the work. If so, the page is not cached."""
 

@@ -1,4 +1,4 @@
-"""Finds the last commit of every entry of a folder in one walk. Each result equals that of ``git log -1 -- PATH``.
+"""Finds the last commit of every entry of a folder in one walk. The results match ``git log -1 -- PATH``.
 
 An entry is traced from a commit to the first parent that has an identical entry. If there is no such parent, the commit changed
 the entry. So the walk enters only the merged branches that changed an entry. The process caches how far each entry was traced.
@@ -18,7 +18,7 @@ from node.workers.html.job import PageJob
 
 WALK_S = 3.5
 RESERVE_S = 0.6
-"""The part of the page's time reserved for the work after the walk."""
+"""The part of the page's time limit that the history walk must leave for the remaining work."""
 
 _ENTRY = re.compile(rb"[^\0]+\0.{20}", re.DOTALL)
 _PARENT = re.compile(rb"\nparent ([0-9a-f]{40})")
@@ -32,7 +32,7 @@ _progress = BoundedDict[tuple[object, ...], dict[bytes, str]](128)
 
 
 def last_commits(git: Git, job: PageJob, start: str, names: Collection[str]) -> dict[str, Commit]:
-    """Maps entry names to their last commits; the empty name means the folder itself. Omits entries not traced in time."""
+    """Maps each entry's name ("" for the folder itself) to its last commit. Omits the remaining entries if time runs out."""
     ends_at = time.monotonic() + min(WALK_S, git.left_s - RESERVE_S)
     with git.reader() as reader:
         walk = _Walk(reader, job, start)

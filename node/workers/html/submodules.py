@@ -13,7 +13,7 @@ from node.workers.submodules import Submodule, page_elsewhere, repository_here, 
 class Linked(NamedTuple):
     submodule: Submodule
     href: str
-    """Links to the pinned commit if the submodule is on this server, and otherwise to its web page. Empty if it has no page."""
+    """The URL of the pinned commit for a submodule on this server. For other submodules, their web page, or "" if unknown."""
 
 
 def show(git: Git, job: PageJob, entry: Entry) -> bytes:

@@ -10,7 +10,7 @@ from node.workers.identities import identity_in
 
 TAG_BYTES_MAX = 1024**2
 NESTED_MAX = 4
-"""A tag may point to another tag. This many tags of such a chain are shown."""
+"""The maximum number of tags that are shown when tags point to other tags."""
 
 _HEADERS = re.compile(r"object ([0-9a-f]+)\ntype (\w+)\ntag (.*)")
 _SIGNATURE = re.compile(r"^-----BEGIN (?:PGP SIGNATURE|SSH SIGNATURE|SIGNED MESSAGE)-----$", re.MULTILINE)

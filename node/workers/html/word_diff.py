@@ -24,7 +24,7 @@ def marked(signs: str, texts: Sequence[str]) -> list[Markup]:
 
 
 def _pair(*texts: str) -> list[Markup] | None:
-    """Marks the difference, or returns ``None`` if the lines are too long or have too little in common for a mark to help."""
+    """Highlights the difference between two lines. Returns ``None`` if they are too long or have too little in common."""
     if (longest := max(len(text) for text in texts)) > LENGTH_MAX:
         return None
     sides = [_WORD.findall(text) for text in texts]

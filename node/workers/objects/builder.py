@@ -17,7 +17,7 @@ from node.workers.objects.lookup import Parsed, content_of
 PATH_BYTES_MAX, NAME_BYTES_MAX, DEPTH_MAX = 4096, 255, 100
 
 Leaf = tuple[int, str]
-"""Mode and id."""
+"""The mode and object id of a tree entry."""
 
 
 class Builder:

@@ -42,7 +42,7 @@ class CallResult(Result):
     charset: str = ""
     pack: bytes = b""
     problem: str = ""
-    """If the request is refused, the kind of problem. ``detail`` has the reason."""
+    """The kind of problem, if the request was refused. ``detail`` contains the reason."""
     detail: str = ""
 
 

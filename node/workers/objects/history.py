@@ -11,7 +11,7 @@ from node.workers.objects.shapes import Json, escaped, result_of
 FILES_MAX = 300
 PATCHES_BYTES_MAX = 2 * 1024**2
 COUNT_S, ONLY_COUNT_S = 0.05, 3.0
-"""Time limits for counting commits for the last-page link. The longer limit is for ``per_page=1``, which asks for a count."""
+"""Time limits for counting commits for the last-page link. ``per_page=1`` gets longer, as clients use it to get a count."""
 
 _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 

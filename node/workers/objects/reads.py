@@ -109,7 +109,7 @@ def _file(git: Git, call: Call, entry: Entry) -> CallResult:
 
 
 def _raw(git: Git, entry: Entry) -> CallResult:
-    """Describes a raw file for the node to stream. Only text is labeled UTF-8, or clients would corrupt binary content."""
+    """Describes a raw file for the node to stream. Binary files are not labeled UTF-8, because clients would corrupt them."""
     content, charset = git.blob(entry.oid, CONTENT_BYTES_MAX), ""
     with suppress(UnicodeDecodeError):
         if "\0" not in getincrementaldecoder("utf-8")().decode(content, final=len(content) == entry.size):

@@ -50,7 +50,7 @@ def commit_files(git: Git, call: Call) -> CallResult:
 
 
 def repeat_commit(git: Git, call: Call) -> CallResult:
-    """Answers a repeated request whose idempotency key already committed ``call.oid``. The tree and message must match."""
+    """Answers a retry of the request that created the commit ``call.oid``. The retry must have the same tree and message."""
     (first,) = parse(git, [git.commit_id(call.oid, call.rev)])
     again = _commit_files(git, call, Builder(call.login), first.one("parent"))
     if (again.one("tree"), again.message) != (first.one("tree"), first.message):

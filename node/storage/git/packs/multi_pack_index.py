@@ -1,4 +1,4 @@
-"""One index over many packs, so that a repository does not slow down with every push.
+"""Maintains git's multi-pack index, so that a repository does not get slower with every push.
 
 Every push leaves a pack, and git opens the index of every pack when it looks for an object: 400 small pushes made the next push
 three times slower. ``git multi-pack-index write`` puts all object names into one file beside the packs. This file helps until
@@ -28,7 +28,7 @@ _PACK = re.compile(rb"pack-[0-9a-f]{40}")
 
 
 def write_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()) -> str:
-    """Writes the index, without the packs in ``left_out`` (K4). Returns git's error, or an empty string. A missing index only
+    """Writes the index, omitting the packs in ``left_out`` (K4). Returns git's error, or "" on success. A missing index only
     slows the repository down, but the error may indicate an unreadable pack. Runs in a worker thread."""
     if bitmap_of(folder):
         return ""
@@ -46,7 +46,7 @@ def write_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()
 
 
 def rewrite_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()) -> str:
-    """Rewrites the index, if there is one, without reading the old file, which may be damaged. Runs in a worker thread."""
+    """Rewrites an existing index from scratch, because the old file may be damaged. Runs in a worker thread."""
     return write_index(git, folder, left_out) if drop_index(folder) else ""
 
 
@@ -87,7 +87,7 @@ def has_valid_trailer(path: Path) -> bool:
 
 
 def named_in_index(folder: Path) -> set[str]:
-    """Returns the names of the packs in the index. They are at the start of the file, so the rest is not read."""
+    """Returns the names of the packs in the index. Reads only the start of the file, where the names are stored."""
     try:
         with (folder / INDEX_OVER_PACKS).open("rb") as file:
             (count,) = struct.unpack(">8xL", file.read(12))

@@ -6,8 +6,8 @@
 
 Each step waits for all git processes that started before the previous step. The files are the only state.
 
-A change may find an obsolete pack in the repository and therefore not stage it. So the packs to remove are chosen atomically on
-the event loop. If a change checked for the pack earlier, it has pinned the pack, which is kept. A change that checks later sees
+A change that finds an obsolete pack in the repository does not stage that pack. So packs are chosen for removal atomically on
+the event loop. If a change looked for the pack before that choice, the pack is pinned and kept. A change that looks later sees
 the pack as absent and stages it. The pack is then spared, or written again once the removal has released the lock.
 """
 
@@ -38,7 +38,7 @@ POLL_S = 0.1
 """How often to check whether git processes have ended."""
 
 _SUFFIXES = (".idx", ".rev", ".bitmap", ".keep", ".promisor", ".mtimes", ".pack", HIDDEN)
-"""A pack's files, in order of deletion. Most exist only if another program has run git in the repository."""
+"""The suffixes of a pack's files, in order of deletion. Most of these files exist only if another program has run git here."""
 
 
 class DiskObsoletePacks:
@@ -98,7 +98,7 @@ class DiskObsoletePacks:
                 if pack in hide:
                     gone.add(f"{base}.idx")
                     _hide(base)
-                elif not os.path.lexists(f"{base}.idx"):  # otherwise a push has restored the pack, and its removal starts over
+                elif not os.path.lexists(f"{base}.idx"):  # if the index exists, a push has restored the pack: start over
                     count, freed = count + 1, freed + _delete(base, gone)
         fsync(folder / "objects" / "pack")
         return count, freed
@@ -140,11 +140,11 @@ def _hide(base: str) -> None:
         os.unlink(base + HIDDEN)  # rename(2) does nothing if both names are links to the same file
     with suppress(FileNotFoundError):
         os.rename(f"{base}.idx", base + HIDDEN)
-        _touch(base + HIDDEN)  # record the time of hiding in the mtime; the ctime also changes when a staged link is removed
+        _touch(base + HIDDEN)  # store the time in the mtime, since removing a staged link changes the ctime
 
 
 def _touch(path: str) -> None:
-    """Updates the mtime. Only the owner may do so, so another user's file (from ``git gc`` as root) is replaced by a copy."""
+    """Updates the mtime. That requires ownership, so a file of another user (e.g. after a root ``git gc``) is copied first."""
     try:
         os.utime(path)
     except PermissionError:
@@ -163,7 +163,7 @@ def _delete(base: str, gone: set[str]) -> int:
 
 
 def _torn(packs: Path, name: str) -> bool:
-    """Returns whether the pack is incomplete. Small packs are verified; large ones were synced before their rename."""
+    """Whether the pack is incomplete. Only small packs are verified, since large packs are synced before they are renamed."""
     files = [packs / f"{name}{suffix}" for suffix in (".pack", ".idx")]
     try:
         if sum(file.stat().st_size for file in files) <= INLINE_PACK_BYTES_MAX:

@@ -81,7 +81,7 @@ def write_small(base: str, pack: InlinePack) -> None:
 
 
 def link_staged(base: str, pack: PackRef, stage: Path) -> None:
-    """Hard-links the staged files, which are already synced. They are not moved, since another change may need them too."""
+    """Hard-links the staged files, which are already synced. They stay in the stage, since another change may need them."""
     staged = stage / pack.sha256
     if not holds(staged, pack):
         raise DiskRefused(f"objects are missing: {pack.name} is neither staged nor in the repository")

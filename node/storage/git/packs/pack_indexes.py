@@ -44,8 +44,8 @@ class PackIndexes:
                     older.unlink()
 
     def leave_out(self, name: str, packs: frozenset[str]) -> None:
-        """Durably removes the index if it lists any of these packs, and excludes them from later indexes (K4). Rebuilding waits
-        for ``NEW_PACKS`` more packs, because startup would not remove a leftover git lock file from a synced repository."""
+        """Durably removes the index if it lists any of these packs, and omits them from later indexes (K4). The index is not
+        rebuilt until ``NEW_PACKS`` more packs arrive, as startup leaves stale git lock files in a synced repository."""
         folder = self._locations.need(name)
         with self._index_of(name, folder):
             self.left_out[name] = packs
@@ -56,7 +56,7 @@ class PackIndexes:
 
     @contextmanager
     def _index_of(self, name: str, folder: Path) -> Iterator[None]:
-        """Allows one writer of the multi-pack index at a time. Changes can still be written to the repository."""
+        """Serializes writers of the multi-pack index. Does not block other writes to the repository."""
         with self._indexing[stripe(name)]:
             self._writes.stat_cache.writes(name, INDEX_OVER_PACKS)
             try:

@@ -30,7 +30,7 @@ from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Oid
 
 EXPANSION_MAX = 16
-"""How many times larger than its source a delta's target may be."""
+"""The maximum ratio of a delta's target size to its source size."""
 EXPANSION_FREE_BYTES = 32 * 1024**2
 """Targets up to this size are exempt from ``EXPANSION_MAX``."""
 TAG_BYTES_MAX = 1024**2
@@ -53,7 +53,7 @@ _ENTRY_BYTES_MAX = 32
 """The maximum size of an entry's header, which contains its type, its size and the position of its delta source."""
 _PIECE_BYTES = 4096
 _NAMES_AT = 8 + 256 * 4
-"""Where the names begin in an index: after the magic number and the 256 counts."""
+"""The offset of the object names in an index. They follow the magic number and the 256 counts."""
 
 
 class EntryKind(IntEnum):
@@ -174,7 +174,7 @@ def _scan(pack: bytes, inflated_bytes_max: int) -> tuple[int, Parents]:
 
 
 def _parents(commit: bytes) -> Parents:
-    """Parses a commit's parents as git does: only the lines that directly follow the tree count."""
+    """Parses a commit's parents. Like git, it reads only the parent lines that directly follow the tree line."""
     oid, found = Oid(sha1(b"commit %d\0%b" % (len(commit), commit)).hexdigest()), _PARENTS.match(commit)
     return {oid: tuple(map(Oid, found[1].decode().split()[1::2]))} if found else {}
 
@@ -234,7 +234,7 @@ def verify_files(ref: PackRef, pack: Path, index: Path) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _Sums:
-    """The values by which a pack or an index is verified. Both files end in a SHA-1 of everything before it."""
+    """The checksums used to verify a pack or an index. Each of these files ends with the SHA-1 of its preceding bytes."""
 
     size: int
     sha256: str
@@ -333,7 +333,7 @@ class Pack:
         return offset
 
     def kind(self, oid: Oid) -> EntryKind | None:
-        """The object's type, from headers alone; ``None`` if it is not in this pack."""
+        """Returns the object's type, reading only headers. Returns ``None`` if the object is not in this pack."""
         at = self.offset(oid)
         while at is not None:
             entry = self._entry(at)

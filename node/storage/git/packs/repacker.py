@@ -182,7 +182,7 @@ def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
 
 
 def _surplus(scratch: ScratchRepository, swept: str, roots: Collection[Oid]) -> str:
-    """Reports unreachable objects, since their links may dangle. git sees only this pack, so a missing object is an error."""
+    """Reports unreachable objects, which may have dangling links. git sees only this pack, so it fails on a missing object."""
     reached = int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
     with Pack(swept) as pack:
         return "" if len(pack) == reached else f"has {len(pack)} objects, but refs reach {reached}"

@@ -83,7 +83,7 @@ class ScratchRepository:
         return self._run(arguments, talk)
 
     def _stored_bytes(self) -> int:
-        """Returns the pack size that extends git's CPU limit. Only low-priority maintenance gets extra time; pushes do not."""
+        """Returns the pack size that scales git's CPU limit. Only low-priority maintenance gets extra time, not pushes."""
         if not self._nice:
             return 0
         return pack_bytes_in(self._repository / "objects" if self._repository else self.folder)
@@ -96,7 +96,7 @@ class ScratchRepository:
         )
         spawned.reads_in(self._repository or self.folder)
         if self._nice:
-            spawned.began_at = None  # its run time is meaningless at low priority
+            spawned.began_at = None  # do not record the run time, which is meaningless at low priority
         try:
             git.memory.add(spawned)
             if self._interrupted:

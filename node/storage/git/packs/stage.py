@@ -39,9 +39,9 @@ from node.storage.threads import Threads, wait_shielded
 
 MEMORY_BYTES_MAX = 64 * 1024**2
 HASHED_HERE_BYTES_MAX = 64 * 1024
-"""The most bytes that are hashed on the event loop (G3). Hashing this much costs about as much as a handoff to a thread."""
+"""The maximum size hashed on the event loop (G3). Hashing this many bytes takes about as long as a handoff to a thread."""
 PENDING_S = 120.0
-"""A small pack that stays unclaimed for this long may be evicted: it is in the journal, or it was never needed."""
+"""A small pack may be evicted after being unclaimed for this long. By then it is in the journal, or is not needed."""
 
 CONDEMNED_S = 60.0
 REAP_S = 1.0
@@ -50,7 +50,7 @@ UNCLAIMED_S = 2 * 3600.0
 """How long an unclaimed pack is kept after the last request for it. This is twice the time that a peer may take to download a
 pack (``node.replica.transfer.distribute``)."""
 UNPROPOSED_S = 600.0
-"""Replaces ``UNCLAIMED_S`` for partial downloads and packs that no client awaits, which must expire soon after a sweep (K3)."""
+"""The shorter retention for partial downloads and packs without a waiting client. They must expire soon after a sweep (K3)."""
 WRITE_BYTES = 1024**2
 """Downloads are written in pieces of this size, each with one call to a thread."""
 
@@ -105,7 +105,7 @@ class SmallPacks:
         return held.inline if held else None
 
     def release(self, sha256: Digest) -> None:
-        """Marks the pack as no longer needed. It stays until its memory is needed or ``drop_released`` is called."""
+        """Marks the pack as no longer needed. It is evicted when memory runs short or ``drop_released`` is called."""
         if sha256 in self._held:
             self._held[sha256].released = True
             self._held.move_to_end(sha256, last=False)
@@ -131,7 +131,7 @@ class SmallPacks:
 
 
 class DiskStage:
-    """Small and large packs, and the changes that need them."""
+    """Stores small and large packs, and tracks which changes need them."""
 
     def __init__(self, folder: Path, threads: Threads, spare_bytes: Callable[[], int], small: SmallPacks | None = None) -> None:
         self.folder = folder
@@ -141,7 +141,7 @@ class DiskStage:
         self._downloads: dict[Digest, tuple[asyncio.Task[None], list[None]]] = {}
         self._holders: dict[Digest, set[str]] = {}
         self._held: dict[tuple[Digest, str], tuple[RepoId, int, str]] = {}
-        """For each pack and holder, the holder's repository and version, and the pack's name."""
+        """Maps (pack, holder) to the holder's repository, the holder's version, and the pack's name."""
         self.leaving: Leaving | None = None
         self._condemned: dict[Digest, float] = {}
         """The time at which each pack will be removed, unless it is needed again before then."""
@@ -162,7 +162,7 @@ class DiskStage:
                 self.leaving.spared.add(pack.name)
 
     def held_names(self, repository: RepoId, on_disk: int) -> set[str]:
-        """Returns the packs held by changes after version ``on_disk`` (K4). Earlier changes may still have stale holds."""
+        """Returns the packs needed by changes after version ``on_disk`` (K4). Ignores earlier holds, which may be stale."""
         return {name for key, version, name in self._held.values() if key == repository and version > on_disk}
 
     def release_absent(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
@@ -183,7 +183,7 @@ class DiskStage:
             self.keep(sha256, None if at - time.monotonic() > UNPROPOSED_S else UNPROPOSED_S)
 
     def keep_always(self, sha256s: Iterable[str]) -> None:
-        """Keeps packs until the next start. The journal references them, but the stage cannot tell which changes need them."""
+        """Keeps these packs until the next start, because the journal references them and their holders are unknown."""
         for sha256 in sha256s:
             self._holders.setdefault(Digest(sha256), set()).add("journal")
 
@@ -223,7 +223,7 @@ class DiskStage:
         return due
 
     def _schedule(self) -> None:
-        """Sets the timer that removes condemned packs. The delay is short enough for any pack that is condemned afterwards."""
+        """Sets the timer that removes condemned packs. It fires early enough even for packs that are condemned later."""
         if self._condemned and self._reaper is None:
             delay_s = max(min(min(self._condemned.values()) - time.monotonic(), CONDEMNED_S), REAP_S)
             self._reaper = asyncio.get_running_loop().call_later(delay_s, self._reap)
@@ -376,7 +376,7 @@ class DiskStage:
             raise PackRefused(f"received only {offset} of {size} bytes")
 
     async def _append(self, part: Path, held: bytearray) -> int:
-        """Writes the bytes received so far, so that the next try can continue from there."""
+        """Appends the received bytes to the partial file, so that the next attempt can resume after them."""
         piece = bytes(held)
         held.clear()
         await self._threads.finish(_append, part, piece)

@@ -14,7 +14,7 @@ from node.storage.git.process import Git
 def read_blobs(git: Git, folder: Path, oids: Collection[Oid], newest: str = "") -> Mapping[Oid, bytes]:
     """Returns the blobs that exist and match their IDs. Runs in a worker thread, and keeps all of them in memory.
 
-    Starts no git process if all blobs are in the pack ``newest``, because a revoked token works until its record is read."""
+    Avoids starting git if all blobs are in the pack ``newest``. Speed matters: a revocation applies only once it is read."""
     if newest:
         with suppress(MalformedPack, OSError), Pack(newest) as pack:
             found = {oid: pack.content(oid) for oid in oids}

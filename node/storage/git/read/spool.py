@@ -30,7 +30,7 @@ class DiskSpool:
         write_all(self._file.fileno(), content)
 
     async def read(self, at: int, size: int) -> bytes | Stored:
-        """A read in a thread finishes even if the caller is cancelled, so that the file is not closed during the read."""
+        """Reads bytes. If a thread does the read, cancellation waits for it, so that the file is not closed too early."""
         assert self._file is not None, "nothing was appended"
         if _in_memory(self._file.fileno(), at, at + size // 2, at + size - 1):
             return Stored(self._file, at, size)
@@ -43,7 +43,7 @@ class DiskSpool:
 
 
 def _in_memory(descriptor: int, *places: int) -> bool:
-    """Returns whether the bytes at these offsets are in the page cache. False if the system cannot report that."""
+    """Whether the bytes at these offsets are in the page cache. Returns false if the system does not support the check."""
     if not hasattr(os, "RWF_NOWAIT"):  # conda-forge's Python is built without preadv2
         return False
     try:

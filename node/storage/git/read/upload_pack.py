@@ -20,12 +20,12 @@ from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, error
 from node.storage.git.receive.index_pack import objects_of
 
 HELD_BYTES = 1024**2
-"""How much output is held back. Most responses are shorter, so they arrive whole or not at all. The delay is a few ms."""
+"""How much output is buffered before sending. Most responses fit, so they arrive whole or not at all. This adds a few ms."""
 HELD_S, HELD_QUIET_S = 1.0, 10.0
-"""How long the beginning is held back. The second value applies if the client has turned off git's progress messages."""
+"""How long the first output is buffered. The second value applies if the client has disabled git's progress messages."""
 
 NICE = 10
-"""Fetches run at lower priority than votes, pushes and repairs. Otherwise 16 fetches would leave the node 1/17 of the CPU."""
+"""Fetches run at lower priority than votes, pushes and repairs. Otherwise 16 fetches would cut the node's CPU share to 1/17."""
 
 PROTOCOL_LENGTH_MAX = 256
 _PROTOCOL = re.compile(r"version=[012](?::[a-z0-9-]+(?:=[A-Za-z0-9._/-]+)?)*")
@@ -44,7 +44,7 @@ SETTINGS = {
     "uploadpack.allowSidebandAll": "true",
     "uploadpackfilter.sparse:oid.allow": "false",
 }
-"""Sparse filters are disabled because any reader could use one to make pack-objects fail, which looks like damage."""
+"""Sparse filters are disabled: any reader could use such a filter to make pack-objects fail, which would look like damage."""
 
 SNAPSHOT_SETTINGS = {"pack.window": "0"}
 """Settings for ``clone --depth 1`` of one branch. On Flask, Starlette and git, searching for new deltas among the files of one
@@ -159,7 +159,7 @@ def _says_why(answer: bytes) -> bool:
 
 
 async def _beginning(process: GitProcess, held_s: float) -> tuple[bytes, bool]:
-    """Returns the beginning of git's output, and whether that is all of it."""
+    """Returns the beginning of git's output, and whether the output is already complete."""
     held = bytearray()
     with suppress(TimeoutError):
         async with asyncio.timeout(held_s):

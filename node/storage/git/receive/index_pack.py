@@ -50,10 +50,10 @@ POLL_MS = 100
 """How often a thread that waits for git checks for a timeout or an interruption."""
 
 WHOLE_FILES = "if a large file was changed, send it whole: git -c core.bigFileThreshold=16m push"
-"""The hint for running out of memory. git needs twice a file's size to resolve a delta, but almost nothing for a whole file."""
+"""The hint shown when git runs out of memory. Resolving a delta needs twice the file's size; a whole file needs very little."""
 
 _STAND_IN = "base"
-"""The alternate of a prestarted process: a repository that is empty until ``point`` links the real packs into it."""
+"""The placeholder repository that a prestarted process uses as its alternate. ``point`` links the real packs into it."""
 
 _RESULT = re.compile(rb"^pack\t([0-9a-f]{40})$", re.MULTILINE)
 
@@ -223,7 +223,7 @@ def written(folder: str, name: str) -> Indexed:
 
 
 def _unwritten(pipe: int, data: bytes) -> bytes:
-    """Writes once and returns the rest of ``data``, or empty bytes if git has stopped reading (``verdict`` reports why)."""
+    """Writes once and returns the unwritten bytes. Returns empty bytes if git has stopped reading; ``verdict`` explains why."""
     try:
         return data[os.write(pipe, data) :]
     except BrokenPipeError:

@@ -42,7 +42,7 @@ class PackValidator:
         self._closed = False
 
     async def validate(self, pack: bytes, repository: Path, txn: TxnId) -> Indexed:
-        """Validates the pack; the caller removes the result's folder. Raises ``IndexPack.verdict``'s errors after cleanup."""
+        """Validates the pack. The caller removes the result's folder. On failure, cleans up and raises as ``verdict`` does."""
         indexed = None
         if self._warm:
             waiting, timer = self._warm.popitem()  # use the newest process, so that surplus processes expire
@@ -77,7 +77,7 @@ class PackValidator:
         return indexed
 
     def _job(self, process: IndexPack, pack: bytes, repository: Path) -> Indexed | None:
-        """Runs in a thread. Returns ``None`` if a prestarted process was inconclusive and a new process must retry (G2)."""
+        """Runs in a thread. Returns ``None`` if a prestarted process gave no reliable result, so the caller must retry (G2)."""
         parents = scan(pack, self._git.limits.inflated_bytes_max)
         waited = process.started
         if waited and not process.ready:

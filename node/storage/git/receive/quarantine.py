@@ -111,7 +111,7 @@ class Intake:
         self.repository = repository
         self.write_out = write_out
         self.small = False
-        """Whether the pack was received whole, and so may have used a prestarted process."""
+        """Whether the pack was received in one piece. Only such a pack can use a prestarted process."""
         self._fed_bytes = 0
         """The size of a large pack, once all of it has been fed to git."""
         self._txn = txn
@@ -146,7 +146,7 @@ class Intake:
             raise
 
     async def _streamed(self, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
-        """Indexes a large pack. If git runs out of memory with several threads, retries with one, which needs less."""
+        """Indexes a large pack. If git runs out of memory with several threads, retries with a single thread to save memory."""
         threads, folder = self.shared.threads, f"{self.shared.quarantine}/{self._txn}"
         index_pack = IndexPack(self.shared.git, folder, INDEX_THREADS, self._source_bytes)
         try:
@@ -173,7 +173,7 @@ class Intake:
             return await self.shared.threads.finish(index_pack.verdict, output)
 
     async def _feed(self, process: GitProcess, head: bytes, rest: AsyncIterator[bytes]) -> None:
-        """Streams the pack to git. If git stops reading, it has an error to report, so the rest of the pack is ignored."""
+        """Streams the pack to git. git stops reading only after an error, in which case the rest of the pack is ignored."""
         fed, looked, began_at = len(head), 0, time.monotonic()
         going = await process.feed(head)
         async for chunk in rest:

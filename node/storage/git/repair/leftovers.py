@@ -29,7 +29,7 @@ def remove_leftovers(data_dir: Path, repositories: Repositories, packs_in_use: s
 
 
 def tidy(repositories: Repositories, name: str, before_ns: int | None) -> Mapping[str, int]:
-    """Removes a repository's unfinished files. If ``before_ns`` is given, only files last written before then are removed."""
+    """Removes a repository's unfinished files. If ``before_ns`` is given, newer files are kept."""
     counts: Counter[str] = Counter()
     with repositories.alone(name) as folder:
         for path in list(_unfinished(folder)) if folder else ():

@@ -33,7 +33,7 @@ class DiskRepairer:
             await self._threads.finish(self._repositories.writes.sync, register.name)
 
     async def repair_index(self, name: str) -> None:
-        with suppress(StorageError):  # without the index the repository is only slower
+        with suppress(StorageError):  # a missing index only makes the repository slower
             await self._cleanup.tidy(name, at_start=False)  # git fails on a lock file left by a crash
             await self._threads.finish(partial(self._repositories.indexes.index_packs, self._git, name, anew=True))
 

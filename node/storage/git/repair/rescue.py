@@ -44,7 +44,7 @@ def keep_aside(repositories: Repositories, name: str) -> str:
 
 
 def keep_copy(repositories: Repositories, name: str, listed: Collection[str], label: str) -> str:
-    """Hard-links a repository into ``.rescued`` if it has unlisted packs, at most once per label. Returns any new path."""
+    """Hard-links a repository with unlisted packs into ``.rescued``, once per label. Returns the path, or "" if skipped."""
     with repositories.writes.lock(name):
         found = repositories.locations.need(name)
         target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
@@ -58,7 +58,7 @@ def keep_copy(repositories: Repositories, name: str, listed: Collection[str], la
 
 
 def _link(source: str, target: str) -> None:
-    """Translates errors here, because ``copytree`` would reduce an ``OSError`` to text, without errno and file name."""
+    """Hard-links a file. Converts any ``OSError`` itself, because ``copytree`` would discard the errno and the file name."""
     try:
         os.link(source, target)
     except OSError as error:
@@ -66,7 +66,7 @@ def _link(source: str, target: str) -> None:
 
 
 def _put_aside(folder: Path, target: Path) -> None:
-    """Syncs everything first: the latest changes may not be synced yet, and the journal will not apply them again."""
+    """Syncs the folder, then moves it. The latest changes may not be synced yet, and the journal will not replay them."""
     for here, _, files in os.walk(folder, topdown=False):
         for name in files:
             if not (path := Path(here, name)).is_symlink():

@@ -94,7 +94,7 @@ def _content(path: Path) -> bytes | None:
 
 
 def _readable(path: Path) -> bool:
-    """Returns whether ``path`` is a file that its owner may read. Checks the mode bits, which also works as root."""
+    """Whether ``path`` is a file that its owner may read. Uses the mode bits, so the check also works for root."""
     mode = path.lstat().st_mode
     return stat.S_ISREG(mode) and bool(mode & stat.S_IRUSR)
 
@@ -154,7 +154,7 @@ def _loose(folder: Path) -> Iterator[tuple[RefName, Oid | None]]:
 
 
 def _raise_environmental(error: OSError) -> None:
-    """Raises permission and resource errors, except those caused by the folder's own mode, which the repair resets."""
+    """Re-raises permission and resource errors, unless the cause is the folder's own mode, which a repair can reset."""
     if is_environmental(error) and usable(Path(error.filename)):
         raise error
 

@@ -32,7 +32,7 @@ class SqliteIntegrity:
     ) -> None:
         self.untouched = untouched
         self.verdict = ""
-        """The problem that the last full check found, if any. If there is a problem, the file is not sealed at shutdown."""
+        """The problem found by the last full check, if any. A problem prevents the file from being sealed at shutdown."""
         self._path = path
         self._submit = submit
         self._alone = alone

@@ -40,8 +40,8 @@ class PathGuard:
         return ""
 
     def obstacle(self) -> str:
-        """Returns the obstacle to reopening a journal here, or an empty string if there is none. An unmounted disk is an
-        obstacle, even though its mount point is still a folder on another disk."""
+        """Returns why the journal cannot be reopened here, or an empty string if it can. An unmounted disk prevents
+        reopening, even though its mount point still exists as a folder on another disk."""
         try:
             if not self._mount.is_mount() and self._data_dir.resolve().is_relative_to(self._mount):
                 return f"a disk: nothing is mounted at {self._mount}"
@@ -55,7 +55,7 @@ class PathGuard:
 
 
 def open_files() -> dict[tuple[int, int], int]:
-    """Maps open files to this process's descriptors. Opens nothing: closing a database descriptor drops SQLite's locks."""
+    """Maps open files to their descriptors. It opens no file, because closing a database's descriptor drops SQLite's locks."""
     found = {}
     for name in os.listdir("/dev/fd"):
         with suppress(OSError):  # the descriptor has been closed in the meantime

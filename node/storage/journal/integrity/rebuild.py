@@ -36,7 +36,7 @@ def rebuild(db: sqlite3.Connection, path: Path) -> None:
     drop_damaged(db)
     repair.reindex(db)
     db.execute("COMMIT")
-    db.execute("PRAGMA wal_checkpoint(PASSIVE)")  # overwrite the damaged pages; if a reader blocks this, it happens later
+    db.execute("PRAGMA wal_checkpoint(PASSIVE)")  # overwrite the damaged pages; an active reader may postpone this
     if wrong := "" if has_its_tables(db) else "its tables do not match the expected schema":
         raise JournalDamaged(None, DamagedPart.DATABASE, wrong)
     with closing(connect_reader(path)) as anew:

@@ -67,7 +67,7 @@ def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
 
 
 def repair_value(db: sqlite3.Connection, value: Register) -> bool:
-    """Stores a value rebuilt from history. A damaged row's synced version becomes 0. Returns false if history has grown."""
+    """Stores a value rebuilt from history. Resets a damaged row's synced version to 0. Returns false if history has grown."""
     repository = value.repository
     found, _ = read_record_row(db, repository)
     if found is None or (found[0].version, found[0].digest) != (value.position.version, value.position.digest):
@@ -82,7 +82,7 @@ def repair_value(db: sqlite3.Connection, value: Register) -> bool:
 
 
 def _believed(row: RegisterRow) -> SetAside | None:
-    """Returns why a damaged row was set aside. An unreadable cause is treated as ``HISTORY``, which repairs never clear."""
+    """Returns why a damaged row was set aside. If the cause is unreadable, returns ``HISTORY``, which no repair clears."""
     if row.aside == "":
         return None
     detail = row.aside_detail.encode("utf-8", "backslashreplace").decode() if isinstance(row.aside_detail, str) else ""
@@ -142,12 +142,12 @@ def repair_pack(db: sqlite3.Connection, pack: InlinePack) -> None:
 
 
 def drop_pack(db: sqlite3.Connection, sha256: str) -> None:
-    """Drops a damaged pack. Either the repository already contains it, or it will be downloaded like a large pack."""
+    """Drops a damaged pack from the journal. If the repository lacks the pack, it is downloaded later, like a large pack."""
     db.execute("DELETE FROM inline_packs WHERE sha256 = ?", (sha256,))
 
 
 def drop_obsolete(db: sqlite3.Connection) -> None:
-    """Drops rows whose key is unknown. They belong to some other repository, whose own repair recreates them."""
+    """Drops rows with an unknown key. Repairing the repository that they really belong to recreates them."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
 

@@ -89,7 +89,7 @@ def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
 
 
 def _obsolete_packs(db: sqlite3.Connection) -> str:
-    """Reports a row with an unknown key. Such a row is missing from the repository that it really belongs to."""
+    """Reports a row with an unknown key. The key is corrupt, so some repository is missing that row."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         query = f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM registers) LIMIT 1"
         if (row := db.execute(query).fetchone()) is not None:
@@ -117,7 +117,7 @@ def _value(db: sqlite3.Connection, row: RegisterRow, value_sum: int) -> Iterator
 
 
 def _history(db: sqlite3.Connection, register: RegisterRow, since: int, skipped: range) -> Iterator[JournalDamaged]:
-    """Checks one page of history: the checksums, then that each change follows the previous one and matches its digest."""
+    """Checks one page of history: verifies the checksums, the order of the changes, and each change's digest."""
     repository = RepoId(register.repository)
     last = min(since + HISTORY_STEP, register.version)
     before: Digest | None = ORIGIN.digest if since == 0 else None
@@ -177,7 +177,7 @@ def _is_found(db: sqlite3.Connection, repository: RepoId, change: Change) -> boo
 
 
 def _packs(db: sqlite3.Connection, row: RegisterRow, accepted: Change | None) -> Iterator[JournalDamaged]:
-    """Checks which versions need which packs, and the packs that are stored in the journal."""
+    """Checks the packs stored in the journal, and the index of the versions that need them."""
     repository = RepoId(row.repository)
     accepted = accepted if accepted and accepted.base.version >= row.synced else None
     wanted = {(pack.sha256, "accepted", accepted.base.version + 1) for pack in accepted.packs} if accepted else set()

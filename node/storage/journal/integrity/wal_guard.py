@@ -33,14 +33,14 @@ RETRY_PAGES = 1000
 """If a reader has blocked a checkpoint, the checkpoint is retried after this many more pages."""
 
 _INDEX = struct.Struct("=14xHI4xII8s")
-"""The header of the log's index: size of a page, frames, checksum of the last frame, salt."""
+"""The fields of the WAL index header: page size, frame count, checksum of the last frame, and salt."""
 _LOG_HEADER_BYTES, _FRAME_HEADER_BYTES = 32, 24
 _ERASED_BYTES_MAX = _LOG_HEADER_BYTES + _FRAME_HEADER_BYTES + 4096
 """The size of a log that holds only the stamp."""
 
 
 class End(NamedTuple):
-    """Where the log ends, and the salt and checksum of its last frame. The salt changes when the log begins again."""
+    """The end of the log, with the salt and checksum of its last frame. The salt changes whenever the log restarts."""
 
     frames: int
     at: int
@@ -70,7 +70,7 @@ class WalGuard:
         self._due = max(CHECKPOINT_PAGES, self._end.frames + RETRY_PAGES)
 
     def overwritten(self) -> str:
-        """Returns why the files no longer contain what was written, or an empty string. A failure is permanent."""
+        """Returns why the files no longer contain the written data, or "" if they are intact. A failure is permanent."""
         try:
             if not self._is_database_intact():
                 return f"{self._paths[0]} was overwritten while this node was running"
@@ -107,8 +107,8 @@ class WalGuard:
         return End(frames, at, salt, struct.pack(">II", *checksum))
 
     def copy_back(self, connection: sqlite3.Connection) -> None:
-        """Called after each transaction. Checkpoints when the log has grown by thousands of pages, or has restarted because
-        another connection ran ``PRAGMA wal_checkpoint``, in which case the database needs a new stamp.
+        """Called after each transaction. Checkpoints if the log has grown by thousands of pages. Also checkpoints if another
+        connection has restarted the log with ``PRAGMA wal_checkpoint``, because the database then needs a new stamp.
 
         Raises:
             StorageError: another program has overwritten the files. They are left as they are.

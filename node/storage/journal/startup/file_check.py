@@ -31,7 +31,7 @@ from node.storage.journal.errors import is_full
 HEADER_BYTES = 100
 CLOSED = 0
 LOG_BYTES_KEPT = 64 * 1024**2
-"""How much of the log's file is kept when the log restarts. Overwriting is faster than appending."""
+"""The size to which the log file is truncated when the log restarts. Space is kept, as overwriting is faster than appending."""
 
 
 def check(data_dir: Path, database: Path) -> None:
@@ -69,7 +69,7 @@ def size_in(header: bytes) -> int:
 
 
 def stamps(connection: sqlite3.Connection) -> tuple[int, int]:
-    """Returns the two stamps that a database file may have if it belongs to this log."""
+    """Returns the two stamps that are valid for the database file that belongs to this log."""
     ((over,), (stamp,)) = (connection.execute(f"PRAGMA {name}").fetchone() for name in ("application_id", "user_version"))
     return over, stamp
 
@@ -95,7 +95,7 @@ def mark_in_use(connection: sqlite3.Connection, over: int) -> None:
 
 
 def renew_stamp(connection: sqlite3.Connection, over: int) -> None:
-    """Replaces the stamp ``over`` with a random stamp that differs from earlier copies. Call it before each ``copy_back``."""
+    """Replaces the stamp ``over`` with a random stamp that no older copy of the file has. Call it before each ``copy_back``."""
     _stamp(connection, over, secrets.randbelow(2**31 - 1) + 1)
 
 

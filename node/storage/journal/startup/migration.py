@@ -53,7 +53,7 @@ def stored_format(database: Path) -> int | None:
 def migrate(db: sqlite3.Connection, database: Path, stamp: int, owner: tuple[str, str], schema: Schema) -> None:
     """Does nothing unless the journal has format 4.
 
-    ``stamp`` is the file's stamp (``file_check.py``). ``owner`` is the configured node and cluster. ``schema`` is format 10's.
+    ``stamp`` is the file's stamp (``file_check.py``), ``owner`` the configured node and cluster, and ``schema`` the new schema.
 
     Raises:
         JournalRefused: the operator has to act first.

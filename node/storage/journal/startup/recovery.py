@@ -68,7 +68,7 @@ def open_checked(data_dir: Path, node: NodeId, cluster: str, lost: str, untouche
 
 
 def check_access(data_dir: Path) -> None:
-    """Raises ``UnsupportedEnvironment`` or ``PermissionDenied`` if this process could not use a sound journal."""
+    """Raises ``UnsupportedEnvironment`` or ``PermissionDenied`` if this process could not use even an intact journal."""
     check_sqlite()
     folder = data_dir / FOLDER_NAME
     for path in (data_dir, data_dir / LOCK_NAME, folder, *(folder / name for name in _FILES)):
@@ -80,7 +80,7 @@ def check_access(data_dir: Path) -> None:
 
 
 def moved_aside(folder: Path) -> list[Path]:
-    """The folders that journals were moved into, oldest first."""
+    """Returns the folders that contain journals that were moved aside, oldest first."""
     return sorted(folder.glob("damaged-*"))
 
 
@@ -129,7 +129,7 @@ def _open_checked(data_dir: Path, node: NodeId, cluster: str, untouched: bool) -
 
 
 def damaged_records(db: sqlite3.Connection) -> list[str]:
-    """Returns the keys whose acceptor record is damaged, including keys that are themselves damaged."""
+    """Returns the keys of the damaged acceptor records. A returned key may itself be corrupt."""
     found = []
     for (repository,) in db.execute("SELECT repository FROM registers").fetchall():
         try:
@@ -160,7 +160,7 @@ def drop_damaged(db: sqlite3.Connection) -> None:
 
 
 def check_header(path: Path) -> None:
-    """Checks the header. SQLite mistakes some header damage for another version's format, and then refuses to write or read.
+    """Checks the header. SQLite mistakes some header damage for an unsupported format, and then refuses to read or write.
 
     Raises:
         JournalDamaged: it is not the kind of database that this program creates.
@@ -201,7 +201,7 @@ def _move_aside(folder: Path) -> str:
 
 
 def _interrupted_move(folder: Path) -> Path | None:
-    """Returns the folder to which a database was moved without its log, if any. The two files are only useful together."""
+    """Returns the folder of an interrupted move, which contains a database but not its log. Each file needs the other."""
     for aside in moved_aside(folder)[-1:]:
         if stamp_of(aside / FILE_NAME) != CLOSED and not (aside / f"{FILE_NAME}-wal").exists():
             return aside

@@ -22,7 +22,7 @@ Open = Callable[[str], SqliteJournal]
 
 
 async def reopen_journal(old: SqliteJournal, open_: Open, say: Callable[[str], None]) -> SqliteJournal:
-    """Closes ``old``, and returns its replacement. Calls ``say`` with the reason for waiting, whenever the reason changes."""
+    """Closes ``old`` and returns the reopened journal. While waiting, calls ``say`` with each new reason for the delay."""
     told = ""
     while True:
         await asyncio.sleep(PAUSE_S)
@@ -32,7 +32,7 @@ async def reopen_journal(old: SqliteJournal, open_: Open, say: Callable[[str], N
             try:
                 await old.close()
                 journal = await _opened(open_, lost)
-            except Exception as error:  # retry after any error, because no other task would
+            except Exception as error:  # retry after any error, since no other task reopens the journal
                 wants, fault = f"its disk: {error}", not isinstance(error, StorageError | OSError)
             else:
                 log.warning("journal reopened", reason=old.gone, rejoins=bool(lost))

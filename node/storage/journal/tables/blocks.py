@@ -13,7 +13,7 @@ from node.storage.journal.tables.rows import HistoryRow, row_sum
 
 ROWS_MAX = 256
 TEXT_BYTES_MAX = 1024**2
-"""Limits a block's text, since reading one row unpacks the whole block. A larger change gets a block of its own."""
+"""The maximum size of a block's text, since reading one row unpacks the whole block. A larger change gets its own block."""
 
 
 class Block(NamedTuple):
@@ -40,7 +40,7 @@ class Block(NamedTuple):
             return []
         try:
             kept = _DECODER.decode(zlib.decompress(self.packed))
-        except (zlib.error, msgspec.DecodeError, UnicodeError):  # the block was edited, together with its checksum
+        except (zlib.error, msgspec.DecodeError, UnicodeError):  # the block was edited, and its checksum was updated to match
             return []
         return [
             HistoryRow.of(sequence, self.repository, version, digest, change, certificate, at_ms)

@@ -35,7 +35,7 @@ def candidates(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
 
 
 def piece(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> Piece | None:
-    """Builds the next block if one is due. Raises ``JournalDamaged``, so that a valid block never hides a damaged row."""
+    """Builds the next block if one is due. Raises ``JournalDamaged`` for a damaged row, which a valid block would conceal."""
     if not (rows := _due(db, repository, before_ms)):
         return None
     for row in rows:

@@ -19,7 +19,7 @@ SEQUENCE = """(
 """The query for the highest sequence number of any change or departure."""
 
 PARSED_MAX = 1000
-"""``history_txns`` has no index by repository. Above this many changes, a table scan is cheaper than parsing the changes."""
+"""With more changes than this, scanning ``history_txns`` (not indexed by repository) is cheaper than parsing the changes."""
 
 _TABLES = ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks", "history_keys", "pack_uses")
 

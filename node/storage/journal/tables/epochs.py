@@ -91,7 +91,7 @@ TORN = "its file is damaged and was not made whole: "
 
 
 def mark_torn(db: sqlite3.Connection) -> None:
-    """Marks the file as torn, so that it is not trusted even if readable. Call it in a transaction, while the node rejoins."""
+    """Marks the file as torn, so that it is not trusted even if readable. Requires a transaction and a rejoining node."""
     mark = (TORN, MemberState.REJOINING.value, TORN)
     db.execute("UPDATE life SET reason = ? || reason WHERE state = ? AND substr(reason, 1, length(?)) != ?", (*mark, TORN))
     _seal(db)
@@ -172,7 +172,7 @@ class SqliteEpochs:
         return Enrolment(incarnation > FIRST and known == (incarnation, epoch), known[0])
 
     def _enrol(self, db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-        """Counts a grant as a write, like a vote, so that peers notice if the journal is rolled back to before the grant."""
+        """Stores a grant and counts it as a write, so that peers notice if a rollback of the journal loses the grant."""
         changes = db.total_changes
         known = _enrol(db, node, incarnation, epoch)
         if db.total_changes != changes:
@@ -277,7 +277,7 @@ def _held(row: RegisterRow, accepted: str | None, members: VoterSet) -> HeldReco
 
 
 def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-    """Stores the incarnation if it is the highest. Returns the stored incarnation and the epoch that claimed it first."""
+    """Stores the incarnation if it is the highest so far. Returns the highest incarnation and the first epoch to claim it."""
     known: tuple[int, str] | None = db.execute("SELECT incarnation, life FROM enrolled WHERE node = ?", (node,)).fetchone()
     if incarnation <= (known[0] if known else FIRST):
         return known or (FIRST, "")

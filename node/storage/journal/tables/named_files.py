@@ -26,7 +26,7 @@ def count_removals(db: sqlite3.Connection) -> Counter[str]:
 
 
 def named(db: sqlite3.Connection, prefix: str) -> NamedFiles:
-    """Reads listed and accepted files in one snapshot, so that a file whose change is being committed is not missed."""
+    """Reads the committed and the accepted files in one snapshot, so that a concurrent commit cannot hide a file."""
     listed = set()
     for *row, kept_sum in db.execute("SELECT * FROM files WHERE name >= ? AND name < ?", (prefix, f"{prefix}g")):
         if row_sum("files", *row) != kept_sum:

@@ -57,7 +57,7 @@ class RegisterRow(NamedTuple):
     skipped_stop: int = 0
     synced: int = 0
     aside: str = ""
-    """The name of the cause for which the replica is set aside."""
+    """The reason why the replica is set aside, stored by name."""
     aside_detail: str = ""
 
     @property

@@ -16,7 +16,7 @@ from node.storage.journal.writes import add_history
 
 
 def skipped(db: sqlite3.Connection, repository: RepoId) -> range:
-    """Returns the skipped versions. A damaged row yields an empty range, so missing history is then repaired as damage."""
+    """Returns the skipped versions. If the row is damaged, returns an empty range, so any gap in history counts as damage."""
     try:
         row, _ = read_row(db, repository)
     except JournalDamaged:

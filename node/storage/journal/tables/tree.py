@@ -81,7 +81,7 @@ def _grow(db: sqlite3.Connection, limit: int, *, anew: bool, per_peer: bool) -> 
 
 
 def leaves(held: Held, me: NodeId, peers: Iterable[str]) -> dict[str, Position | None]:
-    """Returns the repository's leaf in each peer's tree. After a handover, ``None`` marks the ``peers`` that lose the leaf."""
+    """Returns the repository's leaf for each peer's tree, or ``None`` for a peer whose leaf a handover has removed."""
     if held.voters is None:
         return {}
     shared = held.voters.others(me) if me in held.voters.nodes else ()

@@ -18,7 +18,7 @@ from node.storage.journal.codec import VoterExtras, read_extras, read_voters, vo
 from node.storage.journal.tables.rows import RegisterRow, row_sum
 
 Columns = tuple[Any, ...]
-"""The columns of one row between its name and its checksum."""
+"""The columns of a row that lie between the name column and the checksum column."""
 
 
 class _Rows:
@@ -98,7 +98,7 @@ def unsynced_uses(db: sqlite3.Connection, repository: RepoId, synced: int) -> li
 
 
 def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, sequence: int) -> RegisterRow:
-    """Stores the same result as ``Register.applied`` (a test compares them). ``row`` is at the position after ``change``."""
+    """Applies ``change`` to the rows as ``Register.applied`` does (tested). ``row`` already has the new position."""
     repository = row.repository
     if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
         for table in (_REFS, _PACKS, _FILES, _LOCKS):

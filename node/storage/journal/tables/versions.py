@@ -33,14 +33,14 @@ def plain(db: sqlite3.Connection, repository: str, since: int, until: int) -> Ge
 
 
 def at(db: sqlite3.Connection, repository: str, version: int) -> HistoryRow | None:
-    """Returns one version's row, unverified. Raises ``JournalDamaged`` if the block that should hold it is damaged."""
+    """Returns the row of one version without verifying it. Raises ``JournalDamaged`` if the version's block is damaged."""
     if (found := db.execute(_PLAIN, (repository, version - 1, version)).fetchone()) is not None:
         return HistoryRow._make(found)
     return packed_at(db, repository, version)
 
 
 def packed_at(db: sqlite3.Connection, repository: str, version: int) -> HistoryRow | None:
-    """Like ``at``, for blocks only."""
+    """Like ``at``, but searches only the compressed blocks."""
     holders = list(_blocks(db, repository, version - 1, version))
     found = next((row for block in holders for row in block.rows(version - 1, version)), None)
     if holders and found is None:

@@ -41,7 +41,7 @@ _CLEANER = nh3.Cleaner(
 _ATTRIBUTE = re.compile("[a-z-]+")
 _URL = re.compile(r"(https?://[^\s<>\"\[\]\\|]*[^\s<>\"\[\]\\|.,:;!?')])")
 _BETWEEN_MARKS = re.compile("[^\u061c\u200e\u200f]+")
-"""Matches the text between direction marks. Right-to-left prose needs the marks, and they cannot reverse letters."""
+"""Matches the text between direction marks. The marks are kept: right-to-left text needs them, and they reverse no letters."""
 
 
 def sanitized(html: str, targets: Targets) -> Markup:
@@ -67,7 +67,7 @@ class _Rewriter(HTMLParser):
         self._heading: tuple[int, dict[str, str], list[str]] | None = None
         """The position, attributes and text of the open heading."""
         self._links: list[tuple[int, dict[str, str]]] = []
-        """The links, which are written last, when all anchors are known."""
+        """The document's links. They are written last, after all anchors are known."""
         self._ids: set[str] = set()
         self._slugs: dict[str, int] = {}
         self._level = 1

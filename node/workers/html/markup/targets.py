@@ -9,13 +9,13 @@ from node.workers.git import Entry, Git
 from node.workers.links import Links, fits
 
 ID_PREFIX = "md-"
-"""Keeps a document's ids apart from those of the page."""
+"""Prefixes a document's ids, so that they do not collide with the page's own ids."""
 FOLDERS_MAX = 64
 """The maximum number of folders in which link targets are checked. Each folder costs one git process."""
 
 _LINES = re.compile(r"L\d+(-L\d+)?")
 _REPOSITORY_PAGE = re.compile(r"\.\./\.\./((?:blob|tree|raw|commits?|compare|archive)/.+|commits|tags|branches)")
-"""Matches a relative link to another page of the repository, as written for GitHub, where documents are in ``blob/BRANCH/``."""
+"""Matches a relative link to another page of the repository. Such links assume GitHub's layout, ``blob/BRANCH/PATH``."""
 
 
 def anchor(name: str) -> str:
