@@ -1,7 +1,7 @@
 """The files of the cluster's own certificate authority.
 
 ``ca.pem`` lists the trusted authorities: normally one, but during a rotation the old one followed by the new one. ``ca.key``
-has their private keys, in any order. So a key can be stored before its authority is listed, and kept after it is unlisted.
+contains their private keys, in any order, so a key can be stored before its authority is listed and after it is unlisted.
 """
 
 import re
@@ -91,7 +91,7 @@ def read_authorities(folder: Path) -> list[Authority]:
 def write_authorities(authorities: Sequence[Authority], certificate_file: Path, key_file: Path, *, switch: bool) -> None:
     """Installs these authorities on a node, and renews the node's certificate if none of them issued it.
 
-    With ``switch``, the certificate is renewed unless the last authority issued it. ``ca.pem`` is written after all files that
+    With ``switch``, only the last authority counts as a valid issuer. ``ca.pem`` is written after all files that
     depend on it, so an interrupted call is detected as incomplete. Raises ``KeyRefused`` and ``OSError``.
     """
     folder = certificate_file.parent

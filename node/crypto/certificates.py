@@ -1,4 +1,4 @@
-"""The parts that all X.509 certificates made by gitquorum share. They pass OpenSSL's strict verification."""
+"""Common code for the X.509 certificates that gitquorum creates. The certificates pass OpenSSL's strict verification."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -21,7 +21,7 @@ def issued_by_cluster(certificate: bytes) -> bool:
 def draft(
     subject: x509.Name, key: CertificatePublicKeyTypes, issuer: x509.Name, days: int, *, ca: bool
 ) -> x509.CertificateBuilder:
-    """An unsigned certificate. It is valid from yesterday, for machines whose clocks are behind."""
+    """Builds an unsigned certificate. Its validity starts yesterday, to allow for machines whose clocks are behind."""
     start = datetime.now(UTC) - timedelta(days=1)
     usage = x509.KeyUsage(
         digital_signature=not ca,

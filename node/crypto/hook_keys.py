@@ -1,4 +1,4 @@
-"""The key from which webhook secrets are derived. During a rotation, its successor is in a second file beside it."""
+"""The key from which webhook secrets are derived. During a rotation, the new key is stored in a second file."""
 
 import hmac
 import secrets
@@ -53,7 +53,7 @@ def read_hook_keys(path: Path) -> tuple[bytes, ...]:
 
 
 def write_hook_keys(path: Path, keys: Sequence[bytes]) -> None:
-    """Writes the keys. An interruption never loses a key or pairs it with an abandoned successor. Raises ``OSError``."""
+    """Writes the keys. An interrupted write never loses a key or pairs one with an abandoned new key. Raises ``OSError``."""
     successor = successor_of(path)
     if successor.exists() and successor.read_bytes().strip() not in keys:
         remove_file(successor)

@@ -71,7 +71,7 @@ class HostKeys:
         self.peers: dict[NodeId, tuple[str, ...]] = {}
         """The fingerprints that each peer last reported. A peer without SSH reports none."""
         self.refusal = ""
-        """Why the file is unusable at present. The previous keys stay in use."""
+        """Why the key file cannot be loaded. Until it can, the previous keys stay in use."""
         self._path = path
         self._seen = state_of(path)
         self._install(read_host_keys(path))
@@ -89,7 +89,7 @@ class HostKeys:
 
     @property
     def mismatch(self) -> str:
-        """Returns why these keys must not be presented to clients, or an empty string if they may be (S8)."""
+        """Returns why these keys must not be presented to clients, or an empty string if they are safe to present (S8)."""
         told = {peer: set(keys) for peer, keys in self.peers.items() if keys}
         if not told or any(keys.issuperset(self.fingerprints[: len(PAIR)]) for keys in told.values()):
             return ""

@@ -51,7 +51,7 @@ class Welcome(msgspec.Struct, frozen=True):
 
 
 class InvitationText(msgspec.Struct, frozen=True, array_like=True):
-    """What ``node add`` prints. It is a secret until it is used or expires."""
+    """The invitation that ``node add`` prints. It must be kept secret until it is used or expires."""
 
     node_id: str
     inviter_url: str
@@ -81,7 +81,7 @@ class InvitationText(msgspec.Struct, frozen=True, array_like=True):
         return msgspec.structs.replace(unsigned, signature=SigningKey(self.seed).sign(unsigned.statement).signature)
 
     def open(self, request: JoinRequest, answer: bytes, private: Ed25519PrivateKey) -> Welcome:
-        """Decrypts the answer. Raises ``KeyRefused`` unless the inviter made it for this request."""
+        """Decrypts the answer. Raises ``KeyRefused`` unless the inviter signed the answer for this request."""
         signature, box = answer[:crypto_sign_BYTES], answer[crypto_sign_BYTES:]
         if not verify_by(map(read_public, self.inviter_keys), _WELCOME + request.signature + box, signature):
             raise KeyRefused(f"the answer from {self.inviter_url} is not signed by the node that made the invitation")

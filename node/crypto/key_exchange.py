@@ -4,7 +4,7 @@ The connection is not trusted, because a removed machine has the CA's key and ca
 token. Instead, the command signs it with the local node's key, and encrypts any secrets to the recipient's key. The recipient
 signs its answer, and encrypts it to a key that the command generated for this one request.
 
-A replayed request yields nothing readable, and a change applies only to the keys that it was made for.
+Replaying a request reveals nothing readable, and a change applies only if the node still has the expected keys.
 """
 
 from collections.abc import Callable, Iterable
@@ -58,7 +58,7 @@ class KeyAnswer(msgspec.Struct, frozen=True):
     key_file: tuple[int, int, int] | None
     """The ``state_of`` value of the node's private key file. It distinguishes the node's folder from a copy of that folder."""
     members: dict[str, Address]
-    """The members, as a majority confirmed them after the request arrived."""
+    """The list of members, confirmed by a majority after the request arrived."""
 
     def seal(self, request: KeyRequest, sign: Sign) -> bytes:
         """Raises ``KeyRefused``."""
@@ -67,7 +67,7 @@ class KeyAnswer(msgspec.Struct, frozen=True):
 
     @classmethod
     def open(cls, sealed: bytes, request: KeyRequest, public_keys: Iterable[str], private: Ed25519PrivateKey) -> "KeyAnswer":
-        """Raises ``KeyRefused`` unless the holder of one of ``public_keys`` made this answer for this request."""
+        """Decrypts the answer. Raises ``KeyRefused`` unless one of ``public_keys`` signed it for this request."""
         signature, box = sealed[:crypto_sign_BYTES], sealed[crypto_sign_BYTES:]
         if not verify_by(map(read_public, public_keys), _ANSWER + request.signature + box, signature):
             raise KeyRefused(f"the answer is not signed by {request.recipient}")

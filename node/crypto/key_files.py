@@ -37,7 +37,7 @@ def remove_file(path: Path) -> None:
 
 
 def state_of(path: Path) -> tuple[int, int, int] | None:
-    """Returns a value that changes with the file. It also covers owner and mode, so a key is read again after ``chown``."""
+    """Returns a value that changes whenever the file, its owner or its mode changes, so a key is reread after ``chown``."""
     try:
         found = os.stat(path)
     except OSError:

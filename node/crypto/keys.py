@@ -79,7 +79,7 @@ def verify_by(keys: Iterable[VerifyKey], message: bytes, signature: bytes) -> bo
 
 
 def write_private(path: Path) -> str:
-    """Make a new private key at ``path`` (mode 0600, never over an existing file); return its public key."""
+    """Creates a private key at ``path`` with mode 0600, and returns its public key. Never overwrites an existing file."""
     key = Ed25519PrivateKey.generate()
     pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     if os.path.lexists(path):

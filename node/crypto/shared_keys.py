@@ -60,12 +60,12 @@ class KeyChange(msgspec.Struct, frozen=True):
     expected: tuple[str, ...]
     keys: tuple[SharedKey, ...]
     switch: bool = False
-    """Only for the CA: whether the node serves a certificate issued by the new CA, while it still lists both CAs."""
+    """For the CA only: whether the node switches to a certificate from the new CA while both CAs are still listed."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyFiles:
-    """Where one node keeps its shared keys. All methods block."""
+    """The files in which one node stores its shared keys. All methods do blocking I/O."""
 
     hook_key: Path
     ssh_host_keys: Path

@@ -67,7 +67,7 @@ class ServerCertificate:
 
     @property
     def problem(self) -> str:
-        """The action that the operator must soon take on the certificate, or an empty string."""
+        """Describes what the operator must soon do about the certificate. Returns an empty string if no action is needed."""
         self._reload_if_changed()
         if self._refusal:
             return f"{self._refusal}; the old certificate is still in use"
@@ -125,7 +125,7 @@ class ServerCertificate:
 
 @contextmanager
 def _for_openssl(path: Path) -> Iterator[Path]:
-    """Yields a path for ``ssl``. A file that needs decoding goes through a pipe, so that no copy of a key reaches a disk."""
+    """Yields a path that ``ssl`` can read. A file that needs decoding is piped, so that no key is copied to disk."""
     content = read_text(path, errors="replace").encode()
     if content == path.read_bytes().replace(b"\r\n", b"\n"):
         yield path
@@ -146,7 +146,7 @@ def piped(content: bytes) -> Iterator[Path | None]:
 
 
 def unverified_context() -> ssl.SSLContext:
-    """Returns a context for peers that cannot use mutual TLS. It is only for signed messages that are public or encrypted."""
+    """Returns a context for peers that cannot use mutual TLS. Use it only for signed messages that are public or encrypted."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context

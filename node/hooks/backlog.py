@@ -17,7 +17,7 @@ from node.protocol.model.ids import RepoId
 
 AT_ONCE = 4
 PAUSE_S, PAUSE_S_MAX = 1.0, 600.0
-"""The shortest pause also follows a success, so a receiver that answers events with pushes causes at most one per second."""
+"""``PAUSE_S`` also applies after a success, so a receiver that pushes on every event triggers at most one event per second."""
 PAUSE_SHARE = 1 / 30
 
 
@@ -48,7 +48,7 @@ class Waiting:
 
 
 class Backlog:
-    """One hook's queue on one node. Every voter of a repository queues it, because any of them may have to send the event."""
+    """One hook's queue on one node. A repository is queued on all its voters, because any voter may have to send its event."""
 
     def __init__(self, name: str, hook: Hook) -> None:
         self.name, self.hook, self.id = name, hook, id_of(name, hook)
@@ -58,7 +58,7 @@ class Backlog:
         self.turns: deque[tuple[RepoId, int]] = deque()
         """The repositories whose events may be sent now, each with the version to send up to."""
         self.trouble = ""
-        """Why the last event failed. It is cleared when that repository's backlog is handled."""
+        """Why the last event failed. Cleared once events of the failing repository have been handled."""
         self.pause = HookPause(self.id)
         """The latest pause that any node has reported."""
         self._troubled: RepoId | None = None
@@ -117,13 +117,13 @@ class Backlog:
         return [(repository, version) for _, repository, version in sorted(found, key=lambda each: each[0])]
 
     def _next(self, limit: int) -> list[tuple[RepoId, Waiting]]:
-        """Returns the next page of the queue. It continues where the last call ended, and wraps around."""
+        """Returns the next page of the queue, continuing where the last call ended and wrapping around at the end."""
         first = self._cursor if len(self.waiting) > max(limit, self._cursor) else 0
         self._cursor = first + limit
         return list(islice(self.waiting.items(), first, self._cursor))
 
     def next_turn(self) -> tuple[RepoId, int] | None:
-        """Returns the next event to send. The caller sends it, and then removes it from ``sending``."""
+        """Returns the next event to send. After sending the event, the caller must remove it from ``sending``."""
         if not self.turns or len(self.sending) >= (1 if self._away else AT_ONCE):
             return None
         turn = self.turns.popleft()

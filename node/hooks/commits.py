@@ -1,4 +1,4 @@
-"""The commits that an update of a ref has added, for events that list them."""
+"""Lists the commits that a ref update added, for inclusion in webhook events."""
 
 import asyncio
 from collections.abc import Iterator, Sequence
@@ -33,7 +33,7 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class Added:
-    """All new commits, oldest first. The list is complete or empty, because a partial list would mislead a path filter."""
+    """All new commits, oldest first. The list is never partial, which would mislead path filters; it is empty instead."""
 
     commits: Sequence[Commit] = ()
     head: Commit | None = None
@@ -41,7 +41,7 @@ class Added:
 
 
 async def added(reader: ObjectReader, name: str, old: Oid, new: Oid, base: Oid) -> Added:
-    """Returns the commits that an update added. For a new ref, the receiver is assumed to have ``base``."""
+    """Returns the commits that an update added. For a new ref, the receiver is assumed to know ``base`` already."""
     if new == ZERO_OID:
         return Added()
     commits = await _log(reader, name, Log(new, base if old == ZERO_OID else old, COMMITS_MAX + 1, _FORMAT, paths=True))
@@ -64,7 +64,7 @@ async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[Commit]:
 
 
 def _parsed(words: Iterator[str]) -> list[Commit]:
-    """Parses the log. An empty word precedes the fields of each commit, and pairs of status and path follow them."""
+    """Parses the log. Each commit consists of an empty word, the commit's fields, and then pairs of status and path."""
     commits: list[Commit] = []
     for word in words:
         if word:

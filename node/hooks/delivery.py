@@ -54,7 +54,7 @@ class DeliveryResult(NamedTuple):
 
 
 class Superseded(Exception):
-    """The repository or the hook is no longer the one that the event was meant for."""
+    """The event is obsolete, because its repository or its hook has been replaced."""
 
 
 class Delivery:
@@ -77,14 +77,14 @@ class Delivery:
         self._edges = edges
         self._reader = Reader(env, cluster)
         self._delivered = BoundedDict[tuple[str, str], None](DELIVERED_MAX)
-        """Recently delivered GitHub events by hook, so that retrying one failed ref of a push does not repeat the others."""
+        """Recently delivered GitHub events, by hook. When one ref of a push is retried, the other refs are not sent again."""
 
     @property
     def key_fingerprint(self) -> str:
         return fingerprint(self._edges.keys()[0])
 
     def secret(self, name: str, hook: Hook) -> str:
-        """Returns the secret. During a rotation, GitHub's format (one signature) keeps the old one; others get the new one."""
+        """Returns the hook's secret: the new one during a rotation, except in GitHub's format, which has only one signature."""
         return signatures.secret_of(self._edges.keys()[0 if hook.format == "github" else -1], id_of(name, hook))
 
     def obstacle(self, hook: Hook) -> str:
@@ -148,7 +148,7 @@ class Delivery:
         return await self._post(name, hook, "ping", secrets.token_hex(16), body)
 
     async def _reports_deletion(self, past: EventHistory, repository: RepoId, moved: Movement) -> bool:
-        """Whether to report a deletion. It is reported only once. It is not reported if the name has been reused, because
+        """Whether to report a deletion. Each deletion is reported only once, and never after the name has been reused, because
         receivers would then discard the new repository."""
         listing = self._cluster.catalog.get(repository)
         if listing is None or self._cluster.catalog.lists.holder(listing.name):

@@ -19,7 +19,7 @@ NAMES_MAX = 100
 """The maximum number of refs, and of accounts, that an event lists."""
 PAGE = 64
 DISORDER_MS = 600_000
-"""How far a change's request time may precede the previous change's. A large push or a slow clock can cause this."""
+"""How much earlier a change's request time may be than the previous change's, due to a large push or a slow clock."""
 
 
 @dataclass(slots=True)
@@ -31,13 +31,13 @@ class Movement:
     exists: bool = True
     created: bool = False
     deleted: bool = False
-    """Whether the repository was deleted in between. If so, the other fields cover nothing from before the deletion."""
+    """Whether the repository was deleted between the two versions. If so, the other fields cover only later changes."""
     pushes: int = 0
     by: set[str] = field(default_factory=set)
     refs: dict[RefName, tuple[Oid, Oid]] = field(default_factory=dict)
     changes_left_out: int = 0
     last: dict[RefName, tuple[str, int]] = field(default_factory=dict)
-    """Who moved each ref last, and when, in milliseconds."""
+    """For each ref, the account that last moved it and the time in milliseconds."""
     previous: str = ""
     """The repository's name at ``start``, if it was renamed or undeleted."""
     trashed: bool = False
@@ -66,7 +66,7 @@ class Movement:
                 self.last[update.ref] = pushed
 
     def _label(self, event: Event) -> None:
-        """Applies a change's label, such as ``trashed``. ``erased`` is ignored, because the following deletion is reported."""
+        """Applies a change's label, such as ``trashed``. Ignores ``erased``, as the deletion that follows it is reported."""
         if event.action == "trashed":
             self.exists, self.trashed = False, True
         elif event.action != "erased":

@@ -23,7 +23,7 @@ class Exchange:
 
     def __init__(self, peers: Peers, merge: Callable[[Iterable[HookMark]], None], pause: Callable[[HookPause], None]) -> None:
         self.versions: dict[NodeId, str] = {}
-        """The version that each peer last reported. Versions without webhooks report none."""
+        """The software version that each peer last reported. Releases without webhooks report no version."""
         self.troubles: dict[NodeId, dict[str, str]] = {}
         """The reason why each hook's events fail, for each peer that answered the last query."""
         self._peers = peers
@@ -37,7 +37,7 @@ class Exchange:
         return frozenset(peer for peer, version in self.versions.items() if version) & self._peers.others
 
     def check_all_able(self) -> None:
-        """Raises ``RecordRefused`` if no hook may be written yet, because an older node would treat its record as damaged."""
+        """Raises ``RecordRefused`` unless all nodes support webhooks. An older node would treat a hook's record as damaged."""
         if missing := sorted(self._peers.others - self.able):
             raise RecordRefused(f"all nodes need a version with webhooks first: start or upgrade {', '.join(missing)}")
 
@@ -46,7 +46,7 @@ class Exchange:
         self._next.clear()
 
     async def fetch_marks(self, peers: Collection[NodeId], hooks: str) -> set[NodeId]:
-        """Returns the peers that answered and know the same hooks. This excludes a restarted peer until it loads its marks."""
+        """Returns the peers that answered and know the same hooks. A restarted peer is excluded until its marks are loaded."""
         self.troubles = {peer: troubles for peer, troubles in self.troubles.items() if peer in peers}
         pages = await asyncio.gather(*map(self._fetch, peers))
         return {peer for peer, page in zip(peers, pages, strict=True) if page and page.hooks == hooks}

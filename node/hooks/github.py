@@ -1,5 +1,5 @@
 """GitHub's ``push`` and ``ping`` events. They include the fields of features that gitquorum lacks, because strictly typed
-receivers require those fields. Such counts are zero, and such URLs return 404."""
+receivers require those fields. The counts in those fields are zero, and the URLs in them return 404."""
 
 import hmac
 from datetime import UTC, datetime
@@ -115,7 +115,7 @@ def user(config: Config, login: str) -> Json:
 
 
 def number_of(name: str) -> int:
-    """Derives a numeric ID, as GitHub uses, that is small enough for JavaScript to represent exactly."""
+    """Derives a GitHub-style numeric ID that is small enough for JavaScript to represent exactly."""
     return int.from_bytes(sha256(name.lower().encode()).digest()[:6])
 
 

@@ -31,7 +31,7 @@ class Marks:
         self._marks: dict[tuple[str, RepoId], tuple[int, HookMark]] = {}
         """Each mark with the sequence number of its last change, ordered by that number."""
         self._run = secrets.token_hex(8)
-        """Identifies this process, because the sequence numbers are valid only within it."""
+        """Identifies this process, because sequence numbers are not valid across restarts."""
         self._number = self._saved = 0
         self._failing = False
 
@@ -68,7 +68,7 @@ class Marks:
             stored = await self._file.load(hooks)
             for first in range(0, len(stored), PAGE):
                 self.merge(stored[first : first + PAGE])
-                await asyncio.sleep(0)  # there may be 100,000
+                await asyncio.sleep(0)  # there may be 100,000 marks
         except StorageError as error:
             self._failed(error)
         self.hooks_digest = digest_of(*sorted(hooks))

@@ -36,7 +36,7 @@ from node.replica.registry import Registry
 
 ROUND_S = 0.5
 AT_ONCE, FAILING_AT_ONCE = 16, 8
-"""Limits on concurrent events, in total and for failing hooks. The latter stops hanging receivers from using every slot."""
+"""Limits on concurrent events: in total, and for failing hooks, so that hanging receivers cannot use every slot."""
 SUMMARY_PAGE = 256
 EXAMINED_MAX = 1000
 """The maximum number of waiting repositories examined per round, over all hooks, so that the event loop is not blocked."""
@@ -76,7 +76,7 @@ class Sender:
         self._voters: dict[RepoId, VoterSet] = {}
         """The voters of each waiting repository."""
         self._read = 0, 0
-        """The journal's incarnation, and the sequence up to which it was read. A rejoin reuses sequence numbers."""
+        """The journal's incarnation and the last sequence number read. Both are needed, as a rejoin reuses sequence numbers."""
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -102,7 +102,7 @@ class Sender:
         await self._marks.save()
 
     def oldest_s(self) -> float:
-        """Returns how long this node has known of the oldest undelivered event."""
+        """Returns the seconds since this node learned of the oldest undelivered event."""
         now = self._env.clock.now()
         firsts = (next(iter(backlog.waiting.values())) for backlog in self.backlogs.values() if backlog.waiting)
         return max((now - waiting.since_at for waiting in firsts), default=0.0)
@@ -188,7 +188,7 @@ class Sender:
                 backlog.forget(repository)
             return
         if self._cluster.catalog.lists.home_id(repository) != repository:
-            # An outpost's pushes are reported when they reach home.
+            # Pushes to an outpost are reported once they reach the home repository.
             return
         name = self._cluster.catalog.name_of(repository).lower()
         for pattern in () if name.startswith(f"{SYSTEM}/") else patterns_of(name):

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 
 def secret_of(key: bytes, hook: str) -> str:
-    """Returns the secret for the receiver. ``hook`` is a hook's ID, which a later hook of the same name does not share."""
+    """Returns the secret for the receiver. ``hook`` is the hook's ID, so a later hook of the same name gets a new secret."""
     return f"whsec_{b64encode(_secret(key, hook)).decode()}"
 
 

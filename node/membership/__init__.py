@@ -1,1 +1,1 @@
-"""Decides whether this node may serve repositories (R4), and brings it back after a lost disk."""
+"""Decides whether this node may serve repositories (R4), and restores the node after the loss of its disk."""

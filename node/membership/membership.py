@@ -48,12 +48,12 @@ RELAY_S = 0.5
 AGAIN_S = 5.0
 """Pause before rejoining starts again after an internal error."""
 MARK_PAUSE_S = 1.0
-"""The pause between attempts to write the mark after a disk error. The node answers nothing meanwhile."""
+"""The pause before retrying a rejoin mark that a disk error kept from being written. The node answers no request meanwhile."""
 MARK_WAIT_S = 0.1
 """How long to wait for the rejoin mark to be written before answering a voucher."""
 CLUSTER_POLL_S = 0.1
 JOINING = "it has been added to the cluster"
-"""The reason stored in a new node's rejoin mark. A new node obtains an incarnation like a node that has lost its disk."""
+"""The reason stored in a new node's rejoin mark. New nodes obtain an incarnation the same way as nodes that lost their disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ class Membership:
         show: ShowVoucher | None = None,
         grace_s: float = 0.0,
     ) -> None:
-        """For ``grace_s`` after its start, the node waits for vouchers: it neither founds a cluster nor serves alone."""
+        """For ``grace_s`` after startup, the node waits for vouchers, and neither founds a cluster nor serves alone."""
         self.vouchers = Vouchers(env, cluster, self._rolled_back, show)
         self._identity = cluster.peers.identity
         self._grace_s = grace_s
@@ -95,12 +95,12 @@ class Membership:
         self._known_incarnation = 0
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
         self._other_lists: dict[NodeId, tuple[NodeId, ...]] = {}
-        """Peers whose ``members`` differ from this node's. A new node founds no cluster with them."""
+        """Peers whose ``members`` setting differs from this node's. A new node does not found a cluster with these peers."""
         self._peers_queried = False
         self._losing = ""
-        """The reason for the mark that is being written, or an empty string."""
+        """The reason for the rejoin mark that is being written, or an empty string."""
         self._before_learning = False
-        """Whether ``lose`` has yet to run its callback ``first``. Until it has, not even an operator can start a rejoin."""
+        """Whether the ``first`` callback of ``lose`` is still pending. While it is, not even an operator can start a rejoin."""
         self._stopped = ""
         self.wants = "a new journal"
         """What this node is waiting for, if its journal is gone."""
@@ -231,7 +231,7 @@ class Membership:
         return pong
 
     async def query_on_behalf(self, starting: NodeId, unreached: tuple[NodeId, ...]) -> None:
-        """Queries these peers for what they have seen of a starting node that cannot reach them itself."""
+        """Asks these peers what they have seen of a starting node, on behalf of that node, which cannot reach them."""
         ping = self._cluster.peers.heartbeats.ping
         peers = (peer for peer in self._others if peer in unreached)
         await asyncio.gather(*(self._hello(peer, replace(ping(peer), about=starting), RELAY_S) for peer in peers))
@@ -243,7 +243,7 @@ class Membership:
         return self._seen.among((ping.about,) if ping.about else sorted(self._cluster.peers.heartbeats.unanswering)) or UNSET
 
     def _consider(self) -> None:
-        """Founds the cluster, or detects that it was founded without this journal."""
+        """Founds the cluster, or detects that the cluster was founded without this node's current journal."""
         if self._epochs.member_record.state is not MemberState.NEW or self._deciding or self._losing or not self._peers_queried:
             return
         nodes = self._cluster.nodes
@@ -287,7 +287,7 @@ class Membership:
         if not self.refusal:
             self._storage.fence.lift()
             for peer in self._others:
-                self._cluster.peers.doubt(peer)  # so that it learns at once that this node is a member
+                self._cluster.peers.doubt(peer)  # so that the peer learns at once that this node is a member
 
     # ------------------------------------------------------------ loss
 
@@ -307,7 +307,7 @@ class Membership:
         return self._epochs.member_record.state is not MemberState.MEMBER
 
     def _stop(self, peer: NodeId, reason: str) -> None:
-        """Stops permanently. If another process has this identity, rejoining again would make the two replace each other."""
+        """Stops permanently. If two processes share this identity, further rejoins would make them evict each other in turn."""
         self._stopped = (
             f"it has rejoined once since its start, and {peer} says again that {reason}: "
             f"another process uses the identity {self._env.config.me} (then stop one of them), "
@@ -320,8 +320,8 @@ class Membership:
         await self._storage.fence.engage(self._stopped)
 
     def lose(self, reason: str, first: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Fences the node and starts a rejoin, because its promises may be lost. ``first`` runs once the mark is written,
-        before anything is learned; it does not run if the node is already rejoining."""
+        """Fences the node and starts a rejoin, because its promises may be lost. ``first`` runs after the mark is written and
+        before any data is relearned. If the node is already rejoining, ``first`` does not run."""
         rejoins = self._epochs.member_record.state is MemberState.REJOINING
         if rejoins or self._losing or self._stopped or self._storage.journal.gone:
             return
@@ -396,7 +396,7 @@ class Membership:
         return f"{waiting}; it restores them from the nodes that answer{named}; whatever only other nodes held is lost"
 
     async def rejoin_from(self, sources: frozenset[NodeId]) -> None:
-        """Rejoins from the members that an operator chose, however few they are. Data that they lack is lost.
+        """Rejoins from the members that an operator chose, even if they are a minority. Any data that they lack is lost.
 
         Raises:
             RejoinRefused, StorageError: the mark could not be written.
@@ -418,7 +418,7 @@ class Membership:
             self._begin(sources)
 
     async def _mark_again(self) -> None:
-        """Writes the mark again, because the cancelled attempt may have queued a write that clears it."""
+        """Rewrites the rejoin mark, because the cancelled attempt may have queued a write that clears the mark."""
         try:
             await self._epochs.mark_rejoining("an operator decided", self._env.clock.wall_ms())
         except BaseException:

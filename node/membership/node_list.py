@@ -1,4 +1,4 @@
-"""Reads and writes the list of nodes in ``gitquorum/access``, and makes the changes that need no operator.
+"""Reads and writes the list of nodes in ``gitquorum/access``, and makes the automatic changes to that list.
 
 The first live, active node activates joining and returning nodes and marks silent ones as gone. These states are only hints
 about where copies should be, so it does no harm if two nodes act at once. Each node publishes its own keys.
@@ -135,7 +135,7 @@ class NodeListKeeper:
     async def _check_peers(self) -> None:
         current, now = self._nodes.current, self._env.clock.now()
         heard = self._cluster.peers.heartbeats.heard
-        # If no peer answers, this node itself is cut off. If no node of a region answers, that region is cut off, not gone.
+        # If no peer answers, this node itself is cut off. If a whole region is silent, it counts as cut off and not as gone.
         reached = {current.region_of(node) for node in (*heard, self._env.config.me)} if heard else ()
         silent = {node for node in self._nodes.others if node not in heard and current.region_of(node) in reached}
         self._silent_since = {node: self._silent_since.get(node, now) for node in silent}
@@ -153,7 +153,7 @@ class NodeListKeeper:
                     log.warning("node marked as gone", peer=node)
 
     async def _publish_keys(self) -> None:
-        """Publishes this node's rotated keys from its ``members`` setting, for peers whose own setting omits this node."""
+        """Publishes this node's rotated keys from its ``members`` setting, for peers whose ``members`` omit this node."""
         me = self._env.config.me
         listed, own = self._nodes.current.nodes.get(me), self._nodes.records[me]
         if listed is not None and listed.public_keys and listed != (wanted := replace(own, url=listed.url)):

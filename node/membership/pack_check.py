@@ -1,4 +1,4 @@
-"""Before the rejoin mark is removed, checks that every pack that the journal lists as stored is really on disk (R4.4).
+"""Checks, before the rejoin mark is removed, that all packs recorded in the journal are really on disk (R4.4).
 
 ``rm -rf data`` takes a while. The node notices that its journal is missing and rejoins, while ``rm`` goes on to remove the
 newly learned data. Without this check the node would count as a copy until the next scrub, hours later.
@@ -23,7 +23,7 @@ log = structlog.get_logger()
 
 
 async def check_packs(config: Config, storage: Storage) -> None:
-    """Sets aside each replica that lacks a pack, and repeats until a round finds no more. The scrub repairs these replicas as
+    """Sets aside each replica that lacks a pack, repeating until no new one is found. The scrub repairs these replicas as
     soon as the node is a member. Raises ``StorageError``."""
     found: set[RepoId] = set()
     while await _round(config, storage, found):  # noqa: ASYNC110  (no event signals a removed file)

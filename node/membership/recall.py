@@ -25,7 +25,7 @@ OLDER_THAN_GROWTH = "its data is from before the cluster grew"
 async def recall(
     config: Config, epochs: Epochs, data: NodeFolder, key: NodeFolder, now_ms: int
 ) -> tuple[Nodes, ClusterIdentity]:
-    """Marks the journal as rejoining if it has lost something. Raises ``StorageError``."""
+    """Marks the journal as rejoining if it has lost data. Raises ``StorageError``."""
     (record, nodes), (key_record, key_nodes) = await data.load(), await key.load()
     own = epochs.member_record.founders or (record.founders if record else ())
     if record and foreign(own, record.founders):
@@ -89,6 +89,6 @@ async def _save_nodes(data: NodeFolder, key: NodeFolder, nodes: NodeList) -> Non
 
 
 async def _drop_list(folder: NodeFolder) -> None:
-    """Removes another cluster's node list. Call this before replacing the founding record, which identifies that cluster."""
+    """Removes another cluster's node list. Call this before replacing the founding record, which shows whose list it is."""
     if folder.writable:
         await folder.save_nodes(None)

@@ -1,4 +1,4 @@
-"""Queries all other nodes for their acceptor records of some repositories, since any node may now be a voter (P14)."""
+"""Queries all other nodes for their acceptor records of the given repositories, since any node may now be a voter (P14)."""
 
 import asyncio
 from collections.abc import Mapping
@@ -29,7 +29,7 @@ async def survey(
     first_voters: Mapping[RepoId, VoterSet],
     sources: frozenset[NodeId] | None,
 ) -> dict[RepoId, Restore | Wait]:
-    """Returns a verdict for each repository. It waits for a slow node only if a verdict depends on it.
+    """Returns a verdict for each repository. Waits for a slow node only if a verdict depends on that node's answer.
 
     If ``sources`` is given, an operator has decided that the answers of these nodes are enough.
 
@@ -66,7 +66,7 @@ async def survey(
 
 
 async def _remember(config: Config, journal: Journal, peers: Peers, pages: Mapping[NodeId, AcceptorPage]) -> None:
-    """Stores the incarnations and epochs that the sources know, because the lost journal may have held the only other copy."""
+    """Stores the incarnations and epochs that the sources report. The lost journal may have had their only other copy."""
     epochs = journal.epochs
     for node, incarnation in merged(*(page.incarnations for page in pages.values())):
         if node != config.me and incarnation > newest(epochs.incarnations, node):

@@ -43,9 +43,9 @@ from node.replica.registry import Registry
 log = structlog.get_logger()
 
 INTERNAL_ERROR = "internal error, see this node's log"
-"""The problem reported after an internal error. It makes the state machine start over instead of waiting forever."""
+"""The problem reported after an internal error. Reporting a problem restarts the state machine, which would otherwise hang."""
 RESTORE_PAUSE_S = 0.5
-"""Pause before a repository that could not be learned is tried again."""
+"""The pause before retrying a repository that could not be restored."""
 
 
 class Rejoining:
@@ -155,7 +155,7 @@ class Rejoining:
             self._events.put_nowait(Answered(to, answer))
 
     def _other_members(self, sender: NodeId, page: AcceptorPage) -> str:
-        """Detects a wrong ``members`` setting. This node has no data yet, so the setting is compared with a peer's records."""
+        """Detects a wrong ``members`` setting by comparing it with a peer's records, as this node has no data yet."""
         voters = self._env.config.voters
         stored = [record.voters for record in page.records if record.committed.version]
         if not stored or voters in stored or self._cluster.nodes.listed:
@@ -229,7 +229,7 @@ class Rejoining:
                     await self._storage.journal.epochs.forget(damage.repository)
                     self._storage.journal.repaired(damage)
             await self._registry.replay_once()
-            await self._storage.journal.integrity.erase_deleted()  # restored history includes small packs that were swept (K3)
+            await self._storage.journal.integrity.erase_deleted()  # restored history includes swept small packs (K3)
             await check_packs(self._env.config, self._storage)
             await self._seen.keep_all()
             await self._storage.journal.epochs.clear_rejoining(

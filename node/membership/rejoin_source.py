@@ -1,4 +1,4 @@
-"""Answers a peer that rejoins: grants its incarnation, and hands out acceptor records (R4, P14)."""
+"""Answers a rejoining peer: grants the peer a new incarnation, and sends it acceptor records (R4, P14)."""
 
 from contextlib import suppress
 from dataclasses import replace
@@ -26,7 +26,7 @@ class RejoinSource:
         self._epochs = storage.journal.epochs
 
     async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
-        """Grants an incarnation, but only once it is durable and known to every state machine (R4, step 1)."""
+        """Grants an incarnation. Returns only after the grant is durable and known to every state machine (R4, step 1)."""
         self._registry.check()
         known = newest(self._epochs.incarnations, node)
         seen = self._cluster.peers.epochs.of(node)
@@ -54,7 +54,7 @@ class RejoinSource:
         return replace(page, records=held, incarnations=epochs.incarnations, life=epochs.epoch)
 
     async def abstain(self, repository: RepoId) -> Status:
-        """Abstains from a query about an unrestored repository (P6). Peers would blame the whole node for an error or delay."""
+        """Abstains from a query about an unrestored repository (P6). Peers would blame an error or delay on the whole node."""
         self._fence.hasten(repository)
         incarnation = self._epochs.epoch.incarnation
         status = Status(repository, ORIGIN.digest, incarnation, ORIGIN, NO_BALLOT, ORIGIN, False, 0, set_aside=UNRESTORED)
@@ -75,6 +75,6 @@ class RejoinSource:
         return replace(page, records=tuple(records), more=more)
 
     def _as_it_answers(self, record: HeldRecord) -> HeldRecord:
-        """Flags the record of a replica that is set aside in memory only, because storing that state failed."""
+        """Flags the record as set aside if the replica is set aside in memory but that state could not be stored."""
         replica = self._registry.peek(record.repository)
         return replace(record, set_aside=True) if replica is not None and replica.aside else record

@@ -101,7 +101,7 @@ class Restoring:
             return await journal.load(self._repository, members)
 
     async def _keep_copy(self) -> None:
-        """Keeps a copy of the folder, which may hold the last copy of abandoned pushes. The packs of those pushes would
+        """Saves a copy of the folder, because it may contain the only copy of abandoned pushes. Their packs would
         otherwise be removed as obsolete (K4)."""
         store, label = self._storage.store, f"before-loss-{self._storage.journal.identity.incarnation}"
         for name in await store.cleanup.namesakes(self._repository):
@@ -148,7 +148,7 @@ class Restoring:
             self._storage.dirty.checked(self._register)
 
     async def _unsorted(self, synced: int) -> bool:
-        """Whether the folder may mix packs from before and after a deletion. Only the final register shows which to keep."""
+        """Whether the folder may mix packs from before and after a deletion. The final register decides which packs to keep."""
         return synced < self._register.deleted_at_version and bool(
             await self._storage.store.cleanup.namesakes(self._repository)
         )
@@ -205,7 +205,7 @@ class Restoring:
         self._register = register
 
     async def _adopt_record(self) -> str:
-        """Adopts ``promised`` and ``accepted``, with their ballots. No vote is sent for them."""
+        """Adopts the ``promised`` and ``accepted`` values with their ballots, without sending a vote."""
         wanted = self._wanted
         if self._env.config.me not in wanted.voters.nodes:
             return ""  # the restored history shows that this node is not a voter, and earlier voter sets have ended
@@ -224,7 +224,7 @@ class Restoring:
         return f"history ends before the base of the accepted change ({verdict.value})" if verdict is WriteVerdict.MOVED else ""
 
     async def _start_over(self, reason: str) -> str:
-        """Hides this node's divergent copy from clients, and relearns the repository. A divergent copy is never newer."""
+        """Hides the local divergent copy from clients, and relearns the repository. A divergent copy never counts as newer."""
         label = f"{self._env.config.me}-{self._env.clock.wall_ms()}"
         if (synced := (await self._load()).synced) < self._register.position.version:
             await self._apply(synced)  # the journal may have the only copy of the last packs
@@ -238,7 +238,7 @@ class Restoring:
         return f"{reason}; the local copy is kept in {kept}, and the repository is downloaded again"
 
     async def _set_aside(self, reason: str) -> str:
-        """Sets this replica aside, since divergent data never counts as newer. The node rejoins with its other replicas."""
+        """Sets this replica aside, as divergent data never counts as newer. The node still rejoins with its other replicas."""
         log.error("alarm", repository=self._repository, reason=reason, set_aside=True)
         self._activity.alarms.record(self._repository, reason)
         await self._storage.journal.set_aside(self._repository, SetAside(Cause.HISTORY, reason))

@@ -51,7 +51,7 @@ async def restore_lists(
 
 
 async def may_be_complete(journal: Journal, nodes: Nodes) -> bool:
-    """Whether the local copy, or its change in doubt, marks the lists as complete. The sources may not have that change yet."""
+    """Whether the local copy or its in-doubt change marks the lists as complete. The sources may lack that change."""
     loaded = await journal.load(REGISTER.key, nodes.founders)
     return COMPLETE_TAG in loaded.register.refs or COMPLETE_TAG in _tags(loaded.record.in_doubt)
 

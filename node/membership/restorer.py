@@ -38,7 +38,7 @@ class Restorer:
         self._epochs = storage.journal.epochs
         self.left = self._epochs.unrestored
         self.sources: frozenset[NodeId] | None = None
-        """If set, the nodes that an operator has declared to hold all remaining data."""
+        """The nodes that, according to an operator, have all the remaining data. ``None`` if no operator has named any."""
         self._tasks = Tasks()
         self._passes: asyncio.Task[None] | None = None
         self._urgent: dict[RepoId, asyncio.Task[None]] = {}
@@ -117,7 +117,7 @@ class Restorer:
                 group.create_task(self._restore_once(repository, listed[repository], verdict, slots))
 
     async def _drop_unlisted(self, repository: RepoId) -> None:
-        """Drops a key that is not in the list, usually a name rather than an ID. Only lost history listed any local copy."""
+        """Drops an unlisted key, usually a name rather than an ID. A local copy can only come from history that is now lost."""
         founders = self._cluster.nodes.founders
         if await self._has_copy(repository, founders):
             nothing = Restore(repository, founders, NO_BALLOT, None, ORIGIN, ())
@@ -160,14 +160,14 @@ class Restorer:
         return ""
 
     async def _unless_abandoned(self, repository: RepoId, problem: str) -> str:
-        """Returns ``problem``, unless an operator has abandoned the repository, which may have no history left on any node."""
+        """Returns ``problem``, unless an operator has abandoned the repository. Its history may then be lost on all nodes."""
         catalog = self._cluster.catalog
         if catalog.is_abandoned(repository):
             await catalog.refresh()  # the new ID of a recovered repository is listed as abandoned at first
         return "" if catalog.is_abandoned(repository) else problem
 
     async def _has_copy(self, repository: RepoId, first_voters: VoterSet) -> bool:
-        """Whether an old disk left a copy. Such a copy is updated, and later deleted like any replaced voter's copy (P13)."""
+        """Whether a copy remains from an old disk. It is updated, and later deleted like a replaced voter's copy (P13)."""
         try:
             return (await self._storage.journal.load(repository, first_voters)).record.committed.version > 0
         except JournalDamaged:

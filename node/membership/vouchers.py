@@ -1,4 +1,4 @@
-"""Vouchers: how a node proves that it is a member to a peer that has forgotten it (I6).
+"""Vouchers: how a node proves its membership to a peer that no longer knows the node (I6).
 
 A founder that is restored from a copy older than the cluster's growth knows none of the later nodes, so it refuses their
 heartbeats and would serve alone. It still has its own key, though. Each node therefore signs a voucher for every member missing
@@ -26,7 +26,7 @@ FORGOTTEN = "it has signed a growth of the cluster that its data does not show"
 
 
 class Voucher(msgspec.Struct, frozen=True):
-    """States that ``node`` belongs to the cluster of these ``founders``. A node replies to a voucher with its own voucher."""
+    """States that ``node`` belongs to the cluster of these ``founders``. The recipient replies with a voucher of its own."""
 
     founders: Founders
     node: NodeId
@@ -38,7 +38,7 @@ class Voucher(msgspec.Struct, frozen=True):
 
 
 class Vouchers:
-    """Signs, shows and checks vouchers. ``rolled_back`` fences this node, and returns whether the mark is durable."""
+    """Signs, presents and checks vouchers. ``rolled_back`` fences this node, and returns whether the rejoin mark is durable."""
 
     def __init__(
         self, env: Environment, cluster: ClusterView, rolled_back: Callable[[str], Awaitable[bool]], show: ShowVoucher | None
@@ -50,9 +50,9 @@ class Vouchers:
         self._signed: dict[NodeId, tuple[Voucher, bytes]] = {}
 
     def issue(self, peer: NodeId) -> bytes | Unset:
-        """Returns the voucher for the reply to a peer's heartbeat, if a rollback could make this node forget the peer.
+        """Returns a voucher to include in the heartbeat reply, if a rollback could make this node forget the peer.
 
-        A joining node gets a voucher too, so that it has its voucher before it becomes active.
+        A joining node gets a voucher too, so that the voucher is in place before the node becomes active.
         """
         nodes = self._cluster.nodes
         founders = nodes.current.founders
@@ -64,7 +64,7 @@ class Vouchers:
         return self._seal(Voucher(self._identity.founders, peer, record.url, record.public_keys, joining_in))
 
     async def check(self, sealed: bytes) -> bytes | None:
-        """Handles a voucher from an unauthenticated sender. Returns ``None`` unless this node signed it."""
+        """Handles a voucher from an unauthenticated sender. Returns ``None`` unless this node signed the voucher."""
         me = self._env.config.me
         if (voucher := self._open(me, sealed)) is None or voucher.node == me:
             return None
@@ -78,7 +78,7 @@ class Vouchers:
         return self._seal(Voucher(self._identity.founders, me))
 
     async def run(self) -> None:
-        """Shows each voucher to its issuer for as long as the issuer does not answer heartbeats. Also retries a failed save."""
+        """Presents each voucher to its issuer while the issuer is not answering heartbeats. Also retries a failed save."""
         while self._show is not None:
             while not (self._identity.vouchers or self._identity.problem):
                 self._identity.changed.clear()

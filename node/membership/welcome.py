@@ -1,4 +1,4 @@
-"""Chooses the settings and key files that a new node gets from the node that invited it."""
+"""Chooses the settings and key files that the inviting node passes to a new node."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -13,7 +13,7 @@ OWN = {
     *("node_id", "members", "host", "port", "ssh_host", "public_url", "public_ssh", "fault_points", "replicas"),
     *("data_dir", "private_key", "hook_key", "ssh_host_keys", "tls_certificate", "tls_key"),
 }
-"""Settings that are not passed on. All other settings are copied, so that every node enforces the same limits and hooks."""
+"""Settings that a new node does not inherit. All others are copied, so that every node enforces the same limits and hooks."""
 
 
 def welcome(config: Config, members: Iterable[Member]) -> Welcome:

@@ -1,4 +1,4 @@
-"""Asks git about ancestry on behalf of the pure functions in ``outposts/decisions.py``, and only when they need it."""
+"""Runs git ancestry checks on demand for the pure functions in ``outposts/decisions.py``."""
 
 import asyncio
 from collections.abc import Iterable
@@ -10,7 +10,7 @@ from node.ports.objects import ObjectStore
 from node.protocol.model.ids import Oid, RefName
 
 FACTS_MAX = 8192
-"""The size of the ancestry cache. It must hold the results for a page of refs, up to three per ref."""
+"""The size of the ancestry cache. The cache must fit the results for one page of refs, with up to three results per ref."""
 YIELD_EVERY = 1000
 
 
@@ -58,7 +58,7 @@ class Verdicts:
 
 
 class _NotCached(Exception):
-    """git has not been asked about this pair yet."""
+    """The ancestry of this pair of commits is not in the cache yet."""
 
     def __init__(self, commit: Oid, ancestor: Oid) -> None:
         self.pair = commit, ancestor

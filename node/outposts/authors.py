@@ -1,4 +1,4 @@
-"""Checks the accounts that moved refs at an outpost against home's current rights and rules (H6)."""
+"""Checks the accounts that moved refs at an outpost against the home repository's current rights and rules (H6)."""
 
 from collections.abc import Mapping, Sequence
 
@@ -16,7 +16,7 @@ from node.service.write.revalidation import Revalidation
 
 
 class Authors:
-    """Checks the authors of moved refs. Each author must be allowed to move the ref from home's value to the outpost's."""
+    """Checks the authors of moved refs. Each author must be allowed to move the ref from its home to its outpost value."""
 
     def __init__(self, access: Access, protector: Protector, home: RepositoryName, credentials: Credentials) -> None:
         self.refusals: Refusals = {}
@@ -28,7 +28,7 @@ class Authors:
         self._allowed: set[RefUpdate] = set()
 
     async def admit(self, moves: Mapping[RefName, Move]) -> None:
-        """Refuses each ref that has an author who may not write. Raises ``AccessRefused`` if the rights are unknown."""
+        """Refuses each ref that was moved by an author without write access. Raises ``AccessRefused`` if rights are unknown."""
         if not self._access.snapshot.lists.is_live(self._home.key):  # grants and branch protection do not apply in the trash
             self.refusals |= dict.fromkeys(moves, "the repository is in the trash")
             return
@@ -46,7 +46,7 @@ class Authors:
                 self._moved_by.setdefault(decision.who, set()).update(refs)
 
     async def _decide(self, admission: Admission) -> Decision:
-        """Checks one author. Checks again after a refusal, because newly loaded records may have dropped an expired token."""
+        """Checks one author. A refusal is rechecked, because newly loaded records may have dropped an expired token."""
         credential = await self._credentials.of(admission)
         decision = await self._access.decide(credential, Right.WRITE, self._home.key)
         if decision.answer is Ruling.UNIDENTIFIED and not credential.flaw:
@@ -56,7 +56,7 @@ class Authors:
     async def check(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        """Applies branch protection and ``pre_receive``. If ``pre_receive`` refuses the push, it is rerun for each ref."""
+        """Applies branch protection and ``pre_receive``. If that hook refuses the whole push, it is rerun once for each ref."""
         head, refusals = None, Refusals()
         moves = [
             each for each in updates if each not in self._allowed and (each.deletes or not each.ref.startswith(NODE_PREFIXES))

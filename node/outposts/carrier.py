@@ -124,7 +124,7 @@ class Carrier:
                 raise ReadUnavailable(f"this node cannot write the files of {register.name} now")
 
     async def share_packs(self, source: Register, target: Register) -> None:
-        """Links the source's packs, as a fork does, so that a new outpost needs no transfer or disk space, however large."""
+        """Links the source's packs as a fork does, so that even a large new outpost needs no transfer or extra disk space."""
         packs = tuple(pack for pack in source.needs(0).packs if pack.name not in target.packs)
         if not 0 < len(packs) <= PACKS_PER_REQUEST_MAX:
             return
@@ -136,7 +136,7 @@ class Carrier:
         await self.change(ChangeKind.UPDATE, target, packs=packs, marked=target.marked, dropped=target.dropped)
 
     async def upload(self, files: Collection[LargeFile], target: Register) -> None:
-        """Uploads those of the large files that the target lacks (H9)."""
+        """Uploads the given large files, skipping any that the target already has (H9)."""
         listed = (await self._registry.get(target.repository)).register.files
         lacking = [file for file in files if file.sha256 not in listed]
         for first in range(0, len(lacking), FILES_PER_CHANGE):

@@ -1,4 +1,4 @@
-"""Traces a credential through the history of ``gitquorum/access``, after an outpost has accepted it for a push (H6).
+"""Traces what happened to a credential after an outpost accepted it for a push, using ``gitquorum/access`` history (H6).
 
 The credential still exists, has expired, or was revoked. ``access/succession.py`` determines which case applies after each
 change to the holder's record. Methods raise ``NodeError``.
@@ -41,12 +41,12 @@ class Credentials:
         self._home = home
 
     async def of(self, admission: Admission) -> Credential:
-        """Returns the push's credential for ``rules.decide``. If history lacks its label, the current credential is used."""
+        """Returns the push's credential for ``rules.decide``, or the current credential if history lacks the push's label."""
         recorded, _, label = admission.actor.rpartition("/")
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
         snapshot = self._access.snapshot
-        holder = snapshot.lists.subject(self._home) if "/" in recorded else recorded  # no other repository's token may write
+        holder = snapshot.lists.subject(self._home) if "/" in recorded else recorded  # another repository's token may not write
         credential: Held | None = None
         async with aclosing(self._changes(tag_of(recorded), admission)) as changes:
             async for before, after, at in changes:
@@ -63,7 +63,7 @@ class Credentials:
         return Credential(actor=f"{holder}/{credential.label if credential else label}")
 
     async def _changes(self, tag: RefName, admission: Admission) -> AsyncGenerator[_RecordChange, None]:
-        """Yields a record's changes since the push was admitted, oldest first. It follows a repository's renames."""
+        """Yields the changes to a record since the push was admitted, oldest first. Follows repository renames."""
         register = (await self._registry.get(REGISTER.key)).applied_register
         since = admission.access_version or await self._version_at(register, admission.at_ms)
         while since < (last := register.position.version):
@@ -75,7 +75,7 @@ class Credentials:
                 moved = _renamed(request, update) or update
                 try:
                     before, after = await self._read(register, tag, update.old), await self._read(register, tag, moved.new)
-                except RecordRefused:  # a damaged record, which an admin has replaced since
+                except RecordRefused:  # the record was damaged, and an admin has since replaced it
                     return
                 yield _RecordChange(before, after, datetime.fromtimestamp(request.at_ms / 1000, UTC))
                 tag = moved.ref

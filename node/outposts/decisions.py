@@ -33,20 +33,20 @@ from node.protocol.model.refs import Draft
 from node.protocol.model.register import Register
 
 Contains = Callable[[Oid, Oid], bool]
-"""Whether the first commit has the second in its history."""
+"""Whether the second commit is in the history of the first commit."""
 
 
 class Verdict(Enum):
     FOLLOW = "follow"
-    """The outpost takes home's value."""
+    """The outpost adopts the home repository's value."""
     SEND = "send"
-    """Home takes the outpost's value."""
+    """The home repository adopts the outpost's value."""
     CONFLICT = "conflict"
-    """Both ends have moved, and the conflict policy decides."""
+    """The ref has moved at both the outpost and home, so the conflict policy decides."""
 
 
 class Values(NamedTuple):
-    """The three values of one ref. ``ZERO_OID`` means that the ref does not exist there."""
+    """One ref's home, outpost and common values. A value is ``ZERO_OID`` if the ref does not exist in that place."""
 
     ref: RefName
     home: Oid
@@ -59,7 +59,7 @@ class Values(NamedTuple):
 
     @property
     def has_ancestry(self) -> bool:
-        """Whether the two ends' values can be compared by ancestry. Tags are never compared, and a deletion has no history."""
+        """Whether the home and outpost values can be compared by ancestry. This is false for tags and for deleted refs."""
         return ZERO_OID not in (self.home, self.outpost) and not self.ref.startswith("refs/tags/")
 
 
@@ -78,7 +78,7 @@ def compare(values: Values, contains: Contains) -> Verdict:
 
 
 class Processed(NamedTuple):
-    """A value that a ref had at the outpost, and that home has already processed."""
+    """A ref's value at the outpost that the home repository has already processed."""
 
     ref: RefName
     oid: Oid
@@ -115,7 +115,7 @@ class Receipt:
 
 
 class Push(NamedTuple):
-    """One atomic push to either end."""
+    """One atomic push to either the outpost or its home repository."""
 
     updates: tuple[RefUpdate, ...]
     receipt: Receipt | None = None
@@ -124,7 +124,7 @@ class Push(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Ends:
-    """The outpost and its home, as one job has read them. The job reads the outpost first."""
+    """The state of the outpost and its home repository, as read by one job. The job reads the outpost first."""
 
     region: str
     policy: Policy
@@ -143,7 +143,7 @@ class Ends:
 
     @property
     def recorded(self) -> bool:
-        """Whether the outpost has home's receipt. Until it does, the common values are stale and must not be compared (H8)."""
+        """Whether home's receipt is copied to the outpost. If not, common values are stale and must not be compared (H8)."""
         return oid_of(self.home.refs, self.receipt_ref) in (ZERO_OID, oid_of(self.outpost.refs, self.receipt_ref))
 
     def claimed_by(self, job: str) -> bool:
@@ -163,8 +163,8 @@ class Ends:
     def send(
         self, pushed_ms: Mapping[RefName, int], home_ms: Mapping[RefName, int], refused: Collection[RefName], contains: Contains
     ) -> Push:
-        """Return the push to home. ``pushed_ms`` has the refs to send, each with the time of its last move at the outpost.
-        ``home_ms`` has the time of the last move at home, for conflicts under ``last-writer-wins``. ``refused`` has the refs
+        """Return the push to home. ``pushed_ms`` maps each ref to send to the time of its last move at the outpost.
+        ``home_ms`` maps refs to their last move at home, for conflicts under ``last-writer-wins``. ``refused`` lists the refs
         that home does not allow (H6)."""
         draft = Draft(self.home.refs, self.home.head)
         updates: list[RefUpdate] = []
@@ -198,7 +198,7 @@ class Ends:
         return Push((*updates, RefUpdate(name, oid_of(self.home.refs, name), receipt.oid)), receipt)
 
     def follow(self, refs: Iterable[RefName], contains: Contains) -> Push | None:
-        """Return the push that gives the outpost home's values. A blocked ref waits until the ref blocking it is sent."""
+        """Return the push that copies home's values to the outpost. A blocked ref waits until the blocking ref is sent."""
         draft = Draft(self.outpost.refs, self.outpost.head)
         updates: list[RefUpdate] = []
         for values in sorted(map(self.values, refs), key=lambda each: each.home != ZERO_OID):  # deletions first
@@ -213,7 +213,7 @@ class Ends:
         return Push((*updates, *fence)) if updates else None
 
     def holds(self, values: Values, contains: Contains) -> bool:
-        """Whether the outpost must keep its value, until someone merges that value at home or deletes its conflict ref."""
+        """Whether the outpost must keep its value, because nobody has merged it at home or deleted its conflict ref yet."""
         _, home, outpost, _ = values
         if self.policy != "manual" or home == outpost or not is_kept(self.home.refs, self.region, values.ref, outpost):
             return False

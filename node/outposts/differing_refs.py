@@ -9,7 +9,7 @@ from node.protocol.model.refs import EMPTY, RefTable
 
 
 class DifferingRefs:
-    """Tracks the refs for which a condition holds. A change of a ref's common value counts as a change of that ref."""
+    """Tracks the refs that satisfy a condition. A ref also counts as changed when its common value changes."""
 
     def __init__(self, tables: int) -> None:
         self._refs: set[RefName] = set()

@@ -18,7 +18,7 @@ from node.protocol.model.register import Register
 
 
 class FileSync:
-    """Copies one outpost's large files. It compares the lists of files only after either list has changed."""
+    """Copies one outpost's large files. The file lists of the outpost and home are compared only after one of them changes."""
 
     def __init__(self, config: Config, journal: Journal, peers: Peers, carrier: Carrier) -> None:
         self._config, self._journal, self._peers = config, journal, peers
@@ -31,7 +31,7 @@ class FileSync:
             self._followed = sums
 
     async def to_home(self, outpost: Register, home: Register, since: int) -> bool:
-        """Sends the files that clients uploaded after version ``since`` to home. Returns whether there were any."""
+        """Sends home the files that clients uploaded after version ``since``. Returns whether there were any such files."""
         if self._sent == (sums := (home.files.sum, outpost.files.sum)):
             return False
         lacking = await _lacking(outpost, home, since)

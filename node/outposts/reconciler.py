@@ -42,7 +42,7 @@ from node.service.repositories.transitions import Transitions
 from node.service.write.protection import Protector
 
 PAGE = 1000
-"""The maximum number of refs per push. Even with the common values added, the push stays small enough to be batched (C1)."""
+"""The maximum number of refs per push. With their common values added, a push is still small enough to be batched (C1)."""
 TRIES = 3
 
 log = structlog.get_logger()
@@ -89,17 +89,17 @@ class Reconciler:
         self._failed: set[tuple[str, ...]] = set()
         """The authors whose refs could not be sent last time. Their refs are now sent after all others."""
         self._refused: dict[RefName, PackRefused] = {}
-        """Refs whose objects home has refused even when sent alone. They too are sent last."""
+        """Refs whose objects the home repository refused even in a single-ref push. These refs are also sent last."""
         self._sending = False
         """Whether a round is sending to home. If this flag is still set between rounds, the last round failed while sending."""
 
     @property
     def refusal(self) -> PackRefused | None:
-        """Why a ref could not be sent, although a round succeeded for other refs."""
+        """Why one ref could not be sent in a round that succeeded for other refs."""
         return next(iter(self._refused.values()), None)
 
     async def run(self) -> bool:
-        """Returns whether there is more to do. A failure in one direction does not hold up the other."""
+        """Runs one round, and returns whether work remains. A failure in one direction does not block the other direction."""
         if self._sending:
             self._sending = False
             with suppress(NodeError):
@@ -125,7 +125,7 @@ class Reconciler:
         self._require_home()
         home = await self._parts.reads.read(self._home, Consistency.LINEARIZABLE)
         ends = await self._ends(settings, outpost, home)
-        if home_was_recovered(outpost, home):  # keep the pushes that a recovered home has lost (H12)
+        if home_was_recovered(outpost, home):  # save the pushes that home lost in its recovery (H12)
             await Salvage(self._storage.store, self._carrier, settings.region, outpost, home).keep_forgotten()
             await self._claim(ends)
             return True
@@ -156,7 +156,7 @@ class Reconciler:
     # ------------------------------------------------------------ reading
 
     async def _open(self, settings: Outpost) -> Register:
-        """Reads the outpost, creating it if it is new. During a removal, first adds a label that stops pushes (H11, N5)."""
+        """Reads the outpost, creating it if it is new. If it is being removed, first labels it to stop pushes (H11, N5)."""
         reads = self._parts.reads
         try:
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
@@ -172,7 +172,7 @@ class Reconciler:
         return outpost
 
     async def _survey(self, outpost: Register) -> Mapping[RefName, Move]:
-        """Finds and reports the unsent moves. It needs no other region, so the report stays current in a partition."""
+        """Finds and reports the unsent moves. No other region is queried, so the report stays current during a partition."""
         refs, own, key = outpost.refs, self._cluster.outposts.own, self._name.key
         moves = await self._moves.of(outpost, await self._unsent.update(lambda ref: is_unsent(refs, ref), refs))
         self._refused = {ref: error for ref, error in self._refused.items() if ref in moves}
@@ -215,7 +215,7 @@ class Reconciler:
             raise ReadUnavailable(outcome.reason)
 
     async def _to_send(self, ends: Ends, moves: Mapping[RefName, Move]) -> list[RefName]:
-        """Returns the next page of refs to send, all moved by the same accounts, beginning with the oldest push."""
+        """Returns the next page of refs to send, oldest push first. All refs of a page were moved by the same accounts."""
         groups: dict[tuple[str, ...], list[RefName]] = {}
         for ref in sorted(moves.keys() - self._refused.keys() or moves, key=lambda ref: moves[ref].first_ms):
             groups.setdefault(moves[ref].actors, []).append(ref)
@@ -227,7 +227,7 @@ class Reconciler:
         return []
 
     async def _send(self, ends: Ends, settings: Outpost, moves: Mapping[RefName, Move]) -> Ends:
-        """Sends these moves to home, and returns both ends as they are afterwards."""
+        """Sends these moves to home, and returns the resulting state of the outpost and home."""
         actors = next(iter(moves.values())).actors
         self._failed.add(actors)
         authors = Authors(self._parts.access, self._parts.protector, self._home, self._credentials)
@@ -257,7 +257,7 @@ class Reconciler:
         return replace(ends, outpost=await self._local(self._name, recorded))
 
     async def _home_times(self, ends: Ends, refs: Collection[RefName]) -> Mapping[RefName, int]:
-        """Returns when home's conflicting refs were pushed. An outpost push's time comes from its receipt, if kept (H10)."""
+        """Returns when each conflicting ref was pushed at home. For an outpost's push, uses the receipt if available (H10)."""
         if ends.policy != "last-writer-wins":
             return {}
         conflicts = [ref for ref in refs if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT]
@@ -308,7 +308,7 @@ class Reconciler:
     async def _write(
         self, push: Push, source: Register, target: Register, actor: str = SYSTEM, authors: Authors | None = None
     ) -> Outcome:
-        """Makes a push. Returns if it commits, or is rejected for a moved ref or a missing permission. Otherwise raises."""
+        """Makes a push. Raises unless the push commits, or is rejected because of a moved ref or a missing permission."""
         job, self._job = self._job, self._env.entropy.txn_id()  # a new ID forces a new claim after an unknown outcome (H5)
         try:
             outcome = await self._carrier.push(push, source, target, actor, authors.check if authors else None)
@@ -329,7 +329,7 @@ class Reconciler:
         return outcome
 
     async def _advance(self, settings: Outpost, home: Register) -> bool:
-        """Activates a new outpost, or erases one that is being removed. Called when both ends are equal."""
+        """Activates a new outpost, or erases one that is being removed. Called once the outpost and its home are in sync."""
         transitions, key = self._parts.transitions, self._name.key
         if settings.state == "active":
             return False

@@ -36,7 +36,7 @@ class Move(NamedTuple):
 
     common: Oid
     actors: tuple[str, ...]
-    """The accounts that moved it, most recent first."""
+    """The accounts that moved the ref, most recent first."""
     first_ms: int
     last_ms: int
     admissions: tuple[Admission, ...]
@@ -99,7 +99,7 @@ def _joined(later: Move | None, earlier: Move) -> Move:
 async def last_pushes(
     config: Config, journal: Journal, peers: Peers, home: Register, refs: Collection[RefName]
 ) -> Mapping[RefName, tuple[int, Oid | None]]:
-    """Returns when each ref last moved at home, and the receipt of that push if it came from an outpost."""
+    """Returns when each ref last moved at home, along with the receipt if the move came from an outpost."""
     found: dict[RefName, tuple[int, Oid | None]] = dict.fromkeys(refs, (0, None))
     wanted = set(refs)
     if wanted:

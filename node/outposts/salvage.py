@@ -1,4 +1,4 @@
-"""Keeps an outpost's values as conflict refs at home, when a recovery would otherwise drop them.
+"""Saves an outpost's ref values as conflict refs in the home repository, when a recovery would otherwise drop them.
 
 That is needed in two cases. If the outpost has lost its majority, its pushes can no longer be sent home. If home was recovered
 from an older copy, the outpost would revert with it (H4). Home's own refs never move here, so no rights are checked.
@@ -35,7 +35,7 @@ async def unsent_refs(outpost: Register) -> list[RefName]:
 
 
 class Salvage:
-    """Writes conflict refs at home. This node needs a copy of both ends. Methods are idempotent, and raise ``NodeError``."""
+    """Writes conflict refs at home, using local copies of outpost and home. Methods are idempotent and raise ``NodeError``."""
 
     def __init__(self, store: ObjectStore, carrier: Carrier, region: str, outpost: Register, home: Register) -> None:
         self._store = store
@@ -86,7 +86,7 @@ class Salvage:
         return updates
 
     async def _push(self, updates: Sequence[RefUpdate]) -> None:
-        """Splits a push in half if its pack is refused. Raises ``PackRefused`` if a single ref's pack is refused."""
+        """Pushes the updates, halving the push if the pack is refused. Raises ``PackRefused`` if a single ref is refused."""
         try:
             outcome = await self._carrier.push(Push(tuple(updates)), self._outpost, self._home)
         except PackRefused:

@@ -1,4 +1,4 @@
-"""Decides when to reconcile each outpost. The outpost's first live voter reconciles it after a change at either end.
+"""Decides when to reconcile each outpost. Its first live voter does so whenever the outpost or its home changes.
 
 Two nodes may both consider themselves first for a while. That is safe (H5), and only costs time. A node without an outpost in
 its region does nothing here.
@@ -25,7 +25,7 @@ RETRY_S, RETRY_S_MAX = 1.0, 8.0
 """The maximum pause after a failure doubles from ``RETRY_S`` to ``RETRY_S_MAX``. It is reset when a peer goes up or down."""
 AT_ONCE = 4
 KEPT_MAX = 256
-"""The maximum number of reconcilers kept in memory. Each holds the refs of both ends."""
+"""The maximum number of reconcilers kept in memory. Each stores the refs of an outpost and of its home repository."""
 
 log = structlog.get_logger()
 
@@ -85,7 +85,7 @@ class Scheduler:
             self._relisted.set()
 
     def _relist(self) -> None:
-        """Recomputes the outposts that this node may vote on. The home region takes over for a region without active nodes."""
+        """Recomputes the outposts that this node may vote on. The home region stands in for any region without active nodes."""
         self._relisted.clear()
         catalog, region = self._cluster.catalog, self._cluster.nodes.region
         ids = [key for key in self.listed if region in (self.listed[key].region, catalog.home_of(key))]
@@ -119,7 +119,7 @@ class Scheduler:
                 return
 
     async def _work(self) -> None:
-        """Reconciles each due outpost once. A busy outpost thus waits for the next tick, and its pushes are batched."""
+        """Reconciles each due outpost once. A busy outpost must wait for the next tick, so its pushes are sent in batches."""
         done: set[RepoId] = set()
         while self._parts.registry.open:
             now = self._env.clock.now()
@@ -151,7 +151,7 @@ class Scheduler:
             self._running.discard(outpost)
 
     async def _leads(self, outpost: RepoId) -> bool:
-        """Whether this node is the first live voter. Forwarded pushes also go to that voter, so the job never races them."""
+        """Whether this node is the first live voter. That voter also gets forwarded pushes, so the job never races them."""
         replica = await self._parts.registry.get(outpost)
         if not replica.votes:
             await self._require_voter(outpost)
@@ -159,7 +159,7 @@ class Scheduler:
 
     async def _require_voter(self, outpost: RepoId) -> None:
         """Raises if placement ranks this node first and the outpost's actual voters do not answer. After lost voters are
-        drained, placement picks other nodes. Without a report from them, all pushes would appear to have reached home."""
+        drained, placement picks other nodes. If those nodes reported nothing, all pushes would seem to have reached home."""
         wanted = self._cluster.catalog.wanted(outpost)
         reports = wanted and self._cluster.locator.first(outpost, wanted) == self._env.config.me
         if reports and not await self._cluster.locator.find_all((outpost,)):

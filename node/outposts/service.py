@@ -44,7 +44,7 @@ class OutpostState:
 
 
 class OutpostService:
-    """Manages outposts. After ``ReadUnavailable`` the outcome is unknown. After any other error, nothing has changed."""
+    """Manages outposts. ``ReadUnavailable`` means that the outcome is unknown. Other errors mean that nothing changed."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class OutpostService:
     async def configure(
         self, name: RepositoryName, region: str, *, by: Credential, writes: Writes | None, policy: Policy | None
     ) -> None:
-        """Adds an outpost, or changes the given settings of an existing one. The nodes populate it in the background."""
+        """Adds an outpost, or changes the given settings of an existing one. A new outpost is populated in the background."""
         catalog, admit = self._catalog, partial(self._access.require, by, Right.ADMIN, name)
 
         def edit(access: Snapshot) -> Tags:
@@ -110,7 +110,7 @@ class OutpostService:
         await self._transitions.change((await admit()).name, edit, admit)
 
     def of(self, repository: RepoId) -> Sequence[OutpostState]:
-        """Returns a repository's outposts from this node's list and its peers' heartbeats, without querying another node."""
+        """Returns a repository's outposts, using only this node's list and its peers' heartbeats. No other node is queried."""
         listing = self._catalog.get(repository)
         return [self._state(each) for each in listing.outposts] if listing else ()
 

@@ -1,4 +1,4 @@
-"""A circuit breaker for each peer, fed by real traffic: a peer that fails or is slow is not waited for until it recovers.
+"""A circuit breaker for each peer, based on real traffic. This node stops waiting for a failing or slow peer until it recovers.
 
 Heartbeats (``heartbeats.py``) detect a peer that is down. They miss a peer that answers only heartbeats, or that answers late
 but within the timeout. Every push would wait out its grace period for such a peer. So the breakers observe every request to a
@@ -32,7 +32,7 @@ FAILURES_MAX = 5
 """The number of consecutive failed requests that opens the circuit."""
 
 SLOW_S = 0.3
-"""The threshold for a slow answer. It is three times the grace period for which a decided push waits for remaining votes."""
+"""An answer that takes longer than this is slow. It is three times as long as a decided push waits for its remaining votes."""
 
 SLOW_MAX = 2
 """The circuit opens after this many slow answers in a row, if another peer answered meanwhile. An unanswered request counts as
@@ -40,13 +40,13 @@ one more slow answer every ``SLOW_S``."""
 
 PAUSE_S = 0.5
 PAUSE_S_MAX = 8.0
-"""Bounds on the minimum time that the circuit stays open. That time doubles with each failed trial."""
+"""Bounds on how long the circuit stays open before a trial. The time doubles with each failed trial."""
 
 TRIALS_MAX = 3
 """The maximum number of concurrent requests to a peer whose circuit is half-open."""
 
 GOOD_MAX = 4
-"""The number of consecutive quick answers, including pings, that closes the circuit. Pings alone take two seconds."""
+"""The circuit closes after this many quick answers in a row, including pings. With only pings, that takes two seconds."""
 
 
 class Circuit(Enum):
@@ -55,7 +55,7 @@ class Circuit(Enum):
     CLOSED = "closed"
     """The peer is healthy."""
     OPEN = "open"
-    """The peer is not waited for."""
+    """This node does not wait for the peer."""
     HALF_OPEN = "half-open"
     """The peer gets a few trial requests."""
 
@@ -100,7 +100,7 @@ class Breakers:
 
     @property
     def open(self) -> frozenset[NodeId]:
-        """The peers that are not waited for. A slow peer is waited for again if another peer fails and the quorum needs it."""
+        """The peers that this node does not wait for. Slow peers are included only if the quorum does not need them."""
         if not self._unclosed:
             return frozenset()
         slow = self.late
@@ -122,7 +122,7 @@ class Breakers:
         return not self._unclosed
 
     def reason(self, node: NodeId) -> str:
-        """Returns a readable reason why ``node`` is not waited for, or an empty string."""
+        """Returns a readable reason why this node does not wait for ``node``, or an empty string."""
         peer = self._peers.get(node)
         return peer.reason if peer is not None and peer.circuit is Circuit.OPEN else ""
 
@@ -163,7 +163,7 @@ class Breakers:
         if took_s > SLOW_S and self._spared(node):
             if peer.circuit is Circuit.OPEN and peer.failures and now >= peer.open_until:
                 peer.failures, peer.reason = 0, f"it answers again, but slower than {SLOW_S:g} s"
-            return  # ``slow`` has counted it already
+            return  # ``slow`` has already counted this request
         peer.slow = 0
         if peer.circuit is Circuit.CLOSED:
             # A good heartbeat does not disprove failures: pings and votes take different paths.
@@ -190,13 +190,13 @@ class Breakers:
             self._open(node, peer, f"{FAILURES_MAX} requests in a row failed, the last one: {reason}", now)
 
     def slow(self, node: NodeId, began_at: float, now: float) -> None:
-        """Records that a request is still unanswered. It is called each time that ``SLOW_S`` passes."""
+        """Records that a request is still unanswered. Called every ``SLOW_S`` seconds while the request is pending."""
         peer = self._peers.get(node)
         if peer is None or peer.circuit is Circuit.OPEN:
             return
         others = [other for name, other in self._peers.items() if name != node]
         if not any(other.answered_at > began_at for other in others):
-            return  # all peers are slow, or no other was queried: the cause may be this node
+            return  # all peers are slow, or no other peer was queried, so this node may be the cause
         peer.slow += 1
         if (peer.slow >= SLOW_MAX or peer.circuit is Circuit.HALF_OPEN) and self._spared(node):
             self._open(node, peer, f"slower than {SLOW_S:g} s while others answer", now)

@@ -18,12 +18,12 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 
 INSERTS_MAX = 100
-"""If there are more new keys than this, the whole index is sorted again instead of inserting them one by one."""
+"""With more new keys than this, the whole index is sorted again, instead of inserting each key separately."""
 
 _WITHOUT_READ_REPLICAS = ("erased", "abandoned", "recovering", "outpost")
 
 Edit = Callable[[Lists], Mapping[str, bytes | None]]
-"""Computes new cluster records from the current ones. A value of ``None`` deletes a record. It may be called several times."""
+"""Computes new cluster records from the current ones, and may be called several times. A ``None`` value deletes a record."""
 
 T = TypeVar("T")
 
@@ -50,7 +50,7 @@ class Catalog:
         self.version = 0
         """The version of ``gitquorum/access`` that the view reflects."""
         self.loaded = False
-        """Whether the view has caught up with the lists that the journal held at startup."""
+        """Whether the view has caught up with the lists that were in the journal at startup."""
         self.enabled = self.complete = False
         self.trash: dict[RepoId, int] = {}
         """The repositories in the trash, each with its ``Listing.until_ms``."""
@@ -131,7 +131,7 @@ class Catalog:
         return list(islice(filter(None, map(item, keys)), limit))
 
     async def find(self, repository: RepoId) -> Listing | None:
-        """Returns the listing. It queries a majority before it returns ``None``. Raises ``NodeError``."""
+        """Returns the repository's listing. Returns ``None`` only after checking with a majority. Raises ``NodeError``."""
         if self.get(repository) is None and (self.enabled or not self.loaded):
             await self.source.load()
             if self.get(repository) is None and self.enabled:
@@ -139,7 +139,7 @@ class Catalog:
         return self.get(repository)
 
     async def first_voters(self, repository: RepoId) -> VoterSet | None:
-        """Returns the voters that decide the creation (N2), or ``None`` for an unknown repository. Raises ``NodeError``."""
+        """Returns the voters that decide the repository's creation (N2), or ``None`` if it is unknown. Raises ``NodeError``."""
         if repository == REGISTER.key:
             return self.founders
         if listing := await self.find(repository):

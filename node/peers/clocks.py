@@ -19,7 +19,7 @@ TIMEOUT_S = 2.0
 
 
 class ClockQuorum:
-    """Queries the peers' clocks for one decision. A peer that fails is not queried again, so it costs at most one timeout."""
+    """Queries the peers' clocks for one decision. A failed peer is not queried again, so a peer costs at most one timeout."""
 
     def __init__(self, peers: Peers, clock: Clock) -> None:
         self._peers = peers
@@ -65,5 +65,5 @@ class ClockQuorum:
 
 
 def clock_skew_s(peers: Peers, clock: Clock) -> float:
-    """How far this node's clock is ahead of the median of the members' clocks, as of the last heartbeats. For reports only."""
+    """How far this node's clock is ahead of the members' median clock, as of the last heartbeats. Used only in reports."""
     return round((clock.wall_ms() - peers.heartbeats.wall_ms()) / 100) / 10

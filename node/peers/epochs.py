@@ -61,7 +61,7 @@ class SeenEpochs:
 
     @property
     def incarnations(self) -> Incarnations:
-        """Each node's newest incarnation, whether granted here or learned from a peer. It determines which answers count."""
+        """Each node's newest incarnation, granted by this node or learned from a peer. Answers from older ones do not count."""
         own = self._epochs.incarnations
         return merged(own, self._reported) if self._reported else own
 
@@ -83,7 +83,7 @@ class SeenEpochs:
 
     @property
     def all(self) -> Seen:
-        """All epochs seen, for a rejoining node that has lost its own record of them."""
+        """Returns all epochs that this node has seen, to send to a rejoining node that has lost its own record."""
         return tuple(sorted(self._seen.items()))
 
     def among(self, nodes: Iterable[NodeId]) -> Seen:
@@ -105,7 +105,7 @@ class SeenEpochs:
             await self.keep()
 
     async def keep_all(self) -> None:
-        """Writes all epochs, before the mark of a rejoining node is cleared. Raises ``StorageError``."""
+        """Writes all epochs to disk. Called before a rejoin mark is cleared. Raises ``StorageError``."""
         if self._seen:
             await self._epochs.keep_seen(dict(self._seen))
 

@@ -28,7 +28,7 @@ class Decider(Protocol):
 
 
 class Fenced(Protocol):
-    """A component that works on repositories on its own initiative."""
+    """A component that works on repositories in the background, and must stop while the node is fenced."""
 
     async def leave(self, reason: str) -> None:
         """Stops all work on repositories, and returns when it has stopped."""
@@ -74,7 +74,7 @@ class Fence:
 
     @property
     def restoring(self) -> int:
-        """How many repositories are not restored yet. Until all are restored, the journal does not list every needed file."""
+        """How many repositories are not restored yet. Until all are restored, the journal's list of files is incomplete."""
         return len(self._backlog.left) if self._backlog else 0
 
     def unrestored(self, repository: RepoId) -> bool:
@@ -86,7 +86,7 @@ class Fence:
             self._backlog.hasten(repository)
 
     async def restored(self, repository: RepoId) -> None:
-        """Returns when this node may answer for the repository. Raises ``NotAMember``."""
+        """Waits until this node may answer requests for the repository. Raises ``NotAMember``."""
         if self._backlog is not None and (attempt := self._backlog.hasten(repository)):
             await asyncio.wait([attempt], timeout=RESTORE_WAIT_S)
         if self.unrestored(repository):

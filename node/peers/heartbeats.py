@@ -37,7 +37,7 @@ ROUND_TRIPS = 8
 """A peer's latency is the minimum over this number of round trips, because load can only make a round trip longer."""
 
 OVERDUE_S = 0.2
-"""A timeout that fires later than this margin shows that the process was suspended."""
+"""If a timeout fires more than this many seconds late, the process must have been suspended."""
 
 log = structlog.get_logger()
 
@@ -65,14 +65,14 @@ class _Peer:
     last_seen_at: float | None = None
     suspected: bool = True
     answers: bool = False
-    """Whether the peer answers queries, with or without a broker. That is enough for reads, which need no broker."""
+    """Whether the peer answers queries, with or without a broker. Reads need only queries, and do not use the broker."""
     answered_at: float | None = None
     """When ``answers`` was last confirmed."""
     heard: bool = False
     """Whether the peer answers heartbeats. A node that is not a member answers only heartbeats."""
     reason: str = "not reached yet"
     booted_ms: float | None = None
-    """The peer's wall time at the zero point of this machine's monotonic clock. It is immune to local wall clock jumps."""
+    """The peer's wall time when this machine's monotonic clock read zero. Jumps of the local wall clock do not affect it."""
     round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=ROUND_TRIPS))
 
 
@@ -97,7 +97,7 @@ class Heartbeats:
     ) -> None:
         """``well`` returns whether the other components allow heartbeats to slow down."""
         self.since: Callable[[NodeId], int | Unset] = lambda peer: UNSET
-        """Supplies ``Ping.since``. It is used only with a list of nodes, because earlier releases do not know the field."""
+        """Supplies ``Ping.since``. Used only once the cluster has a list of nodes, because earlier releases lack that field."""
         self.sent = 0
         self._well = well
         self._nodes = nodes
@@ -156,7 +156,7 @@ class Heartbeats:
         return min(self._table[node].round_trips_s, default=math.inf)
 
     def unheard_s(self, count: int, among: Container[NodeId]) -> float:
-        """Returns how long fewer than ``count`` of these peers have been answering queries, or 0 if enough of them answer."""
+        """Returns the seconds since ``count`` of these peers last answered queries, or 0 if that many are answering now."""
         now, peers = self._clock.now(), (peer for node, peer in self._table.items() if node in among)
         ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in peers)
         return max(ages[:count], default=0.0)
@@ -243,7 +243,7 @@ class Heartbeats:
             except Exception as error:  # an internal error: whether the peer is alive is unknown
                 self._unheard(self._table[node], f"it could not be queried: {error!r}")
                 raise
-            if node not in self._table:  # the peer's answer carried a node list in which the peer itself is removed
+            if node not in self._table:  # the peer's answer carried a node list that removes the peer itself
                 return
             self._hurry[node].clear()
             self._idle.discard(node)
@@ -253,7 +253,7 @@ class Heartbeats:
                     await self._hurry[node].wait()
             except TimeoutError:
                 continue
-            await asyncio.sleep(0.05)  # at most 20 pings a second, however many doubts are raised
+            await asyncio.sleep(0.05)  # at most 20 pings a second, however often ``doubt`` is called
 
     async def _send_ping(self, node: NodeId) -> None:
         try:

@@ -15,13 +15,13 @@ from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.founding import Founders, cluster_id, foreign
 
 CONFLICT_S = 15.0
-"""How long a conflict is reported after the peer has last confirmed it."""
+"""How long a cluster conflict is still reported after the peer's last conflicting heartbeat."""
 
 log = structlog.get_logger()
 
 
 class ClusterIdentity:
-    """This node's cluster identity, stored in the journal and copied to ``folders``, which are (folder, record) pairs."""
+    """This node's cluster identity. It is stored in the journal and copied to ``folders``, a list of (folder, record) pairs."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class ClusterIdentity:
         return {peer: other for peer, (other, at) in sorted(self._conflicts.items()) if now - at < CONFLICT_S}
 
     async def compare(self, peer: NodeId, founders: Founders, now: float) -> bool:
-        """Learns which cluster a peer belongs to, and returns false if it is another one. Raises ``StorageError``."""
+        """Records which cluster a peer belongs to. Returns false if it is not this node's cluster. Raises ``StorageError``."""
         if not self._is_other(founders) and not set(founders) <= set(self.founders):
             await self.join(founders)
         if not self._is_other(founders):
@@ -80,7 +80,7 @@ class ClusterIdentity:
         await self.save()
 
     async def record_growth(self) -> None:
-        """Records the journal's epoch outside the journal, so that a copy from before the cluster grew is recognized (I5)."""
+        """Saves the journal's epoch outside the journal, to detect a rollback to a copy from before the cluster grew (I5)."""
         if self._epochs.member_record.state is MemberState.MEMBER:
             self._grown_at = self._epochs.epoch
             await self.save()
@@ -91,7 +91,7 @@ class ClusterIdentity:
             await self.save()
 
     async def save(self) -> None:
-        """Brings the copies up to date. The node continues after a failure, because a full disk must not stop its reads."""
+        """Updates the copies of the identity. A failure is not fatal, as a node with a full disk must still serve reads."""
         async with self._saving:
             record, problem = FoundingRecord(self.founders, dict(self.vouchers), self._grown_at), ""
             for folder, saved in self._saved.items():

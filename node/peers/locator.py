@@ -43,7 +43,7 @@ class Locator:
         return repository in self.pins
 
     def ranked(self, repository: RepoId, nodes: Iterable[NodeId]) -> list[NodeId]:
-        """Returns the nodes with the live ones first. All nodes compute the same order, which differs between repositories."""
+        """Sorts the nodes, with live nodes first. The order differs between repositories, but is the same on all nodes."""
         silent = self._peers.silent
         return sorted(nodes, key=lambda node: (node in silent, sha256(f"{node} {repository}".encode()).digest()))
 
@@ -51,7 +51,7 @@ class Locator:
         return self.ranked(repository, nodes)[0]
 
     async def find(self, repository: RepoId, *, fresh: bool = False) -> Location:
-        """Returns a voter's answer, which is linearizable if ``fresh``. Silence raises ``ReadUnavailable``, never "absent"."""
+        """Returns a voter's answer, linearizable if ``fresh``. If none answers, raises ``ReadUnavailable``, never "absent"."""
         if found := await self.find_all((repository,), fresh=fresh):
             return found[repository]
         voters = self.known.get(repository)

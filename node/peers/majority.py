@@ -20,14 +20,14 @@ from node.protocol.reads.barrier import fresh, moved
 ASK_TIMEOUT_S = 1.0
 
 HEDGE_S = 0.01
-"""How long to wait for the first peers before querying the others too: several times the usual response time."""
+"""How long to wait for the first peers before querying the remaining peers. It is several times the usual response time."""
 
 LATE_MAX = 256
-"""The limit on queries that stay open after their read has finished. Cancelling a query would close its connection."""
+"""How many queries may stay open after their read has finished. They stay open because cancelling closes the connection."""
 
 
 class VotersChanged(ReadUnavailable):
-    """An answer was for another voter set (P1). ``later`` holds that set if it is newer. If it is older, the voter lags."""
+    """A voter answered for another voter set (P1). A newer set is stored in ``later``; an older set means the voter lags."""
 
     def __init__(self, later: Moved | None = None) -> None:
         super().__init__("the repository is moving to other nodes; try again")
@@ -114,7 +114,7 @@ class Majority:
         return [node for node in voters.others(self._me) if node not in silent]
 
     def _slow(self, voters: VoterSet) -> list[NodeId]:
-        """Returns the slow voters. They are the last resort if the other voters have frozen but are not suspected yet."""
+        """Returns the slow voters. They are queried as a last resort, in case other voters hang but are not suspected yet."""
         late = self._peers.late
         return [node for node in voters.others(self._me) if node in late]
 

@@ -1,4 +1,4 @@
-"""The cluster's nodes as this node knows them: the ``members`` setting at first, and later the list of nodes.
+"""This node's view of the cluster's nodes. It comes from the ``members`` setting at first, and later from the list of nodes.
 
 The list is committed to ``gitquorum/access``. Heartbeats also carry the list to peers that have an older version, because a
 node cannot read that repository until it has the keys and addresses of the repository's voters.
@@ -33,7 +33,7 @@ class Nodes:
     def __init__(
         self, config: Config, stored: NodeList | None = None, save: Callable[[NodeList], Awaitable[None]] | None = None
     ) -> None:
-        """``save`` stores a list, which is passed back as ``stored`` at the next start."""
+        """``save`` persists a list of nodes. At the next start, that list is passed in as ``stored``."""
         self.me = config.me
         self._config = config
         self._save = save
@@ -55,7 +55,7 @@ class Nodes:
         self.listed = current.version > 0
         self.replicas = current.replicas
         self.founders = VoterSet.of(current.founders)
-        """The founders. On a node with ``existing_cluster``, this value is only a guess until the node list arrives."""
+        """The cluster's founders. With ``existing_cluster``, this value is only a guess until the node list arrives."""
         self.members = current.having("joining", "active", "draining", "gone")
         self.others = tuple(node for node in self.members if node != self._config.me)
         merged = {node: _merged(record, self._configured.get(node)) for node, record in current.nodes.items()}
@@ -150,7 +150,7 @@ class Nodes:
             self._notify()
 
     def trust(self, node: NodeId, record: NodeRecord) -> None:
-        """Accepts messages from a node that has shown a voucher (I6), so that it can deliver the list."""
+        """Accepts messages from a node that has presented a voucher (I6), so that the node can deliver the list of nodes."""
         self._vouched[node] = record
         self._set(self.current)
         self._notify()

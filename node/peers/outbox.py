@@ -1,4 +1,4 @@
-"""The outbox: how claims, prepares, aborts and commits reach the other voters, and their replies come back.
+"""The outbox sends claims, prepares, aborts and commits to the other voters, and receives their replies.
 
 Sending puts a message into its receiver's queue and returns. At the end of that event loop iteration, each non-empty queue
 becomes one envelope. There is no timer, so a single push never waits. Under load, batches form naturally, because one journal
@@ -135,7 +135,7 @@ class Outbox:
     # ------------------------------------------------------------ sending
 
     def send(self, to: NodeId, message: TransportRequest, wait_s: float) -> None:
-        """Sends a request. Its reply is accepted within ``wait_s``."""
+        """Sends a request. The reply is accepted only if it arrives within ``wait_s``."""
         if len(self._waiting) >= WAITING_MAX or not self._breakers.admits(to):
             self.counters["refused"] += 1
             return
@@ -176,7 +176,7 @@ class Outbox:
         boxes.setdefault(to, []).append(tagged)
 
     def _flush(self) -> None:
-        """Flushes all queues (M2). It calls no replica, so an unreachable peer is reported in the next loop iteration (M4)."""
+        """Flushes all queues (M2). Calls no replica, so an unreachable peer is reported in the next loop iteration (M4)."""
         requests, self._requests = self._requests, {}
         replies, self._replies = self._replies, {}
         for boxes in (requests, replies):

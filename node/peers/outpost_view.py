@@ -13,7 +13,7 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.outpost_reports import REPORTS_MAX, VOTERS_UNREACHABLE, OutpostReport
 
 SLACK_MS = 1000
-"""Nodes of one region notice at slightly different times that home is back."""
+"""A margin, because the nodes of a region notice at slightly different times that the home region is reachable again."""
 
 
 class OutpostView:
@@ -28,7 +28,7 @@ class OutpostView:
         self._peers = peers
         self._catalog = catalog
         self._away_at_ms: dict[NodeId, int] = {}
-        """When each peer last counted as cut off. All peers count as cut off until the first check."""
+        """When each peer was last considered cut off. Until the first check, all peers are considered cut off."""
         self._first_ms = 0
 
     @property
@@ -47,7 +47,7 @@ class OutpostView:
         return None if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost)) else OutpostReport(outpost)
 
     def check_cut_off(self) -> frozenset[NodeId]:
-        """Records and returns the peers that count as cut off. The scheduler also calls it, so no partition goes unnoticed."""
+        """Records and returns the peers that are cut off. The scheduler also calls this method, so no partition is missed."""
         heartbeats = self._peers.heartbeats
         away, now_ms = heartbeats.unheard_for(self._config.outpost_after_s), heartbeats.wall_ms()
         self._first_ms = self._first_ms or now_ms

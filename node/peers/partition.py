@@ -1,4 +1,4 @@
-"""A partition for drills: for a while this node exchanges nothing with its peers, but stays up and serves clients.
+"""Simulates a network partition for drills: this node temporarily exchanges nothing with its peers, but still serves clients.
 
 For staging only, and only if the setting ``drills`` allows it (``api/rest/operations/drills.py`` is the switch). A gate drops
 messages in both directions. Queries wait at the gate, like packets on a broken link. A query that times out gets no answer, and
@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 
 class Isolation:
-    """The gate. It belongs to one event loop, and is open unless it was closed."""
+    """The gate that cuts this node off from its peers. It belongs to one event loop, and is initially open."""
 
     def __init__(self) -> None:
         self._open = asyncio.Event()
@@ -56,7 +56,7 @@ class Isolation:
         log.warning("cut off for a drill", seconds=wanted_s)
 
     def end(self) -> None:
-        """Open the gate. May be called again."""
+        """Opens the gate. It is safe to call repeatedly."""
         self._stop_timer()
         if not self._open.is_set():
             self._open.set()

@@ -1,4 +1,4 @@
-"""The other nodes, as one object: how to query them, which are worth waiting for, and whose answers count.
+"""The interface to the other nodes: queries them, and tracks which are worth waiting for and whose answers count.
 
 Every query from this node to another goes through here, and every protocol request through ``outbox``. So the circuit breakers
 and the retry budget count all of them. A query that a breaker does not admit fails at once, as if the connection had been
@@ -73,9 +73,9 @@ from node.protocol.recovery.founding import cluster_id
 
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, Download)
 QUICK = (Ping, Query, Transaction)
-"""The requests that a healthy peer answers at once. A late answer to any other request does not show that the peer is slow."""
+"""The requests that a healthy peer answers at once. Only late answers to these requests mark a peer as slow."""
 IDENTITY_LEVEL = 3
-"""Programs that support this level check cluster IDs."""
+"""The cluster level from which gitquorum releases check cluster IDs."""
 
 log = structlog.get_logger()
 
@@ -161,7 +161,7 @@ class Peers:
 
     @property
     def suspected(self) -> frozenset[NodeId]:
-        """Peers whose votes are not waited for (C8)."""
+        """The peers whose votes this node does not wait for (C8)."""
         return self.heartbeats.suspected | self._breakers.open | self.router.unroutable
 
     @property
@@ -176,7 +176,7 @@ class Peers:
 
     @property
     def late(self) -> frozenset[NodeId]:
-        """The ``silent`` peers that do answer, but slowly. They are worth querying if the others do not answer either."""
+        """The ``silent`` peers that do answer, but slowly. They are queried as a last resort if no other peer answers."""
         return self._breakers.open & self._breakers.late - self.heartbeats.unanswering
 
     @property
@@ -194,7 +194,7 @@ class Peers:
         return self._budget.try_spend()
 
     def states(self) -> tuple[PeerState, ...]:
-        """Returns the peers' states for /health. A peer with good heartbeats may still not be waited for."""
+        """Returns the peers' states for /health. This node may be skipping a peer even though its heartbeats are good."""
         return tuple(
             replace(peer, state="suspected", reason=self._breakers.reason(peer.node))
             if peer.node in self._breakers.open and peer.state == "alive"
@@ -203,7 +203,7 @@ class Peers:
         )
 
     def explain(self, refusal: str) -> str:
-        """Adds the real cause to a refusal that describes a peer as unreachable, if that peer still answers heartbeats."""
+        """If a refusal calls a peer unreachable although the peer still answers heartbeats, adds the real cause to the text."""
         heartbeats = self.heartbeats
         for node in self.suspected.intersection(heartbeats.heard):
             if node in heartbeats.unanswering:
@@ -231,7 +231,7 @@ class Peers:
         """Report when the transport goes up or down, which changes the set of reachable voters. Runs until cancelled."""
         was_up = False
         while True:
-            if (up := self.transport.up) != was_up and not self.outbox.stopping:  # a node that stops does not blame its peers
+            if (up := self.transport.up) != was_up and not self.outbox.stopping:  # a stopping node must not blame its peers
                 log.info("transport changed", up=up, detail=self.transport.detail)
                 self._changed()
                 was_up = up

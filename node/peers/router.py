@@ -31,10 +31,10 @@ COPY_S = 1.0
 """A silent broker gets copies of all requests for this long. After that it gets only one envelope per ``COPY_S``, because the
 broker delivers its whole backlog when it recovers."""
 TRACKED_MAX = 4096
-"""How many unanswered requests per peer the router remembers the path of. Replies to older requests take the default path."""
+"""The router tracks the path of this many unanswered requests per peer. Replies to older requests take the default path."""
 
 _BROKER, _HTTP = 1, 2
-"""Paths, as bits."""
+"""Bit flags for the two paths that a message can take."""
 
 
 @dataclass(slots=True)
@@ -85,7 +85,7 @@ class Router:
 
     @property
     def unroutable(self) -> frozenset[NodeId]:
-        """The peers that are reachable only through the broker, if this node has lost its connection to the broker."""
+        """The peers that are unreachable because this node has lost the broker and has no other path to them."""
         if self._transport.up:
             return frozenset()
         return frozenset(peer for peer, route in self._routes.items() if not route.accepts_http)
@@ -109,7 +109,7 @@ class Router:
     # ------------------------------------------------------------ sending
 
     def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
-        """Like ``Transport.post``. The messages are either all requests or all replies."""
+        """Like ``Transport.post``. The messages must be either all requests or all replies."""
         if self._fallback is None or to not in self._routes:
             self._transport.post(to, messages)
         elif isinstance(messages[0].message, TransportReply):
@@ -165,7 +165,7 @@ class Router:
     # ------------------------------------------------------------ requests in flight
 
     def hedge(self, now: float) -> None:
-        """Repeats over HTTP the requests that the broker may have lost. Called at short intervals while any reply is due."""
+        """Resends over HTTP any request that the broker may have lost. Called at short intervals while any reply is due."""
         for peer, route in self._routes.items():
             if route.in_flight:
                 sent_at, _ = next(iter(route.in_flight.values()))

@@ -1,4 +1,4 @@
-"""Lets reads that query one peer at the same time share a request (M7).
+"""Combines concurrent reads' queries to the same peer into one request (M7).
 
 A query is sent at once if no request is in flight. Otherwise it waits in a group until a request ends, or ``GATHER_S`` passes.
 Queries about the same repository become one message. No read joins a group that was already sent: the group's answer may be
@@ -92,7 +92,7 @@ class SharedQueries:
     def _forget(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         if not task.cancelled():
-            task.exception()  # mark it as retrieved: all readers may have left
+            task.exception()  # mark the exception as retrieved, as all readers may have left
 
     def _ended(self) -> None:
         self._under_way -= 1

@@ -1,1 +1,1 @@
-"""Which nodes store a repository, and how it moves to them."""
+"""Decides which nodes store a repository, and moves the repository to those nodes."""

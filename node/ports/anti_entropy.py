@@ -27,7 +27,7 @@ class Followed(Protocol):
         ...
 
     async def keep(self, peer: NodeId, bookmark: Bookmark) -> None:
-        """Saves a bookmark. It is durable on return, and is not written before the queued commits."""
+        """Saves a bookmark durably before returning. Commits that are already queued are written first."""
         ...
 
     async def lacking(self, summaries: Sequence[Summary]) -> Sequence[Summary]:
@@ -46,7 +46,7 @@ class Tree(Protocol):
         ...
 
     async def grow(self, limit: int) -> str | None:
-        """Adds at most ``limit`` changed repositories to the tree, and returns the root if no more are waiting. After a rejoin,
+        """Adds at most ``limit`` changed repositories to the tree, and returns the root hash if none are left. After a rejoin,
         or after damage, the tree is rebuilt from scratch."""
         ...
 

@@ -25,7 +25,7 @@ class Epochs(Protocol):
 
     @property
     def incarnations(self) -> Incarnations:
-        """For each other node, the newer incarnation that this node has granted to it."""
+        """The newest incarnation that this node has granted to each other node."""
         ...
 
     @property
@@ -47,7 +47,7 @@ class Epochs(Protocol):
         ...
 
     async def keep_attempt(self, incarnation: int) -> None:
-        """Stores the incarnation that this attempt will request, so that the next attempt requests a higher one."""
+        """Stores the incarnation that this rejoin attempt will request, so that the next attempt requests a higher one."""
         ...
 
     async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, at_ms: int) -> None:
@@ -56,7 +56,7 @@ class Epochs(Protocol):
         ...
 
     async def forget(self, repository: RepoId) -> None:
-        """Drops all rows of a repository with an unreadable record, so that it can be relearned. Allowed only while fenced."""
+        """Drops all rows of a repository whose record is unreadable, so that it can be relearned. The node must be fenced."""
         ...
 
     async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
@@ -66,7 +66,7 @@ class Epochs(Protocol):
     async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch]) -> None: ...
 
     async def records(self, after: str, limit: int, members: VoterSet) -> tuple[Sequence[HeldRecord], bool]:
-        """Returns a page of acceptor records by repository, including those with only a promise, and whether there are more.
+        """Returns a page of acceptor records by repository, including promise-only records, and whether more pages follow.
         ``members`` are the voters of a register that was never created."""
         ...
 
@@ -88,12 +88,12 @@ class Epochs(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The sender's state in an envelope. It is read when the envelope is sealed, so it covers all enclosed messages."""
+    """The sender's state in an envelope. It is captured when the envelope is sealed, so it covers all enclosed messages."""
 
     epoch: JournalEpoch
     """The epoch of the sender's journal."""
     incarnations: Incarnations = ()
-    """The newer incarnations that the sender has granted to other nodes."""
+    """The newest incarnation that the sender has granted to each other node."""
 
 
 class Origins(Protocol):
@@ -103,7 +103,7 @@ class Origins(Protocol):
     def own(self) -> Origin: ...
 
     def admits(self, node: NodeId, epoch: JournalEpoch) -> bool:
-        """Whether the sender's journal is known to belong to this cluster (I1). If not, only its heartbeats are read."""
+        """Whether the sender's journal is known to belong to this cluster (I1). If not, only its heartbeats are accepted."""
         ...
 
     def counts(self, node: NodeId, origin: Origin) -> bool:

@@ -44,7 +44,7 @@ from node.protocol.model.quorum import VoterSet
 
 
 class NodeError(Exception):
-    """The base class of all node errors. Messages are short lower-case facts."""
+    """The base class of all node errors. Each message is a short statement in lower case."""
 
 
 class TransportError(NodeError):
@@ -64,7 +64,7 @@ class StorageError(NodeError):
 
 
 class DataDirectoryInUse(StorageError):
-    """Another process holds this data directory."""
+    """Another process has locked this data directory."""
 
 
 class JournalRefused(StorageError):
@@ -91,25 +91,25 @@ class DamagedPart(Enum):
     RECORD = "record"
     """An acceptor record. This node no longer knows what it promised or voted for, so it must rejoin (R4)."""
     VALUE = "value"
-    """A register's name, HEAD, voters, last deletion or marks: rebuilt from history."""
+    """A register's name, HEAD, voters, last deletion or marks. They are rebuilt from history."""
     REFS = "refs"
-    """A register's refs: rebuilt from history."""
+    """A register's refs. They are rebuilt from history."""
     HISTORY = "history"
-    """A committed change: downloaded again from a peer, verified by the digest chain."""
+    """A committed change. It is downloaded again from a peer, and verified by the digest chain."""
     CERTIFICATE = "certificate"
-    """A certificate: downloaded again from a peer, verified by its signatures."""
+    """A certificate. It is downloaded again from a peer, and verified by its signatures."""
     PACK = "pack"
-    """A small pack: taken from the repository, or downloaded again, verified by its checksum."""
+    """A small pack. It is copied from the repository or downloaded again, and verified by its checksum."""
     INDEX = "index"
-    """The index of transactions and needed packs: rebuilt from history and the acceptor record."""
+    """The index of transactions and needed packs. It is rebuilt from history and the acceptor record."""
     TRANSACTION = "transaction"
-    """An informational transaction record: dropped, since history has its outcome."""
+    """An informational transaction record. It is dropped, since history also records the outcome."""
     DATABASE = "database"
     """SQLite cannot read its pages. Nothing in the journal can be trusted, so the node must rejoin (R4)."""
 
 
 class JournalDamaged(JournalRefused):
-    """A row of the journal does not match its checksum. No decision was based on it."""
+    """A row of the journal does not match its checksum. The row was not used for any decision."""
 
     def __init__(self, repository: RepoId | None, part: DamagedPart, detail: str, version: int = 0) -> None:
         where = f" of {repository}" if repository else ""
@@ -148,11 +148,11 @@ class WrongKind(DiskRefused):
 
 
 PACK_TOO_LARGE = "pack exceeds maximum allowed size"
-"""git's words for a pack above ``pack_bytes_max``. The node uses the same words."""
+"""Git's error message for a pack larger than ``pack_bytes_max``. The node uses the same message."""
 
 
 class PackRefused(NodeError):
-    """Received objects were refused; the text is git's own, ready for ``unpack`` in a report-status."""
+    """The objects of a push were refused. The message is git's own, and is ready for the ``unpack`` line of a report-status."""
 
 
 class BucketFailed(StorageError):
@@ -185,7 +185,7 @@ class FetchFailed(NodeError):
     def __init__(self, said: str, answer: bytes = b"") -> None:
         super().__init__(said)
         self.answer = answer
-        """Git's whole response, if it explains the failure to the client and no part of it has been sent yet."""
+        """Git's whole response. It is set only if it explains the failure and none of it has been sent to the client yet."""
 
 
 class FetchRefused(FetchFailed):
@@ -208,7 +208,7 @@ class TooSlow(Busy):
 
 
 class AccessRefused(NodeError):
-    """The caller may not do this, or this node cannot check. ``decision`` holds the details that the caller may see."""
+    """The caller lacks permission, or this node cannot check permissions. ``decision`` has details that the caller may see."""
 
     def __init__(self, decision: Decision) -> None:
         super().__init__(decision.reason)
@@ -241,7 +241,7 @@ class HistorySkipped(ReadUnavailable):
 
 
 class VersionNotReached(ReadUnavailable):
-    """The reader needs a version that this node does not have, and cannot get in time."""
+    """The reader needs a version that this node has not reached and cannot catch up to in time."""
 
 
 class NotAVoter(ReadUnavailable):
@@ -253,8 +253,8 @@ class NotAVoter(ReadUnavailable):
 
 
 class NotAMember(ReadUnavailable):
-    """This node is new, starting, rejoining or stopped, so it serves no repository, not even old data (R4)."""
+    """This node is new, starting, rejoining or stopped, so it serves no repository, even for stale reads (R4)."""
 
 
 class RejoinRefused(NodeError):
-    """An operator asked for a rejoin that is not allowed, or needs ``--accept-loss``."""
+    """An operator asked for a rejoin that either is not allowed or requires ``--accept-loss``."""

@@ -27,14 +27,14 @@ class Receivers(Protocol):
     """The HTTP client that sends events to receivers."""
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> Reception:
-        """Sends one request, to this URL and no other. It has a timeout, and does not raise."""
+        """Sends one request, only to this URL. The request has a timeout. Never raises."""
         ...
 
     async def close(self) -> None: ...
 
 
 class MarkFile(Protocol):
-    """Persists marks across restarts, best effort: losing a mark only resends an event. Methods raise ``StorageError``."""
+    """Persists marks across restarts. A lost mark only causes an event to be resent. Methods raise ``StorageError``."""
 
     async def load(self, hooks: Collection[str]) -> Sequence[HookMark]:
         """Returns the marks of these hooks, and removes the marks of all other hooks."""
@@ -48,6 +48,6 @@ class HookEdges:
     """The adapters that a node needs to send events."""
 
     keys: Callable[[], Sequence[bytes]]
-    """The content of ``hook_key``, then the new key during a rotation. If ``hook_targets`` is unset, the only key is empty."""
+    """Returns ``hook_key`` and, during a rotation, the new key. Returns a single empty key if ``hook_targets`` is unset."""
     receivers: Receivers
     file: MarkFile

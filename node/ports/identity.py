@@ -1,4 +1,4 @@
-"""What a node stores about its cluster outside its journal, and how the node reaches a peer that has forgotten it."""
+"""The cluster data that a node stores outside its journal, and the means to contact a peer that no longer knows the node."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
@@ -12,7 +12,7 @@ from node.protocol.recovery.founding import Founders
 
 
 class FoundingRecord(msgspec.Struct, frozen=True):
-    """The existence of this record shows that the node has belonged to a cluster, and must not found another one (I3)."""
+    """A node that has this record has belonged to a cluster, and must not found another one (I3)."""
 
     founders: Founders = ()
     """The cluster's founders. Empty after ``gitquorum node reset``: the node then joins the cluster of its peers."""
@@ -31,13 +31,13 @@ class NodeFolder(Protocol):
     def writable(self) -> bool: ...
 
     async def load(self) -> tuple[FoundingRecord | None, NodeList | None]:
-        """A file that is missing or damaged yields ``None``."""
+        """Loads the founding record and the node list. Either is ``None`` if its file is missing or damaged."""
         ...
 
     async def save_founding(self, record: FoundingRecord) -> None: ...
 
     async def save_nodes(self, nodes: NodeList | None) -> None:
-        """``None`` removes the list."""
+        """Saves the node list, or removes it if ``nodes`` is ``None``."""
         ...
 
 

@@ -17,7 +17,7 @@ class NamedFiles(NamedTuple):
 
     listed: set[LargeFile]
     accepted: set[LargeFile]
-    """The large files that are named by changes in doubt."""
+    """The large files that in-doubt changes refer to."""
 
 
 class JournalIntegrity(Protocol):
@@ -26,7 +26,7 @@ class JournalIntegrity(Protocol):
 
     @property
     def untouched(self) -> bool:
-        """Whether the file was unchanged since a clean shutdown when this process opened it."""
+        """Whether the journal's file was shut down cleanly and stayed unchanged until this process opened it."""
         ...
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
@@ -42,7 +42,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def named_files(self, prefix: str) -> NamedFiles:
-        """Returns the large files whose names have this prefix, read at a single moment."""
+        """Returns a consistent snapshot of the large files whose names have this prefix."""
         ...
 
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
@@ -54,7 +54,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def verify(self, repository: RepoId, since: int) -> tuple[Sequence[JournalDamaged], int | None]:
-        """Returns the damaged rows, and the next value for ``since``. Start with 0, and stop when that value is ``None``."""
+        """Returns the damaged rows and the next value for ``since``. Start with 0, and stop when the next value is ``None``."""
         ...
 
     async def verify_database(self, rest_s: float) -> str:
@@ -62,7 +62,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Lists the repositories with a block's worth of uncompressed history, of any age (K7). It starts after ``after``."""
+        """Lists the repositories after ``after`` that have at least one block of uncompressed history, of any age (K7)."""
         ...
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
@@ -104,5 +104,5 @@ class JournalIntegrity(Protocol):
     async def drop_pack(self, sha256: Digest) -> None: ...
 
     async def clear_set_aside(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
-        """Undoes ``Journal.set_aside`` for this reason. If a different reason was stored meanwhile, it is kept and returned."""
+        """Undoes ``Journal.set_aside`` for the given reason. If another reason was stored since, keeps and returns it."""
         ...

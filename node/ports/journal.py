@@ -40,12 +40,12 @@ class Committed(NamedTuple):
 
 
 class Held(NamedTuple):
-    """A repository's row, for planning only: no checksum is verified. At version 0 this node has no copy."""
+    """A repository's row, for planning only, as no checksum is verified. Version 0 means that this node has no copy."""
 
     repository: RepoId
     position: Position
     voters: VoterSet | None
-    """``None`` if the row has only a promise, or is damaged."""
+    """The repository's voters, or ``None`` if the row is damaged or contains only a promise."""
     exists: bool
 
 
@@ -58,7 +58,7 @@ class Identity:
     journal: str
     """A UUID that is created with the journal."""
     incarnation: int
-    """Rises when a node rejoins after losing its journal (R4)."""
+    """A counter that increases when a node rejoins after losing its journal (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,7 @@ class Loaded:
     synced: int = 0
     """Version up to which the repository is known to be on stable storage."""
     departure: Moved | None = None
-    """Where the repository went when this node deleted its copy (P7). The register is then at version 0, with those voters."""
+    """The repository's new location, if this node deleted its copy (P7). The register then has version 0 and the new voters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,12 +96,12 @@ class TransactionRecord:
     votes: tuple[VoterReport, ...] = ()
     rejections: tuple[tuple[RefName, str], ...] = ()
     phases_ms: Mapping[str, float] = field(default_factory=dict)
-    """How long each phase took: ``replica/transactions/times.py`` has their names."""
+    """How long each phase took. The phases are named in ``replica/transactions/times.py``."""
     retry_of: TxnId | None = None
-    """The aborted transaction that this one retries."""
+    """The aborted transaction of which this transaction is a retry."""
     settled_at_ms: int | None = None
     settled_by: str = ""
-    """If the transaction was in doubt, which node settled it, and how."""
+    """Which node settled the transaction and how, if the transaction was in doubt."""
 
 
 class Journal(Protocol):
@@ -151,7 +151,7 @@ class Journal(Protocol):
 
     @property
     def files_removed(self) -> Mapping[str, int]:
-        """How many large files repositories have dropped since startup, keyed by the first two digits of the file name."""
+        """The number of large files that were dropped since startup, keyed by the first two digits of the file name."""
         ...
 
     @property
@@ -163,7 +163,7 @@ class Journal(Protocol):
         ...
 
     def repaired(self, damage: JournalDamaged) -> None:
-        """Clears reported damage that was repaired, or that a check did not find."""
+        """Clears a damage report after a repair, or after a check found no such damage."""
         ...
 
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
@@ -193,7 +193,7 @@ class Journal(Protocol):
         ...
 
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
-        """Durably stores why this replica casts no votes. If a reason exists already, the one harder to remove is kept."""
+        """Durably stores why this replica casts no votes. If a reason is already stored, keeps the one harder to clear."""
         ...
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
@@ -202,11 +202,11 @@ class Journal(Protocol):
         ...
 
     async def add_certificate(self, certificate: Certificate) -> None:
-        """Store a certificate that arrived after its change was known to be committed."""
+        """Stores a certificate that arrived after this node had already learned of the commit."""
         ...
 
     async def mark_synced(self, repository: RepoId, version: int) -> None:
-        """Records that the repository is durable up to ``version``, so the journal may drop its small packs. Not urgent."""
+        """Lazily records that the repository is durable up to ``version``, so that the journal may drop its small packs."""
         ...
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
@@ -214,7 +214,7 @@ class Journal(Protocol):
         ...
 
     async def in_doubt(self) -> Sequence[RepoId]:
-        """Returns the repositories that have an accepted change based on their committed position."""
+        """Returns the repositories with an in-doubt change: one that is accepted on top of the committed position."""
         ...
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
@@ -227,11 +227,11 @@ class Journal(Protocol):
         ...
 
     async def with_skipped(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Returns the sorted repositories after ``after`` that have skipped versions."""
+        """Returns the repositories that have skipped versions, in key order, starting after the key ``after``."""
         ...
 
     async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
-        """Stores the newest skipped changes, which the caller has verified. Does nothing if they are no longer the newest."""
+        """Stores the newest skipped changes, which the caller has verified. Does nothing if newer ones were skipped since."""
         ...
 
     async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
@@ -259,7 +259,7 @@ class Journal(Protocol):
         ...
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
-        """Returns a page of the positions of repositories changed after ``since``, and the last sequence number covered."""
+        """Returns a page of positions of the repositories changed after ``since``, and the page's last sequence number."""
         ...
 
     async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
@@ -285,7 +285,7 @@ class Journal(Protocol):
         ...
 
     def keep_transaction(self, record: TransactionRecord) -> None:
-        """Stores a record without waiting for the write. If there are too many, the oldest settled ones are dropped first."""
+        """Stores a record without waiting for the write. If there are too many records, drops the oldest settled ones first."""
         ...
 
     async def close(self) -> None: ...

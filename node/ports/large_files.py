@@ -8,7 +8,7 @@ from node.ports.errors import NodeError
 from node.protocol.model.lfs import LargeFile
 
 SYNC_BYTES = 64 * 1024**2
-"""A node syncs a file after this many bytes. An upload is never further than this ahead of what a quorum has stored (L2)."""
+"""A file is synced each time this many bytes are written. An upload runs at most this far ahead of a quorum's disks (L2)."""
 
 
 class IncomingFile(Protocol):
@@ -22,7 +22,7 @@ class IncomingFile(Protocol):
     async def append(self, piece: bytes) -> None: ...
 
     async def read(self, at: int) -> bytes:
-        """Reads a chunk of what was written. It also works after ``finish``."""
+        """Reads a chunk of the bytes written so far. It may also be called after ``finish``."""
         ...
 
     async def finish(self) -> None:
@@ -58,7 +58,7 @@ class FileStore(Protocol):
     async def remove_others(
         self, prefix: str, named: Callable[[], Awaitable[Collection[str]]], older_s: float, *, rescue: bool
     ) -> tuple[int, int]:
-        """Removes files that have been absent from ``named`` for ``older_s``. With ``rescue``, moves them aside instead. Calls
+        """Removes files that have been absent from ``named`` for ``older_s``, or moves them aside if ``rescue`` is true. Calls
         must not overlap. Returns how many files were removed, and how many unlisted files remain."""
         ...
 
@@ -101,7 +101,7 @@ class Bucket(Protocol):
 
 
 async def truncated_on_error(pieces: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
-    """Streams a large file. On failure it ends early, which the reader detects from the size. Damage is logged elsewhere."""
+    """Streams a large file. A failure truncates it, which the reader detects by the size. Damage is logged elsewhere."""
     with suppress(NodeError):
         async with aclosing(pieces):
             async for piece in pieces:

@@ -31,7 +31,7 @@ class Suspicion:
     """Files of a repository that another program touched, or that were never checked."""
 
     first: bool
-    """Whether this process sees the repository for the first time, so that none of its files has been checked."""
+    """Whether this process is seeing the repository for the first time. If so, none of its files has been checked yet."""
     files: Mapping[str, int] = field(default_factory=dict)
     """A signature of each file's state, by its path in the repository."""
     compared: int = field(default=0, compare=False)
@@ -48,7 +48,7 @@ class Suspicion:
 
 
 Spend = Callable[[int], Awaitable[None]]
-"""Called with the number of bytes just read. Returns when the rate limit allows the next read of that size."""
+"""A rate limiter. It is called with the number of bytes just read, and waits until another read of that size is allowed."""
 
 
 class IntegrityChecker(Protocol):

@@ -38,9 +38,9 @@ class Cleanup(Protocol):
         ...
 
     async def keep_aside(self, name: str) -> str:
-        """Moves aside a folder that the journal does not know. Returns its new path."""
+        """Moves aside a folder that is not listed in the journal. Returns the folder's new path."""
         ...
 
     async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
-        """Saves a copy of the folder, once per label, if it has a pack that is not ``listed``. Returns the copy's path."""
+        """Saves a copy of the folder if it contains a pack that is not ``listed``, once per label. Returns the copy's path."""
         ...

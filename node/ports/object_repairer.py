@@ -24,9 +24,9 @@ class Repairer(Protocol):
         ...
 
     async def restage(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
-        """Like ``stage_downloaded``, for a damaged or missing pack. Anything already staged for it is ignored."""
+        """Like ``stage_downloaded``, but for a damaged or missing pack. Any files already staged for the pack are ignored."""
         ...
 
     async def restore_pack(self, name: str, pack: PackRef) -> None:
-        """Replace this pack on disk with the staged one. ``sync`` makes that durable."""
+        """Replaces this pack on disk with its staged copy. The replacement is durable after ``sync``."""
         ...

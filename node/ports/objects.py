@@ -1,4 +1,4 @@
-"""Objects: quarantines of pushes, the stage of packs, and the bare repositories that git reads."""
+"""Object storage: the quarantines of pushes, the staging area for packs, and the bare repositories that git reads."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -24,11 +24,11 @@ EMPTY_PACK = bytes.fromhex("5041434b0000000200000000029d08823bd8a8eab510ad6ac75c
 
 
 WriteOut = Callable[[], Awaitable[None]]
-"""Awaited before git reads the repository's objects for a push, so that they are on disk (F2)."""
+"""A callback that writes the repository's objects to disk. It is awaited before git reads them for a push (F2)."""
 
 
 async def already_on_disk() -> None:
-    """The ``WriteOut`` of a repository whose objects are all on disk."""
+    """A no-op ``WriteOut``, for a repository whose objects are all on disk."""
 
 
 class Quarantine(Protocol):
@@ -37,10 +37,10 @@ class Quarantine(Protocol):
 
     packs: tuple[PackRef, ...]
     inline: tuple[InlinePack, ...]
-    """The packs that are small enough for messages and the journal."""
+    """The packs that are small enough to be embedded in messages and in the journal."""
 
     async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
-        """Returns the updates with ``peeled`` filled in, and git's reason to refuse each bad ref, such as a missing object."""
+        """Returns the updates with ``peeled`` filled in, and git's reason for refusing each bad ref (e.g. a missing object)."""
         ...
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
@@ -97,7 +97,7 @@ class Quarantine(Protocol):
 
 
 class ObjectStore(Protocol):
-    """Bare Git repositories, quarantines, and the stage: packs of changes not yet applied, by checksum."""
+    """Stores bare Git repositories, quarantines, and the stage, which has the packs of unapplied changes, keyed by checksum."""
 
     @property
     def repacker(self) -> Repacker | None:
@@ -157,7 +157,7 @@ class ObjectStore(Protocol):
         ...
 
     async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
-        """Check small packs and hold them in memory until the journal has them (bounded). Raises ``PackRefused``."""
+        """Checks small packs, and keeps them in a bounded cache until the journal stores them. Raises ``PackRefused``."""
         ...
 
     def inline(self, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
@@ -175,7 +175,7 @@ class ObjectStore(Protocol):
         ...
 
     async def stage_linked(self, name: str, pack: PackRef) -> bool:
-        """Stages a fork's pack by linking to its files in repository ``name``, if they have the right checksums."""
+        """Stages a fork's pack by linking to the pack's files in repository ``name``, provided that their checksums match."""
         ...
 
     async def discard(self, change: Change | Needs) -> None:
@@ -235,7 +235,7 @@ class Stored:
     """A range of a file that is still in the page cache, and is sent from there without being read into this process."""
 
     file: IO[bytes]
-    """The file. It is closed if its reader lost its slot, and the response is then truncated."""
+    """The open file. If the reader loses its slot, the file is closed and the response is truncated."""
     at: int
     size: int
 
@@ -247,7 +247,7 @@ class Spool(Protocol):
     """Temporary bytes on disk, which need not outlive this process."""
 
     async def append(self, content: bytes) -> None:
-        """Appends bytes. After it raises ``DiskRefused``, nothing more may be appended."""
+        """Appends bytes. Once a call has raised ``DiskRefused``, nothing more may be appended."""
         ...
 
     async def read(self, at: int, size: int) -> bytes | Stored:

@@ -10,7 +10,7 @@ from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.register import Register
 
 GIT_VERSION_MIN = (2, 34)
-"""Older versions cannot write a multi-pack index over only some of the packs."""
+"""Older git versions cannot write a multi-pack index for a subset of the packs."""
 
 
 class Repacker(Protocol):
@@ -37,15 +37,15 @@ class Repacker(Protocol):
         ...
 
     async def named_in(self, name: str, packs: Sequence[PackRef]) -> set[Digest]:
-        """Like ``pointed_to``, for a report that a client waits for. It verifies no checksums, and waits for no other job."""
+        """Like ``pointed_to``, but faster, for a waiting client: verifies no checksums and does not wait for other jobs."""
         ...
 
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
-        """Returns how many bytes of the repository's packs hold objects reachable from ``roots``."""
+        """Returns the size in bytes that the objects reachable from ``roots`` occupy in the repository's packs."""
         ...
 
     async def in_bitmap(self, name: str) -> AbstractSet[str]:
-        """Returns the packs that the repository's bitmap covers (K5). It does not wait for a job."""
+        """Returns the packs that the repository's bitmap covers (K5), without waiting for a running job."""
         ...
 
     async def make_bitmap(self, register: Register) -> None:
@@ -86,5 +86,5 @@ class ObsoletePacks(Protocol):
         ...
 
     async def drop_torn(self, name: str, listed: Collection[str]) -> None:
-        """Drops torn packs during replay. A pack that was replaced before it was synced may be torn, and is never rewritten."""
+        """Drops torn packs during replay. A pack can be torn if it was replaced before being synced; it is never rewritten."""
         ...

@@ -1,4 +1,4 @@
-"""What a node gets from outside: time, randomness, and signatures."""
+"""The system services that a node depends on: time, randomness and signatures."""
 
 from typing import NamedTuple, Protocol
 
@@ -30,7 +30,7 @@ class Stamp(NamedTuple):
 
 
 class StampFile(Protocol):
-    """Stores one stamp across restarts. The stamp may be lost, but the methods never raise."""
+    """Stores one stamp across restarts, on a best-effort basis. The methods never raise."""
 
     async def load(self) -> Stamp | None: ...
 
@@ -38,7 +38,7 @@ class StampFile(Protocol):
 
 
 class Entropy(Protocol):
-    """Randomness, so that tests and the simulator can replace it."""
+    """A source of randomness that tests and the simulator can replace."""
 
     def uniform(self, upper: float) -> float:
         """A number in [0, upper)."""
@@ -61,5 +61,5 @@ class Signer(Protocol):
         ...
 
     def verify_history(self, node: NodeId, message: bytes, signature: bytes) -> bool:
-        """Like ``verify``, for certificates, which retired keys may also have signed."""
+        """Like ``verify``, but also accepts retired keys, which may have signed older certificates."""
         ...

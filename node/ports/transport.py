@@ -10,7 +10,7 @@ from node.protocol.model.ids import NodeId
 
 @dataclass(frozen=True, slots=True)
 class TaggedMessage:
-    """One message. An envelope holds one or several."""
+    """One message with its ID. An envelope contains one or more messages."""
 
     id: str
     """A request's id is unique for its sender. A reply has the id of the request that it answers."""
@@ -41,12 +41,12 @@ class Transport(Protocol):
         ...
 
     async def turned(self) -> None:
-        """Returns when ``up`` may have changed since the last call. One task waits for it."""
+        """Waits until ``up`` may have changed since the last call. Only one task calls this method."""
         ...
 
     @property
     def detail(self) -> str:
-        """A one-line status: where the broker is, and why it is not up."""
+        """A one-line status with the broker's address and, if the transport is down, the reason."""
         ...
 
     async def start(self, mailbox: Mailbox) -> None:
@@ -80,7 +80,7 @@ class Respondent(Protocol):
     """Answers peers' requests over direct HTTP."""
 
     async def on_question(self, sender: NodeId, message: DirectRequest, /) -> DirectReply:
-        """Answers any request except a download. Any state that the reply vouches for is durable on return."""
+        """Answers any request except a download. Any state that the reply reports is durable before the method returns."""
         ...
 
     async def on_download(self, sender: NodeId, message: AnyDownload, /) -> AsyncIterator[bytes] | None:
@@ -88,12 +88,12 @@ class Respondent(Protocol):
         ...
 
     async def on_voucher(self, voucher: bytes, /) -> bytes | None:
-        """Handles a voucher, which any client can send. Returns ``None`` unless this node has signed it (I6)."""
+        """Handles a voucher, which any client can send. Returns ``None`` unless this node signed the voucher (I6)."""
         ...
 
 
 VOUCHER = "voucher"
-"""The last part of the path at which a node accepts vouchers."""
+"""The last segment of the URL path at which a node accepts vouchers."""
 VOUCHER_BYTES_MAX = 32 * 1024
 
 TOGETHER_MAX = 64
@@ -113,7 +113,7 @@ class Direct(Protocol):
         ...
 
     def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncIterator[bytes]:
-        """The bytes from ``message.offset`` on; raises ``TransportError`` if nothing arrives for ``stall_s``."""
+        """Streams the bytes starting at ``message.offset``. Raises ``TransportError`` if nothing arrives for ``stall_s``."""
         ...
 
     async def stop(self) -> None: ...

@@ -1,1 +1,1 @@
-"""The protocol as pure machines: events in, effects out; no clock, randomness or I/O. ``docs/rules.md`` has its rules."""
+"""Pure state machines that turn events into effects, with no clock, randomness or I/O. ``docs/rules.md`` lists their rules."""

@@ -1,4 +1,4 @@
-"""Decides when to build the bitmap of a large repository. Each node builds its own, and it affects only speed (K5)."""
+"""Decides when to build a large repository's bitmap. Each node builds its own bitmaps, which affect only speed (K5)."""
 
 import asyncio
 
@@ -32,7 +32,7 @@ class Bitmaps:
 
     @property
     def busy(self) -> bool:
-        """Whether a bitmap is being built. If so, the caller does not start another build."""
+        """Whether a bitmap is being built. If so, the caller must not start another build."""
         return bool(self._making)
 
     async def due(self, register: Register) -> bool:
@@ -54,7 +54,7 @@ class Bitmaps:
             limit.reschedule(0)
 
     async def make(self, register: Register, within_s: float | None) -> bool:
-        """Builds the bitmap. The caller keeps the synced packs. Never raises; returns false if interrupted or timed out."""
+        """Builds the bitmap. The caller must keep the synced packs. Never raises; returns false if interrupted or timed out."""
         began_at = self._env.clock.now()
         assert self._store.repacker is not None
         try:

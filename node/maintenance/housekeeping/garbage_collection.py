@@ -47,11 +47,11 @@ class GarbageCollector:
         self._replacing = replacing
 
     def may_free_enough(self, register: Register) -> bool:
-        """Whether a sweep could free enough space. It checks only the size, to avoid loading a small repository's replica."""
+        """Whether a sweep could free enough space. Only the size is checked, to avoid loading a small repository's replica."""
         return bool(self._env.config.sweep_share) and _pack_bytes(register) >= FREED_BYTES_MIN
 
     async def consider(self, register: Register) -> None:
-        """Marks the repository if a sweep would free enough space."""
+        """Marks the repository for garbage collection if a sweep would free enough space."""
         size = _pack_bytes(register)
         if obstacle_to_sweep(self._env.config, self._storage.store, register):
             return

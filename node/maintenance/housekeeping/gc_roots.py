@@ -1,7 +1,7 @@
 """Finds the roots of a sweep: every value that a ref had between a given version and the mark, and the objects stored without a
 ref in that period. All objects reachable from the roots are retained (K3).
 
-Roots depend only on history, so all nodes find the same ones. Functions raise ``StorageError``, also if history was skipped.
+Roots depend only on history, so all nodes find the same roots. Functions raise ``StorageError``, including for skipped history.
 """
 
 import asyncio
@@ -19,11 +19,11 @@ HISTORY_PAGE = 128
 ROOTS_MAX = 2_000_000
 """Limits the number of roots, because all are held in memory."""
 STORED_PREFIX = "object "
-"""The prefix of the idempotency key of a push that stores an object without a ref. Clients' keys never contain a space."""
+"""The idempotency key prefix for pushes that store an object without a ref. Clients' keys never contain a space."""
 
 
 async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register: Register) -> int:
-    """Returns the later of two versions: the one that was current ``sweep_days`` ago, and the oldest that the last sweep kept.
+    """Returns the version that was current ``sweep_days`` ago, or the oldest version that the last sweep kept if that is later.
 
     Timestamps need not be in order: the search only ever advances to a version that a majority has confirmed as old. Raises
     ``ReadUnavailable`` if no majority reports the time.
@@ -51,7 +51,7 @@ async def roots_of(journal: Journal, register: Register, first: int, last: int) 
     """Returns every value that a ref had in versions ``first`` to ``last``. ``register`` is at version ``last`` or later."""
     roots: set[Oid] = set()
     at_last: dict[RefName, Oid] = {}
-    """The values at version ``last`` of the refs that have moved since."""
+    """For each ref that has moved since version ``last``, its value at that version."""
     while first < register.position.version:
         for entry in await _page(journal, register, first, min(HISTORY_PAGE, register.position.version - first)):
             first += 1

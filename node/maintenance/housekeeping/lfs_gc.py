@@ -19,7 +19,7 @@ from node.protocol.model.register import Register
 PAUSE_S = 2.0
 """The pause between two drops. Each drop forces the pushes in progress to be revalidated."""
 TRIES = 20
-"""The maximum number of attempts at a drop. An attempt fails if a push arrives between the search and the drop."""
+"""The maximum number of attempts to drop files. An attempt fails if a push arrives between finding and dropping the files."""
 
 log = structlog.get_logger()
 

@@ -19,7 +19,7 @@ from node.replica.registry import Registry
 from node.replica.transactions.report import Report
 
 PAGES_S = 5.0
-"""How long a git process of the web UI can run. Its parent, which is a separate process, kills it after this time."""
+"""How long a git process of the web UI may run. The web UI, which is a separate process, kills git after this time."""
 
 BITMAP_LATER_S = 2.0
 SWEPT_MAX = 4096
@@ -44,7 +44,7 @@ class ObsoletePackRemoval:
         self.bitmaps = Bitmaps(env, storage.store)
         self._keep_s = env.config.replaced_packs_keep_s
         self._swept_go_at = BoundedDict[RepoId, float](SWEPT_MAX)
-        """When each repository's swept packs are due for deletion (K3). An unfinished bitmap is then abandoned."""
+        """When each repository's swept packs must be deleted (K3). A bitmap that is still being built by then is abandoned."""
 
     async def has_unlisted(self, register: Register) -> bool:
         """Whether the folder has packs that ``register`` does not list. No replica is loaded for this."""
@@ -53,7 +53,7 @@ class ObsoletePackRemoval:
 
     async def round(self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False) -> float | None:
         """Renews the bitmap, and advances each obsolete pack by one step. Returns the seconds until there is more to do. Raises
-        ``NodeError``. ``urgent`` reports whether packs were swept, even during this call. They do not wait for a new bitmap."""
+        ``NodeError``. ``urgent`` reports a sweep, even one during this call. Swept packs do not wait for a new bitmap."""
         replica = await self._registry.get(repository)
         if not await replica.write_out(patient=True):  # otherwise a repack still being written would be overlooked
             raise RemovalDeferred("its latest changes are not written to disk yet")
@@ -97,7 +97,7 @@ class ObsoletePackRemoval:
         return replica.packs_needed() if replica.register.deleted_at_version == register.deleted_at_version else None
 
     async def _durable(self, register: Register) -> None:
-        """Returns once the packs of ``register``, which hold every needed object, are synced and present."""
+        """Waits until the packs of ``register`` are synced and present. These packs contain every needed object."""
         for _ in range(SYNC_POLLS):
             if (await self._registry.get(register.repository)).synced >= register.position.version:
                 break

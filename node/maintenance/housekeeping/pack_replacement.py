@@ -1,6 +1,6 @@
 """The steps common to repacks and sweeps: build a pack locally, have a quorum verify it, and only then propose it (K2).
 
-Verifying at the vote is too late: a change that a claim finds must be finished (C3), so a rejection could block the repository.
+Verifying during the vote is too late: an accepted change must be finished (C3), so rejecting it could block the repository.
 """
 
 import asyncio
@@ -76,7 +76,7 @@ class PackReplacement:
     async def make(
         self, kind: ChangeKind, register: Register, packs: Sequence[PackRef], checked: Callable[[], Awaitable[PackRef]]
     ) -> PackRef:
-        """Runs ``checked``, which builds and verifies the replacement of ``packs``. Calls must not overlap (K8)."""
+        """Runs ``checked`` to build and verify a replacement for ``packs``. Calls must not overlap (K8)."""
         marked = register.marked if kind is ChangeKind.SWEEP else 0
         if self._storage.store.free_bytes() - sum(map(size_of, packs)) < self._env.config.free_bytes_min:
             raise DiskFull("there is not enough free disk space")
@@ -98,7 +98,7 @@ class PackReplacement:
             self._making = None
 
     def moved(self, register: Register) -> None:
-        """Cancels the pack being built if voters would refuse it, given the repository's new value."""
+        """Handles a change to the repository: cancels the pack being built if the voters would now refuse it."""
         making = self._making_in(register.repository)
         if making is None or register.position.version <= making.register.position.version:
             return
@@ -120,7 +120,7 @@ class PackReplacement:
         replaces: tuple[str, ...],
         checked: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
-        """Proposes a pack that was built from ``register``. ``checked`` is called once a quorum has verified it."""
+        """Proposes a pack that was built from ``register``. Calls ``checked`` once a quorum has verified the pack."""
         version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
         store, needs = self._storage.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
         try:

@@ -38,7 +38,7 @@ GIVE_WAY_S_MAX = 10.0
 REPACK_BYTES_PER_S = 2e6
 """The repack speed that other nodes assume when they decide how long to wait."""
 REPACK_BYTES = 2 * 1024**3
-"""A repack of this size is always allowed. Otherwise a low ``pack_bytes_max`` would leave too many packs to sweep or fork."""
+"""A repack up to this size is always allowed, or a low ``pack_bytes_max`` would leave too many packs to sweep or fork."""
 RETRY_S, RETRY_S_MAX = 5.0, 3600.0
 ROUND_AGAIN_S = 60.0
 ROUNDS_MAX = 16
@@ -51,11 +51,11 @@ log = structlog.get_logger()
 
 @dataclass(slots=True)
 class _Plan:
-    """When a repository is repacked, or swept."""
+    """The schedule for one repository's next repack or sweep."""
 
     at: float
     quiet: bool
-    """Whether the job is due only because the repository is idle. Each change then postpones it."""
+    """Whether the job is due only because the repository is idle. If so, every change postpones the job."""
     pause_s: float = RETRY_S
 
 
@@ -95,7 +95,7 @@ class PackScheduler:
         self._sweeps = BoundedDict[RepoId, _Plan](PLANS_MAX)
         """The planned sweeps of marked repositories."""
         self._suggested = BoundedDict[RepoId, _Plan](PLANS_MAX)
-        """Candidates for a mark. A thorough scrub suggests thousands, so they are handled only when nothing else is due."""
+        """Candidates for garbage collection. A thorough scrub suggests thousands, so they wait until nothing else is due."""
         self._swept: set[RepoId] = set()
         """Swept repositories whose small packs may still be in the journal's files."""
         self._obsolete_at = BoundedDict[RepoId, float](PLANS_MAX)
@@ -137,7 +137,7 @@ class PackScheduler:
                     self._storage.dirty.checked(register)
 
     async def check(self, sender: NodeId, message: Stage) -> str:
-        """Calls ``PackReplacement.check``, and postpones this node's own job, because a peer is already doing it."""
+        """Calls ``PackReplacement.check``. Also postpones this node's job, because a peer is already doing the same work."""
         plans, job = (self._sweeps, self._collector) if message.marked else (self._plans, self._repack_job)
         if (plan := plans.get(message.repository)) is not None:
             plan.at = max(
@@ -194,7 +194,7 @@ class PackScheduler:
         return (config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S) * (1 + sum(node < config.me for node in voters))
 
     async def _plan_removal(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:
-        with suppress(NodeError):  # the component that checked the folder reports its damage
+        with suppress(NodeError):  # damage is reported by the component that checked the folder
             if not (register := move.register).exists:
                 return
             if move.swept:

@@ -22,7 +22,7 @@ LARGEST = 20
 
 REST_TIMES = 100
 REST_S_MIN, REST_S_MAX = 10.0, 3600.0
-"""Bounds on how long a count stays valid. Within them, it is valid for its own duration multiplied by ``REST_TIMES``."""
+"""Bounds on how long a count stays valid. Within the bounds, it is valid for ``REST_TIMES`` times as long as it took."""
 
 log = structlog.get_logger()
 
@@ -46,7 +46,7 @@ class Usage:
         self._due_at = float("-inf")
 
     def sizes(self) -> Sizes | None:
-        """Returns the last count without waiting, and starts a new one if it is due."""
+        """Returns the last count without waiting, and starts a recount if one is due."""
         if self._clock.now() >= self._due_at and not self._storage.fence.refusal:
             self._due_at = float("inf")
             self._tasks.spawn(self._renew())
@@ -75,5 +75,5 @@ class Usage:
         await asyncio.sleep(1 / PER_S)
         try:
             return await self._storage.store.reader.size_bytes(name)
-        except RepositoryAbsent:  # its folder is not written yet, or was just deleted
+        except RepositoryAbsent:  # the repository's folder is not written yet, or was just deleted
             return 0

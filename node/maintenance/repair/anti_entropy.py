@@ -41,7 +41,7 @@ QUESTIONS_MAX = 1000
 """The maximum number of queries per comparison. The next comparison finds the remaining differences."""
 
 NOTHING_SHARED = "0:"
-"""The root that is sent for an empty tree. It cannot be an empty string, which means that the tree is not ready."""
+"""The root hash that is sent for an empty tree. An empty string cannot be used, as it means that the tree is not ready."""
 
 T = TypeVar("T")
 
@@ -122,7 +122,7 @@ class AntiEntropy:
                 self._roots, self._root_of = await tree.roots() if tree.per_peer else {"": root}, at
 
     async def _query_tree(self, question: Awaitable[T]) -> T:
-        """Awaits a query of the tree. If that fails, the tree may be damaged, so the next refresh rebuilds it."""
+        """Awaits a query on the tree. After a failed query the tree may be damaged, so the next refresh rebuilds it."""
         try:
             return await question
         except StorageError:
@@ -172,14 +172,14 @@ class AntiEntropy:
             await self._judge(replica, peer, mine, theirs)
 
     async def _judge(self, replica: ReplicaHost, peer: NodeId, mine: Position, theirs: Position) -> None:
-        """Handles two digests at one version. This node is divergent if a majority agrees on another digest."""
+        """Handles conflicting digests for one version. This node is divergent if a majority agrees on another digest."""
         held: Counter[str] = Counter({mine.digest: 1})
         voters = replica.register.voters
         for node in voters.nodes:
             if node != self._me and (digest := await digest_at(self._peers, node, replica.repository, mine.version)):
                 held[digest] += 1
         if held[theirs.digest] == 0:
-            return  # the two answers were from different moments
+            return  # the two answers were given at different times
         others = {digest: count for digest, count in held.items() if digest != mine.digest}
         against = max(others.values(), default=0)
         reason = f"divergent: version {mine.version} is {mine} here and {theirs} on {peer}"

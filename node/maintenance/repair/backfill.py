@@ -25,7 +25,7 @@ CHECKED_AT_ONCE = 8
 LOGGED_MAX = 10
 """The maximum number of failures that one round logs."""
 PAUSE_S, PAUSE_S_MAX = 1.0, 30.0
-"""The pause after a round with a failed download. It doubles, but stays short because the history is under-replicated."""
+"""The pause after a round with a failed download. The pause doubles, but its cap is low as the history is under-replicated."""
 
 log = structlog.get_logger()
 
@@ -76,7 +76,7 @@ class Backfill:
         failed, after = 0, ""
         while self._registry.open and (page := await self._storage.journal.with_skipped(after, KEYS_PAGE)):
             for repository in page:
-                if self._cluster.catalog.is_abandoned(repository):  # a recovery has abandoned its history
+                if self._cluster.catalog.is_abandoned(repository):  # a recovery has abandoned this repository's history
                     self._transfers.unfilled.pop(repository, None)
                     continue
                 if self._storage.fence.unrestored(repository):

@@ -63,7 +63,7 @@ class FileRepair:
             async with self._checker.paused(repository) as register:
                 name = register.name
             await self._storage.store.repairer.repair_index(name)
-            self._storage.dirty.checked(register)  # its bitmap is gone and must be rebuilt (K5)
+            self._storage.dirty.checked(register)  # the repository's bitmap is gone and must be rebuilt (K5)
             actions.append("multi-pack index rebuilt")
 
     async def rewrite_all(self, register: Register) -> None:
@@ -111,7 +111,7 @@ class FileRepair:
 
     @asynccontextmanager
     async def _undeleted(self, register: Register) -> AsyncIterator[Register]:
-        """Yields the on-disk value, and holds back changes meanwhile. Only packs that the value lists may be restored. If a
+        """Yields the on-disk register, and pauses changes meanwhile. Only the packs that it lists may be restored. If a
         deleted or swept pack came back, only this node would accept a push that depends on it (K3). Raises ``Unrepaired``."""
         async with self._checker.paused(register.repository) as now:
             if now.deleted_at_version != register.deleted_at_version:
@@ -119,7 +119,7 @@ class FileRepair:
             yield now
 
     async def _restore_page(self, register: Register, missing: dict[Digest, PackRef], failed: set[NodeId], since: int) -> None:
-        """Restores the small packs that peers include in one page of their history, and takes them out of ``missing``. Used
+        """Restores the small packs found in one page of a peer's history, and removes those packs from ``missing``. Used
         when many packs are missing, for example after a folder was lost. Peers in ``failed`` are skipped."""
         question = History(register.repository, since, HISTORY_PAGE)
         for peer in (peer for peer in sources(self._config, self._peers, register) if missing and peer not in failed):

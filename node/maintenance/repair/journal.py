@@ -38,7 +38,7 @@ from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 
 TRIES = 3
-"""The number of attempts to rebuild the value, since history may grow meanwhile."""
+"""The number of attempts to rebuild the register. An attempt fails if history grows during the rebuild."""
 
 
 class JournalRepair:
@@ -74,7 +74,7 @@ class JournalRepair:
             actions.append("indexes rebuilt")
 
     async def _fill(self, repository: RepoId) -> None:
-        """Backfills the history that a snapshot has skipped, because the value is rebuilt from all history."""
+        """Backfills the history that a snapshot skipped, because rebuilding the register requires the full history."""
         try:
             await fill(self._env, self._storage, self._cluster, repository)
         except HistoryRefused as error:
@@ -119,7 +119,7 @@ class JournalRepair:
         return after.change.base
 
     async def _value(self, repository: RepoId) -> Register:
-        """Rebuilds the repository's value from its history."""
+        """Rebuilds the repository's register from its history."""
         register = Register(repository, self._env.config.voters)
         while entries := await self._storage.journal.history(repository, register.position.version, HISTORY_PAGE):
             for entry in entries:
@@ -128,7 +128,7 @@ class JournalRepair:
         return register
 
     async def _repair_small(self, repository: RepoId, actions: list[str]) -> None:
-        """Repairs the damaged small packs in the journal. Each is downloaded, or dropped if the repository contains it."""
+        """Repairs the journal's damaged small packs. A pack is dropped if the repository has it, and downloaded otherwise."""
         journal, store = self._storage.journal, self._storage.store
         register = (await journal.load(repository, self._env.config.voters)).register
         for pack in await journal.integrity.waited_for(repository):

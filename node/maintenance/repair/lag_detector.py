@@ -32,7 +32,7 @@ GRACE_S = 0.3
 
 QUERY_TIMEOUT_S = 5.0
 PAGE_TIMEOUT_S = 30.0
-"""How long to wait for one page of repositories to catch up. Waiting stops a lagging node from fetching everything at once."""
+"""How long to wait for a page of repositories to catch up. The wait stops a lagging node from fetching everything at once."""
 
 LATE_MAX = 1024
 
@@ -52,7 +52,7 @@ class _Seen:
     keep_at: float = 0.0
     following: bool = False
     ahead: tuple[int, float] | None = None
-    """A sequence of the peer that this node has not read up to yet, and the time when this node learned of it."""
+    """A sequence number in the peer's journal that this node has not reached yet, and when this node learned of it."""
     missed: dict[RepoId, Summary] = field(default_factory=dict)
     """Summaries whose repository could not be read on this node. They are retried at every heartbeat."""
 
@@ -75,7 +75,7 @@ class LagDetector:
 
     @property
     def behind_s(self) -> float:
-        """How long this node has known that it may lack a change. Ignores silent peers, as other peers have their changes."""
+        """Seconds since this node learned that it may lack a change. Ignores silent peers, as others have their changes."""
         now, answering = self._clock.now(), self._peers.others - self._peers.silent
         self._forget_caught_up()
         unread = [seen.ahead for peer, seen in self._seen.items() if seen.ahead and peer in answering]
@@ -89,7 +89,7 @@ class LagDetector:
         return max(self.behind_s, peers.without_home_s, *unheard)
 
     def since(self, peer: NodeId) -> int | Unset:
-        """Returns the sequence to send in the next heartbeat. Only a reply starts ``_follow``, so it stays valid until then."""
+        """Returns the sequence number for the next heartbeat. It stays valid, as only the reply starts ``_follow``."""
         seen = self._seen.get(peer)
         return UNSET if seen is None or seen.kept is None or seen.following else seen.sequence
 
@@ -127,7 +127,7 @@ class LagDetector:
             log.debug("the bookmark is kept later", peer=peer, error=str(error))
 
     async def _follow(self, peer: NodeId, seen: _Seen, announced: int, page: SummaryPage | None) -> None:
-        """Reads up to ``announced``. Later changes wait for the next heartbeat, so more pushes do not mean more queries."""
+        """Reads up to ``announced``. Later changes wait for the next heartbeat, so more pushes do not cause more queries."""
         try:
             if seen.kept is None:
                 bookmark = await self._followed.bookmark(peer)
@@ -170,7 +170,7 @@ class LagDetector:
                 seen.missed.pop(repository, None)
                 return
             if replica.in_doubt and summary.position.version == replica.register.position.version + 1:
-                await replica.wait_applied(summary.position.version, GRACE_S)  # its commit is most likely on the way
+                await replica.wait_applied(summary.position.version, GRACE_S)  # the commit message is probably on its way
             replica.catch_up(summary.position.version, (peer,), summary.position)
             if not await replica.wait_applied(summary.position.version, PAGE_TIMEOUT_S) and repository not in self._late:
                 self._late[repository] = summary.position.version, since

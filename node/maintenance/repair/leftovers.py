@@ -1,4 +1,4 @@
-"""The scrub's scan of all folders. It finds leftovers that startup misses, because nothing in the journal points to them.
+"""Scans all folders for the scrub, to find leftovers that startup misses because the journal does not refer to them.
 
 Unfinished files of an earlier process are removed. A folder that belongs to no repository is moved aside and kept: a crash
 never leaves such a folder, so a person must have put it there.

@@ -1,4 +1,4 @@
-"""Keeps on this node's disk the large files that its journal lists, and no others (L1, L6).
+"""Ensures that this node's disk has exactly the large files that its journal lists (L1, L6).
 
     compare  compares journal and disk: queues missing files, removes unreferenced ones
     fetch    downloads the queued files
@@ -32,7 +32,7 @@ FETCHES_AT_ONCE, FETCHES_PAGE = 4, 1000
 RETRY_S, RETRY_S_MAX = 1.0, 30.0
 NAMED_MAX = 20
 SCRUB_S = 30 * 86_400 / 256
-"""The time allotted to each group of files whose names share their first two digits. The wall clock selects the group."""
+"""The time allotted to scrubbing one group of files with the same two-digit prefix. The wall clock selects the group."""
 
 log = structlog.get_logger()
 

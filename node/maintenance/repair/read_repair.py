@@ -38,7 +38,7 @@ HEAL_S = 5.0
 """How long a request waits for a repair."""
 
 DOUBT_S = 1.0
-"""How long a client waits for the check that it triggers by repeating a request or by asking for an absent object."""
+"""How long a client waits for a check that it triggered, either by repeating a request or by asking for a missing object."""
 
 LATELY_S = 1.0
 FILES_PER_S = 2000.0
@@ -48,7 +48,7 @@ push, and ``index-pack`` verifies what it reads. ``upload-pack`` verifies nothin
 GROWTH = 2
 DISK_PAUSE_S, DISK_PAUSE_S_MAX = 10.0, 600.0
 CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX = 60.0, 6 * 3600.0
-"""The pauses after a full check that found nothing. They are longer if a client could have caused the symptom."""
+"""Bounds on the pause after a full check that found no damage. They are higher for symptoms that a client can cause."""
 
 CHECKS_MAX = 64
 """The maximum number of waiting or running full checks per kind of symptom. Only one check of each kind runs at a time."""
@@ -62,16 +62,16 @@ _DISK = re.compile(
     r"Input/output error|Stale file handle|Permission denied"
 )
 _ABSENT = re.compile(r"not receive expected object|unresolved delta|missing|not our ref|unable to|could not|bad object")
-"""Errors that a client can also cause, by asking for objects that never existed. Everything else that git reports is about the
+"""Git errors that a client can also cause, by asking for objects that never existed. Git's remaining errors concern the
 pack or the request."""
 _REPEATED = re.compile(r"'.*'|\b[0-9a-f]{40}: \w+: .*|\b(deepen|deepen-since|deepen-not|shallow line): .*", re.DOTALL)
-"""Text that git echoes from a request or a pushed object. It is ignored, because a client can put any words there."""
+"""Text that git echoes from a request or a pushed object. This text is ignored, because the client controls it."""
 
 log = structlog.get_logger(__name__)
 
 
 class Pauses:
-    """Growing pauses between checks that find nothing, for each repository."""
+    """Per-repository backoff between checks that find no damage."""
 
     def __init__(self, clock: Clock, first_s: float, longest_s: float) -> None:
         self._clock = clock
@@ -79,7 +79,7 @@ class Pauses:
         self._longest_s = longest_s
         self.turn = asyncio.Semaphore(1)
         self._next = BoundedDict[RepoId, tuple[float, float]](REPOSITORIES_MAX)
-        """For each repository, when the next check is allowed, and the length of the pause before it."""
+        """For each repository, when the next check is allowed and how long the current pause is."""
 
     def over(self, repository: RepoId) -> bool:
         return self._clock.now() >= self._next.get(repository, (0.0, 0.0))[0]
@@ -176,7 +176,7 @@ class ReadRepair:
             self._begin((repository, pauses), lambda: self._everything(register, sign, pauses))
 
     async def settled(self, repository: RepoId) -> None:
-        """Waits a moment for a check that ``doubt`` began, so that a client does not get the same broken answer again."""
+        """Waits briefly for a check started by ``doubt``, so that a client does not get the same broken response again."""
         if checks := [check for kind in (self._disk, self._client) if (check := self._checks.get((repository, kind)))]:
             await asyncio.wait(checks, timeout=DOUBT_S)
 
@@ -189,7 +189,7 @@ class ReadRepair:
         return self._disk if _PACK.search(sign) or _DISK.search(sign) else self._client
 
     def repair_number(self, repository: RepoId) -> int:
-        """A number that changes with every repair of the repository. Answers from before a repair are not used again."""
+        """A number that changes with every repair of the repository, so that answers from before a repair are not reused."""
         return self._scrub.repair_number(repository)
 
     async def wait_in_service(self, repository: RepoId) -> bool:
@@ -233,7 +233,7 @@ class ReadRepair:
             return comparisons.last
 
     async def _touched(self, register: Register, suspicion: Suspicion) -> str:
-        """Checks the files that another program changed. Those that are not damaged are trusted from now on."""
+        """Checks the files that another program changed, and marks the undamaged files as trusted."""
         if suspicion.files:
             files = sorted(suspicion.files)
             log.warning("files changed by others", repository=register.repository, files=files[:5], count=len(files))
@@ -243,7 +243,7 @@ class ReadRepair:
         return problem
 
     async def _everything(self, register: Register, sign: str, pauses: Pauses) -> str:
-        """Runs the quick checks and verifies the packs that ``sign`` names. Checks all packs only if that finds no damage."""
+        """Runs the quick checks and verifies the packs named in ``sign``. If no damage is found, verifies all packs."""
         repository, found = register.repository, False
         log.info("looking for damage", repository=repository, sign=sign[:200])
         try:
@@ -285,7 +285,7 @@ class ReadRepair:
 
 
 async def _logging_errors(repository: RepoId, check: Coroutine[Any, Any, str]) -> str | None:
-    """Logs errors, since the request may have ended already. After an internal error, git may still serve the request."""
+    """Logs the check's errors, as the request may have ended. After an internal error, git may still serve the request."""
     try:
         return await check
     except Exception as error:

@@ -46,10 +46,10 @@ from node.replica.registry import Registry
 from node.replica.snapshots import NoSnapshot, snapshot_pages
 
 ROUNDS = 3
-"""A repair can reveal more damage. For example, the packs of a missing repository can only be checked once it is recreated."""
+"""Repair takes several rounds, as it can reveal more damage: a missing repository must be recreated to check its packs."""
 
 BREAK_OFF_S = 30.0
-"""How long to wait for an aborted repair to end. By then it is only waiting for a git check to finish."""
+"""How long to wait for an aborted repair to end. An aborted repair only has to wait for a running git check."""
 SHOWN_MAX = 5
 REPORTED_MAX = 20
 """The maximum number of lines in a report. A missing folder may have had thousands of packs."""
@@ -133,7 +133,7 @@ class Repair:
         return self._repair_numbers.get(repository, 0)
 
     async def run(self, repository: RepoId, damages: Sequence[JournalDamaged], findings: Sequence[Finding]) -> RepairReport:
-        """Repairs and checks again, setting the replica aside and returning it to service where needed. A failure is recorded
+        """Repairs the repository and rechecks it. If needed, the replica is set aside during the repair. A failure is recorded
         in the report, not raised. Repairs of one repository run one after another."""
         async with self._locks.setdefault(repository, asyncio.Lock()):
             return await self._run_one(repository, damages, findings)
@@ -143,7 +143,7 @@ class Repair:
     ) -> RepairReport:
         clock = self._env.clock
         known = None if damages or findings else await self._registry.aside(repository)
-        if not (damages or findings or known):  # another repair has returned it to service meanwhile
+        if not (damages or findings or known):  # another repair has already returned the replica to service
             return RepairReport(repository, (), (), "", clock.wall_ms(), clock.wall_ms())
         seen = [*(f"journal: {damage.part.value}: {damage.detail}" for damage in damages), *map(str, findings)]
         found = seen or [str(known)]
@@ -264,7 +264,7 @@ class Repair:
             raise
 
     async def _gone_elsewhere(self, repository: RepoId, findings: Sequence[Finding]) -> bool:
-        """Whether this replica has missed a deletion, or changes that replace the damaged packs. Then only a catch-up fixes the
+        """Whether this replica has missed a deletion or a replacement of the damaged packs. If so, only a catch-up fixes the
         damage. The catch-up verifies the peer's claim; if the claim was false, the next check finds the damage again."""
         register = (await self._storage.journal.load(repository, self._env.config.voters)).register
         version, damaged = register.position.version, {finding.pack for finding in findings} - {None}
@@ -290,7 +290,7 @@ class Repair:
     # ------------------------------------------------------------ setting aside, and returning to service
 
     async def _set_aside(self, repository: RepoId, aside: SetAside) -> None:
-        detail = aside.detail.encode("utf-8", "backslashreplace").decode()  # it is stored, and sent to peers
+        detail = aside.detail.encode("utf-8", "backslashreplace").decode()  # the text is stored and sent to peers
         aside = SetAside(aside.cause, detail)
         replica = self._registry.peek(repository)
         if replica is not None:

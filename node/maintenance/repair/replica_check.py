@@ -62,7 +62,7 @@ class ReplicaChecker:
         self.pace = Pace(env.config.scrub_bytes_per_s, env.clock)
 
     async def damages(self, repository: RepoId) -> list[JournalDamaged]:
-        """Returns the journal's rows that differ from what was written."""
+        """Returns the journal's damaged rows, whose content differs from what was written."""
         found: list[JournalDamaged] = []
         since: int | None = 0
         while since is not None:
@@ -84,7 +84,7 @@ class ReplicaChecker:
         store = self._storage.store
         broken = await self._broken(register, self.pace.spend)
         if not (now := await self.register(repository)).position.version:
-            return []  # it has moved to other nodes meanwhile
+            return []  # the repository has moved to other nodes meanwhile
         if now.deleted_at_version != register.deleted_at_version:
             raise NotChecked(f"{repository} was deleted meanwhile")
         if not broken and not found:
@@ -117,7 +117,7 @@ class ReplicaChecker:
 
     @asynccontextmanager
     async def paused(self, repository: RepoId) -> AsyncIterator[Register]:
-        """Yields the on-disk value. Meanwhile no change is written. Raises ``NotChecked``."""
+        """Yields the on-disk register, and pauses the writing of changes until the context exits. Raises ``NotChecked``."""
         for _ in range(QUIET_TRIES):
             async with (await self._registry.get(repository)).paused() as register:
                 if register is not None:
@@ -167,7 +167,7 @@ class ReplicaChecker:
         return [finding for finding in broken if finding.pack is None or finding.pack.name in now.packs]  # skip replaced packs
 
     async def _verify_small(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
-        """Verifies the small packs in one job. Returns the packs that need a separate check, which takes seven jobs."""
+        """Verifies all small packs in one job. Returns the packs that still need a separate check, which costs seven jobs."""
         small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX]
         whole = await self._storage.store.checker.intact_packs(register.name, small) if small else frozenset()
         if whole:
@@ -176,4 +176,4 @@ class ReplicaChecker:
 
 
 async def _at_once(count: int) -> None:
-    """Applies no rate limit, for requests that wait."""
+    """A rate limiter that does nothing. It is used when a request is waiting for the check."""

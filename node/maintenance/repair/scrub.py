@@ -37,7 +37,7 @@ POLL_S = 1.0
 
 RETRY_S = 10.0
 RETRY_S_MAX = 600.0
-"""Pause before a failed check or repair is tried again; it doubles each time."""
+"""The maximum pause before a failed check or repair is retried. The pause doubles after each failure."""
 
 THOROUGH_INTERVAL_S = 7 * 86_400.0
 
@@ -76,7 +76,7 @@ class ScrubState:
     """The number of repositories skipped in this pass, because they never stopped changing or git could not check them."""
     begun_at_ms: int
     ended_at_ms: int
-    """The end of the last complete pass over everything, or 0 if there was none since the node started."""
+    """When the last full pass ended, or 0 if no full pass has ended since the node started."""
     found: int
     """Repositories found damaged since the node started."""
     repaired: int
@@ -122,14 +122,14 @@ class Scrub:
         """Allows only one check or repair at a time for each repository."""
         self._denied: dict[RepoId, str] = {}
         self._again: dict[RepoId, tuple[float, float]] = {}
-        """The repositories whose check or repair failed, each with the time of the next try and the pause after it."""
+        """For each repository whose check or repair failed, the time of the next attempt and the pause after that attempt."""
 
     def state(self) -> ScrubState:
         return replace(self._state, bytes_read=self._checker.pace.bytes, reports=tuple(self._reports))
 
     @property
     def last_repair(self) -> str:
-        """One line about the last repair, for /health. It is empty if there was none since the node started."""
+        """A one-line summary of the last repair for /health, or an empty string if nothing was repaired since startup."""
         report = next((report for report in reversed(self._reports) if not report.problem), None)
         if report is None:
             return ""
@@ -137,7 +137,7 @@ class Scrub:
         return f"{report.repository or 'the journal'} repaired at {at}: {', '.join(report.found)[:SHOWN_CHARS_MAX]}"
 
     def enter(self) -> None:
-        """Notes that the node has begun to serve. Polling could miss a short rejoin, which may have set replicas aside."""
+        """Records that the node has begun to serve. Polling could miss a short rejoin during which replicas were set aside."""
         self._opened = True
         self._wake.set()
 
@@ -146,7 +146,7 @@ class Scrub:
         await self._repair.break_off()
 
     def begin(self, repository: RepoId | None) -> int:
-        """Schedules a check of one repository, or of all. Returns the number of the next pass, which serves all such calls."""
+        """Schedules a check of one or all repositories. Returns the number of the next pass, which runs all such checks."""
         if repository is None:
             self._all_wanted, self._thorough_at = True, float("-inf")
         else:
@@ -264,7 +264,7 @@ class Scrub:
 
     @property
     def _has_unlocated_damage(self) -> bool:
-        """Whether damage was reported without a known repository. If so, all repositories are checked."""
+        """Whether damage was reported that is not tied to a repository. If so, all repositories are checked."""
         return any(damage.repository is None for damage in self._storage.journal.damages)
 
     def _waits(self, repository: RepoId) -> bool:
@@ -349,7 +349,7 @@ class Scrub:
             self._state = replace(self._state, skipped=self._state.skipped + 1)
 
     async def _guarded(self, repository: RepoId, *, fsck: bool = True, files: bool = False) -> bool:
-        """Returns whether the check was possible; if not, it is tried again later."""
+        """Returns whether the check could be run. A check that could not be run is retried later."""
         self._registry.check()
         if self._storage.fence.unrestored(repository):
             return False
@@ -406,7 +406,7 @@ class Scrub:
             self._count(report)
 
     def _clean(self, repository: RepoId) -> None:
-        """Clears reported damage that is gone: it was repaired, or only a page in memory was damaged."""
+        """Clears outdated damage reports: either the damage was repaired, or it affected only a page in memory."""
         self._alarms.withdraw(repository, self._denied.pop(repository, ""))
         self._again.pop(repository, None)
         for damage in self._storage.journal.damages:
@@ -426,7 +426,7 @@ class Scrub:
         self._later(repository)
 
     def _later(self, repository: RepoId, longest_s: float = RETRY_S_MAX) -> None:
-        """Schedules a retry. An existing retry keeps its time, even if a request has attempted a repair since."""
+        """Schedules a retry. A retry that is already scheduled is not moved, even if a request has since attempted a repair."""
         if not self._waits(repository):
             _, wait_s = self._again.get(repository, (0.0, RETRY_S))
             self._again[repository] = (self._env.clock.now() + wait_s, min(wait_s * 2, longest_s))
@@ -461,4 +461,4 @@ class Scrub:
 
 
 _FILE = RepoId("")
-"""The pseudo repository key under which a retry for the journal's file is scheduled."""
+"""The dummy repository ID that is used to schedule a retry for the journal's file."""

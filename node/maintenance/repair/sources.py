@@ -1,4 +1,4 @@
-"""Finds the other voters from which a repair gets intact data. Everything that they send is verified before use."""
+"""Finds the voters from which a repair can fetch intact data. All fetched data is verified before use."""
 
 from contextlib import suppress
 from hashlib import sha256
@@ -37,7 +37,7 @@ def sources(config: Config, peers: Peers, register: Register) -> list[NodeId]:
 
 
 def history_sources(cluster: ClusterView, repository: RepoId) -> list[NodeId]:
-    """Returns the peers, likely voters first and suspected nodes last. It reads no journal row, since rows may be damaged."""
+    """Returns the peers, likely voters first and suspected nodes last. Avoids the journal, whose rows may be damaged."""
     likely = cluster.catalog.wanted(repository)
     return sorted(cluster.nodes.others, key=lambda node: (node in cluster.peers.suspected, node not in likely))
 
@@ -58,7 +58,7 @@ async def voters_at(journal: Journal, cluster: ClusterView, repository: RepoId, 
 
 
 async def _voters_of_peers(cluster: ClusterView, repository: RepoId) -> VoterSet:
-    """Asks the peers for the voters. An outdated answer can make a repair drop certificates, but never changes."""
+    """Asks the peers who the voters are. With an outdated answer a repair may drop certificates, but never drops a change."""
     for peer in history_sources(cluster, repository) if cluster.nodes.listed else ():
         with suppress(TransportError):
             if voters := (await cluster.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)).in_force:
@@ -67,7 +67,7 @@ async def _voters_of_peers(cluster: ClusterView, repository: RepoId) -> VoterSet
 
 
 async def history_up_to(peers: Peers, peer: NodeId, repository: RepoId, last: Position, count: int) -> tuple[HistoryEntry, ...]:
-    """Fetches unverified history up to ``last``. Returns fewer changes if they are large or the peer also lacks some."""
+    """Fetches unverified history up to ``last``. Returns fewer changes if they are large or the peer's history has gaps."""
     while True:
         question = History(repository, last.version - count, count, with_packs=False)
         entries = (await peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)).entries

@@ -27,7 +27,7 @@ REQUEST_TIMEOUT_S = ANSWER_S + 10.0
 NEAR, ROUNDS_MAX = 8, 8
 """The handover is proposed once a new voter is fewer than ``NEAR`` changes behind, or after ``ROUNDS_MAX`` attempts."""
 KEEP_S = 5.0
-"""How long a copy is kept after it was used for a handover. Any handover that relies on the copy is proposed in this time."""
+"""How long a copy is kept after it was used for a handover. Any handover that relies on it is proposed within this time."""
 
 log = structlog.get_logger()
 
@@ -47,7 +47,7 @@ class Handovers:
         self._reader = Reader(env, cluster)
 
     async def current(self, repository: RepoId) -> ReplicaHost:
-        """Returns the replica once it knows the current voters, which may differ entirely from the last voters that it knew."""
+        """Returns the replica after it has learned the current voters, which may all differ from the voters it knew before."""
         replica = await self._registry.get(repository)
         try:
             await self._reader.linearizable(replica)
@@ -61,7 +61,7 @@ class Handovers:
         return replica
 
     async def hand_over(self, repository: RepoId, old: VoterSet, new: VoterSet, *, urgent: bool = False) -> None:
-        """Copies the repository and hands it over. A move is ``urgent`` if the replaced copy is lost or on a draining node."""
+        """Copies the repository and hands it over. A move is ``urgent`` if the old copy is lost or its node is draining."""
         config = self._env.config
         if not self._cluster.catalog.complete:  # a complete list implies level 2
             raise NotMoved("the list of repositories is not complete")

@@ -23,7 +23,7 @@ WAITING_MAX = 128
 ANSWER_S = 2.0
 """The maximum time before the sender gets an answer. The sender then repeats its request."""
 STALL_S = 120.0
-"""A copy that makes no progress for this long gives up its slot."""
+"""A copy job that makes no progress for this long releases its slot."""
 POLL_S, POLL_S_MAX = 0.02, 2.0
 
 
@@ -73,7 +73,7 @@ class IncomingCopies:
         return _state(replica, missing)
 
     async def _check_thoroughly(self, replica: ReplicaHost, lost: Lost) -> str:
-        """Also checks old history and files on disk, because another copy is deleted based on this answer (P13)."""
+        """Also checks old history and the files on disk, because this answer allows another node to delete its copy (P13)."""
         if (skipped := await self._storage.journal.skipped(replica.repository)) and skipped.start < lost.versions[0]:
             return "it lacks old history that the replaced copy has"
         if not await replica.write_out():

@@ -9,7 +9,7 @@ from node.protocol.model.ids import NodeId
 
 
 class Urgency(IntEnum):
-    """Lower values go first."""
+    """The priority of a move. Moves with lower values run first."""
 
     REPAIR = 0
     DRAIN = 1

@@ -28,13 +28,13 @@ class ReadReplicas:
         self, config: Config, cluster: ClusterView, transfers: Transfers, registry: Registry, copies: IncomingCopies
     ) -> None:
         self.uncreated = BoundedDict[RepoId, None](UNCREATED_MAX)
-        """Listed repositories that their voters have not created yet. There is nothing to copy until a peer announces them."""
+        """Listed repositories that do not exist on their voters yet. They cannot be copied until a peer announces them."""
         self._config, self._cluster, self._transfers = config, cluster, transfers
         self._registry = registry
         self._copies = copies
 
     def defers(self, replica: ReplicaHost) -> bool:
-        """Whether the rebalancer, which limits the rate of first copies, should copy this announced repository instead."""
+        """Whether to leave the copying of this announced repository to the rebalancer, which rate-limits initial copies."""
         if (
             replica.voter.abstains is None
             or replica.has_copy

@@ -40,12 +40,12 @@ PASS_S, IDLE_PASS_S = 1.0, 3600.0
 REST_SHARE = 20
 """After a pass, the rebalancer pauses for the time that the pass spent on the event loop, multiplied by this factor."""
 BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
-"""While clients write, an optional move is followed by a pause of (move time * this factor), capped at the maximum."""
+"""While clients are writing, the pause after an optional move is the move's duration times this factor, up to this maximum."""
 STEP_IN_S, OPTIONAL_STEP_IN_S = 60.0, 600.0
-"""How long a voter waits before it takes over a move from the voter ranked before it, which may only be pausing."""
+"""How long a voter waits before taking over a move from a higher-ranked voter, since that voter may only be pausing."""
 RETRY_S, RETRY_S_MAX = 1.0, 60.0
 COPIES_MIN = 3
-"""The minimum size of a voter set while a node is gone. The ``replicas`` setting overrides it."""
+"""The minimum size of a voter set while a node is marked as gone. The ``replicas`` setting overrides this minimum."""
 
 log = structlog.get_logger()
 
@@ -126,7 +126,7 @@ class Rebalancer:
         self._queue: list[_Job] = []
         self._queued = asyncio.Event()
         self._working: set[RepoId] = set()
-        """The families being moved. A repository and its forks form a family, and move one at a time."""
+        """The families that are being moved. A family is a repository and its forks; its members move one at a time."""
         self._failures = BoundedDict[RepoId, _Failure](4 * QUEUE_MAX)
         self._warnings = Throttle("repository not moved")
         self._listed_at = env.clock.now()
@@ -165,7 +165,7 @@ class Rebalancer:
     # ------------------------------------------------------------ finding work
 
     async def _pass(self) -> float:
-        """Scans for work, then pauses. Returns the time at which the next pass is due even if nothing changes."""
+        """Scans for work, then pauses. Returns when the next pass must run at the latest."""
         view, tally, busy_s = _View(self._env.config, self._cluster), _Tally(), 0.0
         restoring, comparing, compared = self._storage.fence.restoring, self._env.clock.now() >= self._compare_at, True
         if comparing:
@@ -306,7 +306,7 @@ class Rebalancer:
                 await asyncio.sleep(min(clock.now() - began_at, PASS_S))
 
     async def _do(self, job: _Job) -> None:
-        """Runs one job. It decides again what to do, because the pass may be out of date."""
+        """Runs one job. The action is decided again first, because the pass that queued the job may be out of date."""
         repository = job.repository
         replica = await self._registry.get(repository)
         if replica.votes:

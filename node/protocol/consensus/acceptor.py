@@ -30,7 +30,7 @@ class Accepted:
 
 @dataclass(frozen=True, slots=True)
 class AcceptorRecord:
-    """Durable, one per repository.
+    """The durable voting state of one repository.
 
     Invariants: ``accepted.base.version <= committed.version``; ``accepted.ballot <= promised``; ``promised``, the
     accepted ballot and ``committed`` never decrease (V5: an accepted ballot is never erased, only replaced by a higher).
@@ -53,7 +53,7 @@ class AcceptorRecord:
 
     @property
     def in_doubt(self) -> Change | None:
-        """The accepted change, while this node does not know whether it was committed."""
+        """The change that this node has accepted but does not yet know the outcome of, if any."""
         if self.accepted is None or self.accepted.base != self.committed:
             return None
         return self.accepted.change
@@ -78,8 +78,8 @@ class WriteVerdict(Enum):
     REPEATED = "repeated"
     """The record already had this value. Nothing was written, and the same answer may be sent again."""
     REFUSED = "refused"
-    """A higher ballot was promised. If the returned record shows no higher promise, the disk has failed instead, and what it
-    stored is unknown until the node restarts."""
+    """A higher ballot was promised. If the returned record shows no higher promise, the cause is a disk failure, and the
+    stored record is unknown until the node restarts."""
     MOVED = "moved"
     """The base is not the committed position, so the caller must check the request again."""
     DIVERGENT = "divergent"
@@ -126,7 +126,7 @@ class AcceptOp:
 
 @dataclass(frozen=True, slots=True)
 class CommitOp:
-    """Raises ``committed`` by one for the decided ``change`` (C4, V3, R2). Promised and accepted are never touched."""
+    """Advances ``committed`` by one to the decided ``change`` (C4, V3, R2). Never changes ``promised`` or ``accepted``."""
 
     repository: RepoId
     change: Change
@@ -144,7 +144,7 @@ class CommitOp:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotOp:
-    """Raises ``committed`` to the decided ``change``, which leads to ``register`` (K9). Promised and accepted are unchanged."""
+    """Advances ``committed`` to the decided ``change``, which yields ``register`` (K9). Keeps ``promised`` and ``accepted``."""
 
     repository: RepoId
     change: Change

@@ -24,7 +24,7 @@ from node.protocol.model.refs import Draft
 from node.protocol.model.register import LABELED_MEANWHILE, MARKED_MEANWHILE, Register
 
 CHANGE_BYTES_MAX = 6 * 1024 * 1024
-"""The approximate limit on a batch's ref updates as JSON. A prepare or promise carrying the change must fit in one envelope."""
+"""The approximate limit on the JSON size of a batch's ref updates, so that a prepare or promise fits in one envelope."""
 
 HEAD = RefName("HEAD")
 
@@ -45,7 +45,7 @@ class Pending:
     alone: bool = False
     """Whether the request gets a change of its own, because it is large or its batch was voted down."""
     answered: bool = False
-    """Whether the client was already answered with ``unknown``. If so, the settled outcome is only recorded."""
+    """Whether the client was already told ``unknown``. If so, the final outcome is recorded but not sent."""
     rejections: tuple[tuple[RefName, str], ...] = ()
 
     @classmethod

@@ -35,12 +35,12 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class Doubt:
-    """A change of this node whose outcome is not certain yet. It may outlive any number of ballots and owners."""
+    """A change proposed by this node whose outcome is not certain yet. The doubt can persist across many ballots and owners."""
 
     change: Change
     pendings: list[Pending]
     proposal: Proposal
-    """The first proposal of this change. Its votes are the ones reported to clients."""
+    """The first proposal of this change. Clients are shown the votes on this proposal."""
     reason: str = ""
     fruitless: bool = False
     """Whether the change was abandoned because no quorum answered. If so, an immediate retry would not help."""
@@ -48,7 +48,7 @@ class Doubt:
 
 @dataclass(slots=True)
 class PendingAnswer:
-    """The answer about a decided change."""
+    """An answer to the clients of a decided change, delayed briefly to collect the remaining votes."""
 
     proposal: Proposal
     pendings: list[Pending]
@@ -95,7 +95,7 @@ class Clients:
         return []
 
     def refuse(self, pending: Pending, reason: str, kind: OutcomeKind = OutcomeKind.ABORTED) -> Answer:
-        """Refuses a request for which nothing was sent."""
+        """Refuses a request that has not been sent to any voter."""
         told = refusal(kind, pending, reason, self._reach.voters, self._reach.quorum)
         return Answer(pending.submitted.request.txn, told)
 
@@ -167,13 +167,13 @@ class Clients:
         return []
 
     def _skipped(self, doubt: Doubt) -> list[Answer]:
-        """Answers ``unknown``, as a snapshot skipped the deciding version (K9). No later "no change" can reveal the outcome."""
+        """Answers ``unknown``, as a snapshot skipped the deciding version (K9). A later "no change" cannot settle the doubt."""
         self.doubt = None
         reason = f"this node has skipped version {doubt.change.position.version}, which determines the outcome"
         return [self._answer(OutcomeKind.UNKNOWN, each, doubt.proposal, reason) for each in doubt.pendings if not each.answered]
 
     def _grant_time(self, pendings: list[Pending], now: float) -> None:
-        """Restarts the deadlines, up to each client's limit: a change was decided, so the quorum works and these requests are
+        """Restarts the deadlines, up to each client's limit. A change was decided, so the quorum works and these requests are
         only waiting for their turn (C1)."""
         for pending in pendings:
             submitted = pending.submitted
@@ -234,7 +234,7 @@ class Clients:
         return [self.refuse(pending, why_queued()) for pending in late]
 
     def _admit_doubt(self, now: float) -> list[Answer]:
-        """Answers ``unknown`` to clients whose change may still be committed, once the deadline for an abort has passed too."""
+        """Answers ``unknown`` to clients whose change is still in doubt after the deadline for aborting it has also passed."""
         answers: list[Answer] = []
         if self.doubt is not None:
             for pending in self.doubt.pendings:

@@ -1,4 +1,4 @@
-"""The coordinator: how this node gets changes of one repository decided (C1–C8, P1–P3, and the settling part of R1).
+"""The coordinator drives one repository's changes to a decision on this node (C1–C8, P1–P3, and the settling part of R1).
 
 One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a change that a claim found,
 or "no change" to abort or settle. ``coordinator_states.py`` has the transition table; only ``_move`` writes ``state``.
@@ -49,7 +49,7 @@ _BETWEEN_CLAIMS = (State.IDLE, State.WAITING)
 
 
 class Coordinator:
-    """Coordinates one repository's changes on this node. ``spread``, in [0, 1), adds a per-node jitter to its pauses."""
+    """Coordinates one repository's changes on this node. ``spread`` is a per-node value in [0, 1) for jitter in pauses."""
 
     def __init__(
         self,
@@ -153,7 +153,7 @@ class Coordinator:
         self._out += clients.fail_fast()
 
     def _work(self, now: float) -> None:
-        """If there is work, propose it in the round that this node owns, or claim a round."""
+        """If there is work, proposes it in the round that this node owns. If this node owns no round, claims one first."""
         if self.state is State.OWNING and self._clients.queued:
             self._issue_next(now)
         if self.state is State.OWNING and self._settling:
@@ -196,7 +196,7 @@ class Coordinator:
             self._clients.on_proposed(batch.change, batch.included, proposal)
 
     def _ready(self, pending: Pending, new: VoterSet, now: float) -> bool:
-        """Whether a majority of the new voters has caught up to the base (P3). If not, the handover briefly holds the queue."""
+        """Whether a majority of the new voters has caught up to the base (P3). If not, the queue is briefly blocked."""
         readiness, base = self._readiness, self.register.position
         if readiness is None or (readiness.txn, readiness.base) != (pending.txn, base):
             readiness = self._readiness = Readiness(pending.txn, base, new, now + self._timing.ready_s)
@@ -360,7 +360,7 @@ class Coordinator:
         self._issue(ProposalKind.NONE, proposal.base, None, now + self._timing.prepare_s, now)
 
     def _blocked(self, now: float) -> None:
-        """Handle a blocking set for "no change": every change on this base at a lower ballot is now certainly aborted."""
+        """Handles a blocking set of "no change" votes: every change on this base with a lower ballot is certainly aborted."""
         self._move(Trigger.BLOCKED)
         self._proposal = None
         self._settling = False
@@ -404,7 +404,7 @@ class Coordinator:
             self._on_foreign(event.op.ballot, now)
 
     def _on_foreign(self, ballot: Ballot, now: float) -> None:
-        """Pause if this node's voter has promised another node a higher round: further attempts would only be refused (C6)."""
+        """Pauses if this node's voter has promised a higher round to another node, as more attempts would be refused (C6)."""
         owning = self.state in (State.OWNING, State.PREPARING, State.ABORTING, State.CLAIMING, State.LEARNING, State.STAGING)
         if ballot > self._ballot and not ballot.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, ballot.round)
@@ -426,7 +426,7 @@ class Coordinator:
             staged=True,
         )
         if newest(self._incarnations, self.me) > self._incarnation:
-            self._pause(now)  # a newer incarnation of this node exists: nothing from this process counts any more
+            self._pause(now)  # a newer incarnation of this node exists, so this process's messages no longer count
             return
         self._promises.add(self.me, own)
         if voters.majority == 1:
@@ -535,8 +535,8 @@ class Coordinator:
             self._resend(proposal, now)
 
     def _resend(self, proposal: Proposal, now: float) -> None:
-        """Send the identical message to peers that have not voted. A found change or an abort is never abandoned while this
-        node owns the round, so peers that said no (because objects were unreachable, for example) are asked again. For a new
+        """Resends the message to peers that have not voted. An abort, or a change found by a claim, is never abandoned while
+        this node owns the round, so peers that voted no (over unreachable objects, for example) are asked again. For a new
         change, a no vote is final."""
         if now >= proposal.resend_at:
             if now >= proposal.deadline_at:

@@ -19,7 +19,7 @@ class OutcomeKind(Enum):
     UNKNOWN = "unknown"
     """The change may or may not appear, and is being settled. Look up the transaction to learn the result."""
     REJECTED = "rejected"
-    """Refused before any vote, because of the request itself: stale old values, names, conflicts."""
+    """The request was refused before any vote, because of a stale old value, an invalid name or a conflict."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ class VoterReport:
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """The repository version on which a transaction was proposed. The change committed next determines the outcome (C6)."""
+    """The repository version on which a transaction was proposed. The next committed change determines the outcome (C6)."""
 
     repository: RepoId
     version: int
@@ -56,7 +56,7 @@ class Outcome:
 
     kind: OutcomeKind
     txn: TxnId
-    """The transaction that has this outcome. It differs from the submitted transaction if the request was retried (C6)."""
+    """The transaction's ID. It differs from the submitted ID if the request was retried (C6)."""
     quorum: int = 0
     voters: int = 0
     votes: tuple[VoterReport, ...] = ()
@@ -65,11 +65,11 @@ class Outcome:
     change: Change | None = None
     certificate: Certificate | None = None
     reason: str = ""
-    """A short lower-case fact, for example ``quorum not reached (1/2): node-2 no answer``."""
+    """A short lower-case explanation, for example ``quorum not reached (1/2): node-2 no answer``."""
     rejections: tuple[tuple[RefName, str], ...] = ()
     """Why each refused ref was refused. A committed outcome may also have rejections, if the push was not atomic."""
     sent: bool = True
-    """Whether anything was sent to a voter. An aborted request for which nothing was sent was refused at once (C8)."""
+    """Whether anything was sent to a voter. If false for an aborted request, the request was refused immediately (C8)."""
     base: Base | None = None
     """The base of ``txn``, if the outcome is unknown. The runtime adds it (``replica/waiting_clients.py``)."""
 
