@@ -23,7 +23,7 @@ def check_host(scope: Scope, config: Config) -> None:
         said = given.decode("latin-1")[:100]
         raise problem(
             "wrong-host",
-            f"This node is not known as {said}. If it should be, set public_url or host_names.",
+            f"Unknown host name {said}. To allow this name, set public_url or host_names.",
         )
 
 

@@ -185,7 +185,7 @@ class Codec:
                 raise EnvelopeRefused("not UTF-8", str(error)) from error
         body = self._last[1]
         if len(body) > kind.bytes_max:
-            raise EnvelopeRefused("oversize", f"a {kind.word} of {len(body)} bytes; the limit is {kind.bytes_max}")
+            raise EnvelopeRefused("oversize", f"{kind.word} too large: {len(body)} bytes; the limit is {kind.bytes_max}")
         return _encoder.encode(Item(kind.name, tagged.id, msgspec.Raw(body)))
 
     def _seal(self, to: NodeId, items: Sequence[tuple[TaggedMessage, bytes]]) -> Sealed:
@@ -212,7 +212,7 @@ class Codec:
             if not 0 < len(items) <= MESSAGES_MAX:
                 raise EnvelopeRefused("malformed", f"{len(items)} messages")
             if not self.origins.admits(NodeId(envelope.sender), envelope.epoch) and not _only_heartbeats(items):
-                raise EnvelopeRefused("wrong cluster", f"{envelope.sender} is not known to have this node's cluster ID")
+                raise EnvelopeRefused("wrong cluster", f"cannot confirm that {envelope.sender} has this node's cluster ID")
             if _LEVELS[envelope.v] != self._levels.current.active:
                 self._check_level(envelope, items)
         except EnvelopeRefused as refusal:
@@ -225,7 +225,7 @@ class Codec:
         if _only_heartbeats(items):
             return
         if not own.accepts(level):
-            raise EnvelopeRefused("wrong version", f"{envelope.sender} is at cluster level {level}, {self.me} at {own.active}")
+            raise EnvelopeRefused("wrong version", f"{envelope.sender} is at cluster level {level}, this node at {own.active}")
         self._levels.current = own.received(level)
 
     def _opened(self, envelope: Envelope, items: Sequence[Item]) -> Opened:
@@ -265,11 +265,11 @@ class Codec:
         try:
             signature = b64decode(envelope.signature)
         except ValueError as error:
-            raise EnvelopeRefused("bad signature", "it is not base64") from error
+            raise EnvelopeRefused("bad signature", "the signature is not base64") from error
         if not data.endswith(ending := _ending(signature)):
-            raise EnvelopeRefused("bad signature", "it is not the last field, or not canonical base64")
+            raise EnvelopeRefused("bad signature", "the signature must be the last field, in canonical base64")
         if not self._signer.verify(NodeId(envelope.sender), _DOMAIN + data.removesuffix(ending), signature):
-            raise EnvelopeRefused("bad signature", f"not made by {envelope.sender[:64]!r}")
+            raise EnvelopeRefused("bad signature", f"the envelope was not signed by {envelope.sender[:64]!r}")
 
 
 def _only_heartbeats(items: Sequence[Item]) -> bool:
@@ -288,11 +288,11 @@ def _tagged(item: Item, *, outdated: bool) -> TaggedMessage:
     if kind is None:
         raise EnvelopeRefused("unknown kind", repr(item.kind[:64]))
     if (size := memoryview(item.body).nbytes) > kind.bytes_max:
-        raise EnvelopeRefused("oversize", f"a {kind.word} of {size} bytes")
+        raise EnvelopeRefused("oversize", f"{kind.word} message is too large: {size} bytes")
     if not _ID.fullmatch(item.id):
-        raise EnvelopeRefused("malformed", "an invalid message id")
+        raise EnvelopeRefused("malformed", "invalid message id")
     if outdated and kind.from_newest_epoch:
-        raise EnvelopeRefused(OUTDATED, f"a {kind.word} from an older journal epoch of its sender")
+        raise EnvelopeRefused(OUTDATED, f"{kind.word} message is from an older journal epoch of its sender")
     return TaggedMessage(item.id, _decode(_body_decoder(kind), item.body, "bad body"))
 
 

@@ -186,7 +186,7 @@ class HttpPeers:
             return await self._post_once(sealed, word, answer_bytes_max)
         except (Dropped, PeerUnreachable) as error:
             # Even though the retry failed, the peer may have received the first request.
-            raise NoAnswer(f"{sealed.receiver} closed the connection, then: {error}") from error
+            raise NoAnswer(f"{sealed.receiver} closed the connection, and the retry failed: {error}") from error
 
     async def _post_once(self, sealed: Sealed, word: str, answer_bytes_max: int) -> bytes:
         pool = (self._bulk if word in _BULK else self._files if word == "stage-file" else self._quick).get(sealed.receiver)

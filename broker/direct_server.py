@@ -77,7 +77,7 @@ class DirectServer:
     async def _serve(self, kind: str, body: bytes) -> DirectAnswer:
         if len(body) > self._served[kind]:
             self._codec.refused["oversize"] += 1
-            raise EnvelopeRefused("oversize", f"a {kind} of {len(body)} bytes")
+            raise EnvelopeRefused("oversize", f"{kind} request is too large: {len(body)} bytes")
         if kind == VOUCHER:
             return await self._voucher(body)
         opened = self._codec.open(body)
@@ -88,7 +88,7 @@ class DirectServer:
             return DirectAnswer(HTTPStatus.OK, await self._answer_all(opened))
         if more or word != kind:
             self._codec.refused["wrong path"] += 1
-            raise EnvelopeRefused("wrong path", f"a {word} sent as {kind}")
+            raise EnvelopeRefused("wrong path", f"{word} message was sent to the endpoint for {kind}")
         message = cast(DirectRequest, opened.messages[0].message)
         if isinstance(message, AnyDownload):
             return await self._download(opened, message)

@@ -228,7 +228,7 @@ def definitions(
     if missing := sorted(set(members) - set(passwords)):
         raise ValueError(f"no broker password for {', '.join(missing)}")
     if OPERATOR in members:
-        raise ValueError(f"{OPERATOR!r} cannot be a node's id: it is the operator's broker user")
+        raise ValueError(f"{OPERATOR!r} cannot be a node's id: the name is reserved for the operator's broker user")
     granted = [permissions(node) for node in members]
     users = [_user(str(node), passwords[node], [], node_limits()) for node in members]
     if OPERATOR in passwords:

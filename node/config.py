@@ -36,13 +36,13 @@ def _http_url(value: str) -> str:
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise ValueError(f"{value!r} is not an http:// or https:// URL")
     if "@" in parts.netloc or parts.query or parts.fragment:
-        raise ValueError("this URL is shown to everybody, so it must have no user, query or fragment")
+        raise ValueError("the URL must have no user, query or fragment, because it is shown to everybody")
     try:
         parts.netloc.encode("idna")
         if parts.port == 0:
-            raise ValueError("there is no port 0")
+            raise ValueError("the port must not be 0")
         if any(character <= " " or character == "\x7f" for character in value):
-            raise ValueError("it has a space or a control character")
+            raise ValueError("the URL contains a space or a control character")
     except ValueError as error:
         raise ValueError(f"{value!r} is not a usable address: {error}") from error
     return value.rstrip("/")
@@ -541,7 +541,9 @@ class Config(BaseSettings):
         urls = [url.strip() for url in value.split(",")] if value else []
         identities = [_broker_identity(url, number) for number, url in enumerate(urls, start=1)]
         if len(set(identities)) > 1:
-            raise ValueError("all URLs in amqp_url need the same user, password and vhost: they are one RabbitMQ cluster")
+            raise ValueError(
+                "all URLs in amqp_url need the same user, password and vhost, as they belong to one RabbitMQ cluster"
+            )
         return value
 
     @model_validator(mode="after")
@@ -558,7 +560,7 @@ class Config(BaseSettings):
         if self.transport == "amqp" and not self.amqp_url:
             raise ValueError("transport is amqp, but amqp_url is not set")
         if (self.tls_certificate is None) != (self.tls_key is None):
-            raise ValueError("tls_certificate and tls_key need each other: set both or neither")
+            raise ValueError("tls_certificate and tls_key must be set together: set both or neither")
         if self.mutual_tls != "off" and not (self.tls_key and all(each.url.startswith("https:") for each in self.members)):
             raise ValueError(
                 'mutual_tls needs tls_certificate and https:// URLs; if a proxy or mesh terminates TLS, set it to "off"'
@@ -566,13 +568,13 @@ class Config(BaseSettings):
         elsewhere = list(self._reached_from_elsewhere())
         if self.access == "open" and elsewhere and not self.open_to_network:
             raise ValueError(
-                f'access = "open" lets everybody do everything, so it must be local, and {elsewhere[0][0]} is not: '
+                f'access = "open" lets everybody do everything, but {elsewhere[0][0]} is not a local address: '
                 'set access = "tokens", or accept the risk with open_to_network = true'
             )
         unprotected = [what for what, tls in (*elsewhere, *self._brokers_elsewhere(), *self._receiver_elsewhere()) if not tls]
         if unprotected and not self.plaintext:
             raise ValueError(
-                f"{unprotected[0]} connects this machine with others without TLS: use tls_certificate, https:// and amqps://, "
+                f"{unprotected[0]} sends traffic over the network without TLS: use tls_certificate, https:// and amqps://, "
                 "or set plaintext = true if the network is private"
             )
         if self.lfs_store and not (self.lfs_access_key and self.lfs_secret_key):

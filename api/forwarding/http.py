@@ -76,7 +76,7 @@ class HttpForwarding:
                     log_entry_of(scope).route = "peer"
                     raise problem("not-a-voter") from None
                 if body.lost:
-                    raise problem("body-too-large", f"This request may have at most {KEPT_BYTES_MAX} bytes.") from None
+                    raise problem("body-too-large", f"The request body must be at most {KEPT_BYTES_MAX} bytes.") from None
                 to = elsewhere.with_traceback(None)
             if failure := await _Relay(self._upstream, self._config, scope, body, send).run(to):
                 with RoutedRequest(request.routing, failure=failure):

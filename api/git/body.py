@@ -138,7 +138,7 @@ class RequestBody:
             return _Inflater(16 + zlib.MAX_WBITS, self._config.gzip_ratio_max)
         if self._encoding == b"deflate":
             return _Inflater(zlib.MAX_WBITS, self._config.gzip_ratio_max)
-        raise BodyMalformed("request bodies may be encoded as gzip or deflate")
+        raise BodyMalformed("unsupported Content-Encoding: must be gzip or deflate")
 
 
 class _Inflater:

@@ -117,7 +117,7 @@ class PushRequestParser:
         self._capabilities = frozenset(text.split())
         for capability in self._capabilities:
             if capability.startswith(b"object-format=") and capability != b"object-format=sha1":
-                raise BadPushRequest("this repository's object format is sha1")
+                raise BadPushRequest("unsupported object format: this repository's object format is sha1")
 
     def _on_option(self, option: bytes) -> None:
         if len(self._options) >= PUSH_OPTIONS_MAX or len(option) > PUSH_OPTION_BYTES_MAX:

@@ -189,7 +189,7 @@ def _service(query: bytes) -> str:
     try:
         fields = parse_qs(query.decode("ascii"), keep_blank_values=True, max_num_fields=QUERY_FIELDS_MAX)
     except ValueError:
-        raise git_problem("unsupported-service", "the query cannot be read") from None
+        raise git_problem("unsupported-service", "invalid query string") from None
     match fields.get("service"):
         case None:
             raise git_problem("dumb-http")

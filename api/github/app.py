@@ -126,7 +126,7 @@ class GitHubApi:
         if method == "POST" and "origin" in request.headers:  # require JSON: other types can bypass the CORS preflight
             check_media_type(request)
         if any(map(_CONTROL.search, request.query_params.values())):
-            raise problem("invalid-request", "The query has a control character.")
+            raise problem("invalid-request", "The query string must not contain a control character.")
         given = request.headers.getlist
         fresh = freshness_of(given(CONSISTENCY_HEADER), given(MIN_VERSION_HEADER), self._backend.config)
         async with self._backend.open(request, fresh) as req:

@@ -115,7 +115,7 @@ async def archive_link(form: str, req: ApiRequest) -> Response:
 
 async def archive(req: ApiRequest) -> ASGIApp:
     if (form := req.parts["form"]) not in ARCHIVES:
-        raise problem("content-absent", "Not Found: an archive is a zip or a tar.gz.")
+        raise problem("content-absent", "Not Found: the archive format must be zip or tar.gz.")
     oid = await _commit_id(req)
     stem = f"{req.full_name(req.register).replace('/', '-')}-{oid[:7]}"
     return await download(req, Export("zip" if form == "zip" else "tar.gz", oid, f"{stem}/"), ARCHIVES[form], f"{stem}.{form}")

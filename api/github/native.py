@@ -79,7 +79,7 @@ class _Commit:
         assert self._earlier is not None, "a new commit always moves the branch"
         update = _update(self._earlier)
         if ref not in (None, update.ref):
-            raise problem("key-reused", "This key was used for another branch.")
+            raise problem("key-reused", "This Idempotency-Key was already used for another branch.")
         return await self._req.run("repeat_commit", Rev(update.new, update.new)), self._earlier
 
     def _key(self) -> str | None:

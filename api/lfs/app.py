@@ -71,7 +71,7 @@ class Lfs:
                     name = nearest(self._service.access, name, scope)
                 call = Call(self._service, self._config, self._rate_limiter, scope, exchange, name, by)
                 return await handlers[exchange.method](call, *found.groups())
-        raise problem("no-such-path", "Git LFS has no such path")
+        raise problem("no-such-path", "Git LFS endpoint not found")
 
 
 async def _refuse(exchange: GitExchange, what: Problem) -> None:

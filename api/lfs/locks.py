@@ -69,7 +69,7 @@ async def index(call: Call) -> None:
     try:
         asked = msgspec.convert(dict(parse_qsl(call.scope["query_string"].decode(), max_num_fields=16)), _Page, strict=False)
     except (ValueError, msgspec.ValidationError) as error:
-        raise problem("invalid-request", "the query cannot be read") from error
+        raise problem("invalid-request", "invalid query string") from error
     locks, following = _page((await call.register()).locks.values(), asked)
     await call.answer({"locks": list(map(_shown, locks)), **following})
 

@@ -274,7 +274,7 @@ class AccessRoutes:
         minutes = None if isinstance(wish.minutes, msgspec.UnsetType) else wish.minutes
         refs = None if isinstance(wish.refs, msgspec.UnsetType) else wish.refs
         if minutes and wish.days is not msgspec.UNSET:
-            raise problem("bad-record", "Give either days or minutes.")
+            raise problem("bad-record", "Specify either days or minutes, not both.")
         asked = TokenRequest(wish.holder, wish.name, may, days, wish.rotate, minutes, refs, wish.days is msgspec.UNSET)
         made = await self._service.edits.create_token(by(request), asked)
         note(request, made.outcome)

@@ -108,7 +108,7 @@ def only(*names: str) -> Callable[[Request], Awaitable[None]]:
                 known = ", ".join(names) or "none"
                 raise problem("invalid-request", f"The query has an unknown parameter. Allowed parameters: {known}.")
             if name in seen:
-                raise problem("invalid-request", f"The query has {name} twice.")
+                raise problem("invalid-request", f"The query parameter {name} was given twice.")
             seen.add(name)
 
     return check
@@ -127,5 +127,5 @@ def read_cursor(cursor: str | None) -> str:
     except ValueError:  # errors of binascii and Unicode are ValueErrors
         text = ""
     if not text or write_cursor(text) != cursor:
-        raise problem("invalid-request", "The cursor is not valid. Use one from an earlier response.")
+        raise problem("invalid-request", "The cursor is not valid. Use a cursor from an earlier response.")
     return text

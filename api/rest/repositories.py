@@ -215,12 +215,12 @@ class RepositoryRoutes:
             except RecordRefused as error:
                 raise problem("invalid-request", str(error)) from error
         elif asked.home is not None:
-            raise problem("invalid-request", "A fork has the home region of its parent: omit the home field.")
+            raise problem("invalid-request", "A fork inherits the home region of its parent: omit the home field.")
         elif head is None:
             forked = await self._service.forks.fork(RepositoryName.parse(asked.parent), name, by=by(request), key=key)
             outcome = forked.outcome
         else:
-            raise problem("invalid-request", "A fork has the default branch of its parent: omit the head field.")
+            raise problem("invalid-request", "A fork inherits the default branch of its parent: omit the head field.")
         note(request, outcome)
         check_outcome(None if forked else key, content, outcome)
         match outcome.kind:
@@ -493,4 +493,4 @@ def _check_cursor_key(after: str) -> None:
     try:
         check_repo_id(after)
     except ValueError as error:
-        raise problem("invalid-request", "The cursor is not valid. Use one from an earlier response.") from error
+        raise problem("invalid-request", "The cursor is not valid. Use a cursor from an earlier response.") from error

@@ -238,7 +238,7 @@ class Connection(HttpToolsProtocol):
     def on_url(self, url: bytes) -> None:
         super().on_url(url)
         if len(self.url) > self._limits.target_bytes_max:
-            raise self._refusing("target-too-long", f"A target may be at most {self._limits.target_bytes_max} bytes long.")
+            raise self._refusing("target-too-long", f"The URL must be at most {self._limits.target_bytes_max} bytes long.")
 
     def on_header(self, name: bytes, value: bytes) -> None:
         if self._phase is ConnectionPhase.BODY:

@@ -175,7 +175,7 @@ def check_path(scope: Scope) -> None:
     except UnicodeDecodeError as error:
         raise problem("bad-name", "The path is not UTF-8.") from error
     if any(_HIDDEN.fullmatch(byte) for byte in decoded):
-        raise problem("bad-name", "The path has a percent-encoded slash or control character; no name contains one.")
+        raise problem("bad-name", "The path must not contain a percent-encoded slash or control character.")
 
 
 def check_accept(scope: Scope) -> None:

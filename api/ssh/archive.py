@@ -38,7 +38,7 @@ async def archive(call: Call) -> None:
             request = await call.channel.section(SMALL_BYTES, "the list of arguments", share)
         for line in packets(request):
             if isinstance(line, bytes) and not _ARGUMENT.fullmatch(line):
-                raise BadFetchRequest("git archive takes only --format, --prefix, --list, -v and -0 to -9 here")
+                raise BadFetchRequest("unsupported option: git archive takes only --format, --prefix, --list, -v and -0 to -9")
         register = await call.read(exchange)
         service = call.ssh_context.service
         arguments = [line.removeprefix(b"argument ") for line in packets(request) if isinstance(line, bytes)]

@@ -123,6 +123,6 @@ class _Negotiation:
 def _bytes(piece: bytes | Stored | Waiting) -> bytes:
     if isinstance(piece, Stored):
         if piece.file.closed:
-            raise TooSlow("read too slowly while other fetches waited for their turn")
+            raise TooSlow("the client read too slowly while other fetches waited for their turn")
         return os.pread(piece.file.fileno(), piece.size, piece.at)
     return b"" if isinstance(piece, Waiting) else piece

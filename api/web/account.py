@@ -50,7 +50,7 @@ async def change(req: PageRequest) -> Page | Response:
     try:
         with forms.refusals(req, "name"):
             if req.service.access.open or not req.service.access.snapshot.user(req.who.holder):
-                raise NotDone("Not done: only an account can create and revoke tokens here.", 403)
+                raise NotDone("Not done: sign in with an account to create or revoke tokens.", 403)
             if (what := fields.get("do", "")) in keys.CHANGES:
                 asked = await keys.CHANGES[what](req, req.who.holder, fields)
                 return asked or forms.redirect(f"{req.root}/-/account?done={what}#{what}")
@@ -64,7 +64,7 @@ async def _create(req: PageRequest, fields: Fields) -> Page:
     name, days = fields.get("name", "").strip(), fields.get("days", "")
     may = next((each for each in MAY if each == fields.get("may")), None)
     if may is None or days not in DAYS:
-        raise NotDone("Not done: choose what the token may do, and for how long.")
+        raise NotDone("Not done: choose a scope and a lifetime for the token.")
     forms.check_token(req, fields)
     wish = TokenRequest(req.who.holder, check_token_name(name), may, int(days) if days.isdigit() else None, rotate=False)
     try:

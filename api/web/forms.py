@@ -90,7 +90,7 @@ def check_token(req: PageRequest, fields: Fields) -> None:
     shown = req.service.access.signing_in(secret)
     if not (shown.operator if req.by.operator else shown == req.by):
         wanted = "an address that gitquorum open printed in the last minute" if req.by.operator else f"the token {req.who.name}"
-        raise NotDone(f"Not done: that is not {wanted}.", 403, "token")
+        raise NotDone(f"Not done: the value you entered is not {wanted}.", 403, "token")
 
 
 def question(req: PageRequest, fields: Fields, title: str, message: str, *, opens: bool = False, back: str = "") -> Page | None:

@@ -16,7 +16,7 @@ async def add(req: PageRequest, holder: str, fields: Fields) -> Page | None:
         raise NotDone(f"Not done: {error}.", at="key") from error
     await req.service.access.try_refresh()
     if (old := keys_of(req.service.access.snapshot.records.get(holder)).get(name)) and old.key.split()[:2] != key.split():
-        raise NotDone(f"Not done: there is already a key named {name}. Choose another name, or remove that one.", 409)
+        raise NotDone(f"Not done: there is already a key named {name}. Choose another name, or remove the old key.", 409)
     message = f"Anyone with the private key can {'read and push' if may == 'write' else 'read'} as {holder}."
     if asked := forms.question(req, fields, f"Add the key {name}", message, opens=True):
         return asked

@@ -74,7 +74,7 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
         outcome = await req.service.names.create(name, by=req.by, head=head, key=key)
         if outcome.kind is OutcomeKind.REJECTED or (outcome.change and outcome.change.requests[0].head != head):
             del fields["key"]
-            raise NotDone(f"Not done: {name} exists already, possibly in a different case. Choose another name.", 409, "name")
+            raise NotDone(f"Not done: {name} exists already (names are case-insensitive). Choose another name.", 409, "name")
         forms.check(req, outcome)
     try:
         with forms.refusals(req):
@@ -82,7 +82,7 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
     except RepositoryAbsent:
         del fields["key"]
         raise NotDone(
-            f"This form already created {name}, which was then deleted. Resubmit it to create a new one.", 409
+            f"{name} was created with this form and was then deleted. Submit the form again to recreate it.", 409
         ) from None
     except NotDone as why:
         raise NotDone(

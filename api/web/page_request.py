@@ -131,7 +131,7 @@ class PageRequest:
         try:
             return dict(parse_qsl(body.decode(), keep_blank_values=True, max_num_fields=FIELDS_MAX))
         except ValueError:
-            raise problem("invalid-request", "The form cannot be read. Load its page again.") from None
+            raise problem("invalid-request", "The form data is invalid. Reload the page and try again.") from None
 
     def render(self, template: str, **values: Any) -> bytes:
         return templates().get_template(template).render(req=self, **values).encode("utf-8", "replace")

@@ -54,7 +54,7 @@ async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
 async def change(req: PageRequest) -> Page | Response:
     fields = await req.form()
     if (what := fields.get("do", "")) not in _CHANGES:
-        raise problem("invalid-request", "The form cannot be read. Load its page again.")
+        raise problem("invalid-request", "The form data is invalid. Reload the page and try again.")
     try:
         if req.service.access.open and what not in ("branch", "rename", "delete"):
             raise NotDone("Not done: an open cluster does not have this setting.")
@@ -99,7 +99,7 @@ async def _rename(req: PageRequest, fields: Fields) -> Page | None:
 async def _delete(req: PageRequest, fields: Fields) -> Page | None:
     """Moves the repository to the trash. The web UI never deletes one permanently."""
     if not _trash_days(req):
-        raise NotDone("Not done: there is no trash for this repository.")
+        raise NotDone("Not done: this repository cannot be moved to the trash.")
     message = f"Clones and pushes stop working. An admin of {req.name.owner} can undelete it."
     if asked := forms.question(req, fields, f"Move {req.name} to the trash", message, opens=True):
         return asked

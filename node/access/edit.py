@@ -97,7 +97,7 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
         name = check_name(text)
         size += len(encode(access.records[name])) if name in access.records else 0
         if size > max(CHANGED_BYTES_MAX, RECORD_BYTES_MAX) or len(patch) > CHANGED_MAX:
-            raise RecordRefused("this would change too much at once: change fewer records per request")
+            raise RecordRefused("the change is too large: change fewer records per request")
         before, unreadable = access.records.get(name), tag_of(name) in access.unreadable
         after: Record | None
         if wish is None:
@@ -121,7 +121,7 @@ def new_hook(
     except ValueError as error:
         raise RecordRefused(str(error)) from error
     if name in access.hooks or tag_of(name) in access.unreadable:
-        raise HookExists(f"a hook {name.removeprefix(PREFIX)} exists already: choose another name, or remove that one")
+        raise HookExists(f"a hook {name.removeprefix(PREFIX)} exists already: choose another name, or remove the old hook")
     _check_hooks(access, {name: hook})
     return hook
 
@@ -159,7 +159,7 @@ def check_issuers(access: Snapshot, changed: Changed, known: Sequence[str]) -> N
         for issuer, _ in sorted(subjects_of(after) - subjects_of(access.records.get(name))):
             if issuer not in known:
                 has = ", ".join(known) or "none"
-                raise RecordRefused(f"node.toml has no issuer {issuer} (it has {has}): check the spelling, or add it first")
+                raise RecordRefused(f"node.toml has no issuer {issuer} (it has {has}): check the spelling, or add the issuer")
 
 
 def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> Right:
@@ -217,13 +217,13 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
         if name in RESERVED:
             raise RecordRefused(f"{name} is reserved: choose another name")
         if not isinstance(wish, dict) or "kind" not in wish:
-            raise RecordRefused(f"there is no account or group {name}: check the spelling, or say which kind to create")
+            raise RecordRefused(f"there is no account or group {name}: check the spelling, or set kind to create one")
     try:
         after = decode(name, msgspec.json.encode(merged(msgspec.to_builtins(before), wish)))
     except RecursionError as error:
         raise RecordRefused(f"the settings of {name} are nested too deeply") from error
     if before is not None and type(after) is not type(before):
-        raise RecordRefused(f"{name} exists already, and an account never becomes a group or the reverse: choose another name")
+        raise RecordRefused(f"{name} exists already, and cannot be converted between account and group: choose another name")
     return after
 
 
@@ -247,7 +247,7 @@ def _check(access: Snapshot, changed: Changed) -> None:
         kinds, words = ((User,), "account") if isinstance(after, Group) else ((User, Group), "account or group")
         for other in sorted(mentioned(after) - mentioned(before)):
             if not isinstance(after_all.get(other), kinds):
-                raise RecordRefused(f"{name} cannot name {other}, because there is no such {words}: check the spelling")
+                raise RecordRefused(f"{name} cannot refer to {other}, because there is no such {words}: check the spelling")
 
 
 def _check_hooks(access: Snapshot, changed: Changed) -> None:
@@ -295,6 +295,6 @@ def _check_size(name: str, record: Record | None) -> None:
     if isinstance(record, User):
         record = msgspec.structs.replace(record, disabled=True)  # count the flag, so that disabling never exceeds the limit
     if record is not None and len(encode(record)) > RECORD_BYTES_MAX:
-        raise RecordRefused(f"{name} has more than {RECORD_BYTES_MAX} bytes of settings: grant to groups, not to accounts")
+        raise RecordRefused(f"{name} has more than {RECORD_BYTES_MAX} bytes of settings: grant roles to groups instead")
     if len(tokens_of(record)) > TOKENS_MAX:
         raise RecordRefused(f"{name} has {TOKENS_MAX} tokens already: revoke an unused one")

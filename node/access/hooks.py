@@ -61,7 +61,7 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
 def hook_name(text: str) -> HookName:
     """Returns the record name of a hook: ``hook:ci`` for ``ci``. Raises ``NameRefused``."""
     if text != text.lower():
-        raise NameRefused("hooks are named in lower case")
+        raise NameRefused("a hook's name must be in lower case")
     return HookName(PREFIX + check_owner(text))
 
 
@@ -70,7 +70,7 @@ def split_url(url: str) -> tuple[str, str]:
     found = _URL.fullmatch(url) if len(url) <= URL_LENGTH_MAX else None
     if found is None or int(found["port"] or 0) > 65_535:
         raise ValueError(
-            f"write the URL as https://host:port/path, in at most {URL_LENGTH_MAX} ASCII characters, "
+            f"invalid URL: write the URL as https://host:port/path, in at most {URL_LENGTH_MAX} ASCII characters, "
             "with no user, password, spaces or #"
         )
     port = "" if found["port"] in (None, _PORTS[found["scheme"]]) else f":{found['port']}"
@@ -84,7 +84,7 @@ def check_pattern(pattern: str) -> str:
             return pattern
         return check_owner(pattern[:-2]) if pattern.endswith("/*") else check_repo_id(pattern)
     except NameRefused as error:
-        raise NameRefused(f"a hook takes acme/web, acme/* or *, in lower case, not {pattern[:130]!r}") from error
+        raise NameRefused(f"invalid pattern {pattern[:130]!r}: must be like acme/web, acme/* or *, in lower case") from error
 
 
 def patterns_of(repository: str) -> tuple[str, ...]:

@@ -163,7 +163,7 @@ class RepositoryRecord(_Strict, frozen=True):
             _check_pattern(pattern)
         _check_labels(self.tokens, self.keys, self.jobs)
         if any(token.may == "all" for token in self.tokens.values()):
-            raise ValueError("a repository's token may read or write; for settings use an account's token")
+            raise ValueError("a repository's token must have scope read or write; for settings use an account's token")
 
 
 Record = User | Group | Removed | RepositoryRecord | Hook
@@ -319,7 +319,7 @@ def _check_pattern(pattern: str) -> None:
         check_pattern(pattern)
     except NameRefused as error:
         if pattern != "HEAD":
-            raise ValueError(f"protect refs/heads/main, refs/heads/release/* or HEAD, not {pattern!r}: {error}") from error
+            raise ValueError(f"invalid pattern {pattern!r}: {error} (examples: refs/heads/release/*, HEAD)") from error
 
 
 def _check_labels(*labels: Iterable[str]) -> None:
@@ -328,7 +328,7 @@ def _check_labels(*labels: Iterable[str]) -> None:
     for name, times in names.items():
         check_token_name(name)
         if times > 1:
-            raise ValueError(f"two tokens, keys or logins are named {name}: history could not tell them apart")
+            raise ValueError(f"two tokens, keys or logins are named {name}: names must be unique")
 
 
 def _check_subject(subject: str) -> None:

@@ -46,14 +46,14 @@ def is_plain(pattern: str) -> bool:
 def check_limit(patterns: Sequence[str], may: str) -> None:
     """Raises ``ValueError`` unless a token or key with the scope ``may`` can be limited to these refs."""
     if patterns and may != "write":
-        raise ValueError(f"refs applies only to the scope write, and cannot be combined with the scope {may}")
+        raise ValueError(f"cannot limit refs with the scope {may}: the scope must be write")
     if len(patterns) > LIMIT_PATTERNS_MAX:
-        raise ValueError(f"refs takes at most {LIMIT_PATTERNS_MAX} patterns: use prefixes, such as refs/heads/bot/*")
+        raise ValueError(f"too many ref patterns (at most {LIMIT_PATTERNS_MAX}): use prefixes, such as refs/heads/bot/*")
     for pattern in patterns:
         try:
             check_pattern(pattern)
         except NameRefused as error:
-            raise ValueError(f"refs takes refs/heads/main or refs/heads/bot/*, not {pattern[:100]!r}: {error}") from error
+            raise ValueError(f"invalid ref pattern {pattern[:100]!r}: {error} (example: refs/heads/bot/*)") from error
 
 
 def check_pattern(pattern: str) -> None:
@@ -64,11 +64,11 @@ def check_pattern(pattern: str) -> None:
     if is_plain(pattern):
         return
     if "*" in pattern.split("/")[1]:
-        raise NameRefused("a pattern names one kind of ref, such as refs/heads/ or refs/tags/")
+        raise NameRefused("a pattern must start with one kind of ref, such as refs/heads/ or refs/tags/")
     if "***" in pattern or "**" in _ANY_PARTS.sub("", pattern.rstrip("*")):
-        raise NameRefused("** stands between slashes or at the end, as in **/*-stable and hotfix/**")
+        raise NameRefused("** must be between slashes or at the end, as in **/*-stable and hotfix/**")
     if len(pattern) > WILDCARDS_LENGTH_MAX:
-        raise NameRefused(f"a pattern with ** or an inner * has at most {WILDCARDS_LENGTH_MAX} characters")
+        raise NameRefused(f"a pattern with ** or an inner * must have at most {WILDCARDS_LENGTH_MAX} characters")
 
 
 def overlap(one: str, other: str) -> bool:

@@ -69,7 +69,7 @@ def public_key(text: str) -> str:
         raise ValueError("this key is in PuTTY's format: convert it with ssh-keygen -i -f FILE")
     words = text.split()
     if len(text) > LENGTH_MAX or len(words) < 2 or not text.strip().replace("\t", " ").isprintable():
-        raise ValueError("an SSH key is one line that begins like ssh-ed25519 AAAA: give the file whose name ends in .pub")
+        raise ValueError("invalid SSH key: expected one line like ssh-ed25519 AAAA...; give the file whose name ends in .pub")
     if words[0] not in KINDS:
         raise ValueError(f"only Ed25519, ECDSA, RSA and security keys are accepted, without options or a certificate: {_MAKE}")
     line = " ".join(words[:2])

@@ -151,7 +151,7 @@ def check_known(nodes: NodeList, region: str, advice: str) -> None:
 
 def _check_region(region: str) -> None:
     if not re.fullmatch(REGION_PATTERN, region):
-        raise RecordRefused("a region's name has up to 32 lower-case letters, digits or '-', and begins with a letter")
+        raise RecordRefused("a region's name must have up to 32 lower-case letters, digits or '-', and begin with a letter")
 
 
 def _check_new(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
@@ -160,7 +160,7 @@ def _check_new(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
     if node in nodes.nodes:
         raise NodeChangeRefused(f"the name {node} is in use: choose another")
     if len(nodes.nodes) - len(nodes.having("removed")) >= MEMBERS_MAX:
-        raise NodeChangeRefused(f"a cluster has at most {MEMBERS_MAX} nodes")
+        raise NodeChangeRefused(f"a cluster can have at most {MEMBERS_MAX} nodes")
     _check(nodes, node, record)
 
 
@@ -176,7 +176,7 @@ def _check(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
         raise NodeChangeRefused("this key is retired; make a new one with: gitquorum node-key FILE")
     for name, other in _without(nodes.nodes, node).items():
         if other.url == record.url:
-            raise NodeChangeRefused(f"{record.url} is the address of {name}")
+            raise NodeChangeRefused(f"{record.url} is already the address of {name}")
         if keys.intersection((*other.public_keys, *other.retired_keys)):
             raise NodeChangeRefused(f"this key belongs to {name}; make a new one with: gitquorum node-key FILE")
 

@@ -65,7 +65,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         for node in (*self.nodes, *self.invitations):
             check_node_id(node)
         if not self.founders or not self.nodes.keys() >= set(self.founders):
-            raise ValueError("the founders are not listed")
+            raise ValueError("the list of nodes must include all founding members")
 
     @property
     def grown(self) -> bool:
@@ -108,4 +108,4 @@ def decode_nodes(blob: bytes) -> NodeList:
     try:
         return msgspec.json.decode(blob, type=NodeList)
     except (msgspec.DecodeError, UnicodeError) as error:
-        raise RecordRefused(f"the list of nodes: {error}") from error
+        raise RecordRefused(f"cannot read the list of nodes: {error}") from error

@@ -141,7 +141,7 @@ def clean_token(text: str, source: str) -> str:
     """Drops the byte order mark and white space that a saved file adds."""
     token = text.removeprefix("\ufeff").strip()
     if not (token.isascii() and token.isprintable()):
-        raise CommandError(f"{source} is not a token: copy it again", Exit.USAGE)
+        raise CommandError(f"{source} is not a token: copy the token again", Exit.USAGE)
     return token
 
 

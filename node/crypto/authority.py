@@ -68,7 +68,7 @@ class Authority:
     def issue(self, names: Iterable[x509.GeneralName], certificate_file: Path, key_file: Path) -> x509.Certificate:
         """Writes a new TLS key, and then a certificate for it. Raises ``KeyRefused`` and ``OSError``."""
         if self.key is None:
-            raise KeyRefused(f"the private key of the CA is not in {certificate_file.with_name(CA_KEY)}")
+            raise KeyRefused(f"the CA's private key was not found in {certificate_file.with_name(CA_KEY)}")
         key = ec.generate_private_key(ec.SECP256R1())
         certificate = (
             draft(common_name("gitquorum"), key.public_key(), self.certificate.subject, CERTIFICATE_DAYS, ca=False)
@@ -115,7 +115,7 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
     except OSError as error:
         raise KeyRefused(f"{path} cannot be read: {error.strerror}") from error
     except ValueError as error:
-        raise KeyRefused(f"{path} is not a certificate in PEM") from error
+        raise KeyRefused(f"{path} is not a certificate in PEM format") from error
 
 
 def _read_keys(folder: Path) -> bytes:

@@ -104,9 +104,9 @@ def read_private(path: Path) -> Ed25519PrivateKey:
     try:
         key = load_pem_private_key(decode(content, path, errors="replace").encode(), password=None)
     except TypeError as error:
-        raise KeyRefused(f"{path} is encrypted; a node needs its key without a passphrase") from error
+        raise KeyRefused(f"{path} is encrypted; a node's key must not have a passphrase") from error
     except ValueError as error:
-        raise KeyRefused(f"{path} is not a private key in PEM form") from error
+        raise KeyRefused(f"{path} is not a private key in PEM format") from error
     if not isinstance(key, Ed25519PrivateKey):
         raise KeyRefused(f"{path} is not an Ed25519 key")
     return key
@@ -121,7 +121,7 @@ def read_hook_key(path: Path) -> bytes:
     advice = f"copy it from another node; if none has one, make it: (umask 077; openssl rand -hex 32 > {path})"
     key = read_secret(path, advice).strip()
     if len(key) < HOOK_KEY_BYTES_MIN:
-        raise KeyRefused(f"{path} is too short for a key: {advice}")
+        raise KeyRefused(f"{path} is too short to be a valid key: {advice}")
     return key
 
 
@@ -137,7 +137,7 @@ def read_secret(path: Path, advice: str) -> bytes:
     except OSError as error:
         raise KeyRefused(f"{path} cannot be read: {error.strerror}") from error
     if mode & 0o077:
-        raise KeyRefused(f"{path} can be read by others; run: chmod 600 {path}")
+        raise KeyRefused(f"{path} can be read by other users; run: chmod 600 {path}")
     return content
 
 

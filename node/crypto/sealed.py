@@ -13,7 +13,7 @@ def encrypt(content: bytes, public_key: str) -> bytes:
     try:
         return SealedBox(read_public(public_key).to_curve25519_public_key()).encrypt(content)
     except CryptoError as error:
-        raise KeyRefused("this is not a valid Ed25519 public key") from error
+        raise KeyRefused("invalid Ed25519 public key") from error
 
 
 def decrypt(box: bytes, private: Ed25519PrivateKey) -> bytes:

@@ -157,7 +157,7 @@ def _read(kind: Kind, path: Path) -> Iterable[SharedKey]:
         return (_of_pair(keys[first : first + len(PAIR)]) for first in range(0, len(keys), len(PAIR)))
     authorities = read_authorities(path.parent)
     if len(authorities) > 2 or not all(issued_by_cluster(each.encode()) for each in authorities):
-        raise KeyRefused(f"{path} has certificates other than the cluster's CA; move them to another file")
+        raise KeyRefused(f"{path} contains certificates other than the cluster's CA; move them to another file")
     return map(_of_authority, authorities)
 
 

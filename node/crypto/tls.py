@@ -119,7 +119,7 @@ class ServerCertificate:
         except OSError as error:
             raise CertificateRefused(f"{error.filename or self._key} cannot be read: {error.strerror}") from error
         except ValueError as error:
-            raise CertificateRefused(f"tls_certificate: {self._certificate} is not a certificate in PEM") from error
+            raise CertificateRefused(f"tls_certificate: {self._certificate} is not a certificate in PEM format") from error
         return context, first.not_valid_after_utc
 
 

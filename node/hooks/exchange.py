@@ -39,7 +39,7 @@ class Exchange:
     def check_all_able(self) -> None:
         """Raises ``RecordRefused`` unless all nodes support webhooks. An older node would treat a hook's record as damaged."""
         if missing := sorted(self._peers.others - self.able):
-            raise RecordRefused(f"all nodes need a version with webhooks first: start or upgrade {', '.join(missing)}")
+            raise RecordRefused(f"all nodes must run a version that supports webhooks: start or upgrade {', '.join(missing)}")
 
     def begin_again(self) -> None:
         """Rereads all marks from the start, because earlier reads ignored the marks of hooks that were unknown at the time."""

@@ -361,26 +361,26 @@ class Membership:
         if self._stopped:
             raise RejoinRefused(self._stopped)
         if gone := self._storage.journal.gone:
-            raise RejoinRefused(f"{gone}; it waits for {self.wants}")
+            raise RejoinRefused(f"{gone}; this node waits for {self.wants}")
         member = state is MemberState.MEMBER and not self._losing
         if member and not self.restorer.left:
             raise RejoinRefused("this node is a member and has lost nothing; there is nothing to restore")
         if self._before_learning:
-            raise RejoinRefused("its journal is being repaired before the rejoin begins; try again when that is done")
+            raise RejoinRefused("this node's journal is being repaired before the rejoin begins; try again afterwards")
         if strangers := sources - set(self._others):
-            raise RejoinRefused(f"{', '.join(sorted(strangers))} is not another member of this cluster")
+            raise RejoinRefused(f"{', '.join(sorted(strangers))} is not among the other members of this cluster")
         if others := sources.intersection(self._identity.conflicts(self._env.clock.now())):
-            raise RejoinRefused(f"{', '.join(sorted(others))} belongs to another cluster; gitquorum doctor says what to do")
+            raise RejoinRefused(f"{', '.join(sorted(others))} belongs to another cluster; run gitquorum doctor for advice")
         if member:
             return self._plan_rest(sources, accept_loss=accept_loss)
         members = grantors(self._cluster.nodes)
         majority, voters = members.majority, len(members.nodes)
         if len(sources) >= majority and not (accept_loss and self._cluster.nodes.listed):  # the sources might not be voters
-            raise RejoinRefused("these nodes are a majority: the node rejoins from them by itself as soon as they answer")
+            raise RejoinRefused("the given nodes are a majority, so this node will rejoin automatically once they answer")
         if not accept_loss:
             raise RejoinRefused(
-                f"{len(sources)} of {voters} members are not a majority ({majority}): acknowledged pushes that only others "
-                "hold would be lost permanently; if they will not return, confirm with --accept-loss"
+                f"{len(sources)} of {voters} members are not a majority ({majority}): acknowledged pushes stored only on other "
+                "nodes would be lost permanently; if those nodes will not return, confirm with --accept-loss"
             )
         taken = f"it restores everything from {', '.join(sorted(sources))}" if sources else "it starts with nothing"
         return f"{me} becomes a member again in a new incarnation; {taken}; whatever only other nodes held is lost"
@@ -389,8 +389,8 @@ class Membership:
         waiting = f"{self._env.config.me} waits for {self.restorer.waits_for}"
         if not accept_loss:
             raise RejoinRefused(
-                f"{waiting}: acknowledged pushes that only absent nodes hold would be lost permanently; "
-                "if those will not return, confirm with --accept-loss"
+                f"{waiting}: acknowledged pushes stored only on absent nodes would be lost permanently; "
+                "if those nodes will not return, confirm with --accept-loss"
             )
         named = f", which must include {', '.join(sorted(sources))}" if sources else ""
         return f"{waiting}; it restores them from the nodes that answer{named}; whatever only other nodes held is lost"

@@ -116,7 +116,7 @@ class Restoring:
             raise HistoryRefused(f"version {here.version} is {here} here and {committed} elsewhere", divergent=True)
         if here.version > committed.version > 0 and self._has_replaced_voters:
             raise HistoryRefused(
-                f"version {here.version} here has different voters than {committed.version} elsewhere", divergent=True
+                f"local version {here.version} has different voters than the peers' version {committed.version}", divergent=True
             )
         while (version := self._register.position.version) < committed.version:
             holders = tuple(dict.fromkeys(self._peers))
@@ -131,7 +131,7 @@ class Restoring:
             except SnapshotNeeded:
                 if version and not self._register.voters.number and self._has_replaced_voters:
                     # A snapshot would overwrite the refs before it is known whether the old voters diverged.
-                    raise HistoryRefused("it predates its first handover, and is too old to compare", divergent=True) from None
+                    raise HistoryRefused("the copy predates any handover and is too old to compare", divergent=True) from None
                 await self._skip(holders)
             if self._register.position.version == version:
                 raise CatchUpFailed(f"no history after version {version}")

@@ -100,7 +100,7 @@ class Upgrade:
         """Raises the cluster to ``level``, and waits a few seconds for the upgrade to finish. If the upgrade takes longer, the
         nodes finish it by themselves. The call is safe to repeat. Raises ``UpgradeRefused`` or ``StorageError``."""
         if level > HIGHEST:
-            raise UpgradeRefused(f"{self._env.config.me} runs version {VERSION}, which supports level {HIGHEST} at most")
+            raise UpgradeRefused(f"{self._env.config.me} runs version {VERSION}, which supports only levels up to {HIGHEST}")
         state = await self.survey()
         if level > state.own.prepared:
             if obstacles := [f"{member.node}: {member.obstacle}" for member in state.members if member.obstacle]:

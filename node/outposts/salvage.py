@@ -97,4 +97,4 @@ class Salvage:
             return
         if outcome.kind is not OutcomeKind.COMMITTED:
             reason = outcome.reason or "; ".join(": ".join(each) for each in outcome.rejections[:1])
-            raise ReadUnavailable(f"home has not accepted the outpost's refs: {reason}; try again")
+            raise ReadUnavailable(f"the home repository has not accepted the outpost's refs: {reason}; try again")

@@ -71,7 +71,7 @@ class OutpostService:
         def edit(access: Snapshot) -> Tags:
             before = _live(access.lists, name).outpost_in(region)
             if before is not None and before.state == "removing":
-                raise RecordRefused(f"the outpost in {region} is being removed; add it again afterwards")
+                raise RecordRefused(f"the outpost in {region} is being removed; try again when the removal has finished")
             outpost = before or Outpost(region, outposts.id_for(name.key, region, self._entropy.txn_id()))
             outpost = replace(outpost, writes=writes or outpost.writes, policy=policy or outpost.policy)
             if before is not None:
@@ -83,9 +83,9 @@ class OutpostService:
         actor = (await admit()).name
         self._cluster.nodes.check_region(region)
         if name.owner_id == SYSTEM:
-            raise RecordRefused(f"repositories below {SYSTEM}/ have no outposts")
+            raise RecordRefused(f"repositories below {SYSTEM}/ cannot have outposts")
         if region == catalog.home_of(name.key):
-            raise RecordRefused(f"the home region of {requested_name(name)} is {region}; an outpost belongs in another one")
+            raise RecordRefused(f"the home region of {requested_name(name)} is {region}; an outpost must be in another region")
         await self._writer.enable(actor)
         await catalog.confirm(name)
         if not (await self._cluster.locator.find(name.key, fresh=True)).exists:

@@ -167,7 +167,7 @@ class Catalog:
                     f"this node cannot confirm the name {asked} with the other nodes; try again, or ask another node"
                 )
             if self.lists.id_of(asked.key) != repository:
-                raise ReadUnavailable(f"the name {asked} has just passed to another repository; try again")
+                raise ReadUnavailable(f"the name {asked} now belongs to another repository; try again")
         if not self.lists.is_live(repository):
             raise RepositoryAbsent(f"repository {asked} does not exist")
         # An outpost must stop accepting pushes before it can be erased (H11).

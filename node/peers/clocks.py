@@ -34,7 +34,7 @@ class ClockQuorum:
         replies = await self._query(self._peers.heartbeats.ping, self._candidates)
         times = [self._clock.wall_ms(), *(reply.at_ms for reply in replies if isinstance(reply, Pong))]
         if len(times) < self._majority:
-            raise ReadUnavailable(f"checking the age of data needs the clocks of {self._majority} nodes; {len(times)} answered")
+            raise ReadUnavailable(f"cannot check the age of data: {self._majority} clocks needed, {len(times)} answered")
         return sorted(times)[-self._majority]
 
     async def committed_before(self, entry: HistoryEntry, cutoff_ms: float, voters: VoterSet) -> bool:

@@ -34,7 +34,7 @@ class Levels:
 
     def __post_init__(self) -> None:
         if not LOWEST <= self.active <= self.sending <= self.prepared <= self.supported:
-            raise ValueError("no stage can be at a higher level than the stage before it")
+            raise ValueError("invalid levels: must satisfy active <= sending <= prepared <= supported")
 
     def accepts(self, level: int) -> bool:
         """Whether this node accepts messages in an envelope of that level. Heartbeats are exempt: they spread the level."""

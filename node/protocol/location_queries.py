@@ -20,7 +20,7 @@ class Locate:
 
     def __post_init__(self) -> None:
         if not 0 < len(self.repositories) <= LOCATIONS_MAX:
-            raise ValueError(f"1 to {LOCATIONS_MAX} repositories can be located at once")
+            raise ValueError(f"a location query must name 1 to {LOCATIONS_MAX} repositories")
         for repository in self.repositories:
             check_repo_id(repository)
 
@@ -56,7 +56,7 @@ class Latest:
 
     def __post_init__(self) -> None:
         if not 0 < self.limit <= LOCATIONS_MAX:
-            raise ValueError(f"a page holds 1 to {LOCATIONS_MAX} repositories")
+            raise ValueError(f"invalid page size: must be 1 to {LOCATIONS_MAX} repositories")
 
 
 @dataclass(frozen=True, slots=True)

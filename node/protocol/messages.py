@@ -533,7 +533,7 @@ class History:
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
         if not 0 < self.limit <= 256 or self.since < 0:
-            raise ValueError("a history page holds 1 to 256 changes")
+            raise ValueError("invalid history request: limit must be 1 to 256 changes, and since must not be negative")
 
 
 @dataclass(frozen=True, slots=True)
@@ -615,7 +615,7 @@ class TreeHashes:
 
     def __post_init__(self) -> None:
         if not 0 < len(self.prefixes) <= PREFIXES_MAX:
-            raise ValueError(f"1 to {PREFIXES_MAX} subtrees can be requested at once")
+            raise ValueError(f"a hash tree request must name 1 to {PREFIXES_MAX} subtrees")
         for prefix in self.prefixes:
             check_prefix(prefix)
 

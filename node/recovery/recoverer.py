@@ -111,7 +111,7 @@ class RecoveryService:
         if stored.has_majority:
             if listing.state not in ("live", "trash") or repository not in self._transfers.unfilled:
                 answering, hint = ", ".join(stored.answering), "" if by_id else self._namesakes(repository)
-                raise RecoveryRefused(f"a majority of its voters answers ({answering}), so it needs no recovery{hint}")
+                raise RecoveryRefused(f"the repository needs no recovery: a majority of its voters answers ({answering}){hint}")
             stored = await self._frozen(actor, stored, listing, accept_loss)
         if accept_loss and (first := await self._survey.prerequisite(stored)):
             raise RecoveryRefused(f"{first.reference} must be recovered first: {recover_command(first)}")
@@ -119,7 +119,7 @@ class RecoveryService:
             nothing = Register(repository, listing.voters)
             return await self._give_up(_Job(actor, accept_loss, stored, listing, nothing, frozenset(), _empty_report(stored)))
         if stored.has_majority and stored.source is None:
-            raise RecoveryRefused("no reachable node has a usable copy of it; try again")
+            raise RecoveryRefused("no reachable node has a usable copy of the repository; try again")
         successor = None if stored.source else await self._survey.best_successor(repository)
         if stored.source is None and successor is None and (holder := stored.rolled_back):
             raise RecoveryRefused(f"{holder} still has an old copy; continue from it: {self._survey.rejoin_command(holder)}")
@@ -166,13 +166,13 @@ class RecoveryService:
             way = f"move it to the trash first; see: gitquorum repo trash, and gitquorum repo delete {listing.name}"
             if not self._access.open:
                 way = f"archive it first: gitquorum repo edit {listing.name} --archived"
-            raise RecoveryRefused(f"it has lost history, but still accepts pushes, which the recovery would miss; {way}")
+            raise RecoveryRefused(f"the repository has lost history but still accepts pushes, which recovery would miss; {way}")
         if accept_loss and not self._survey.successors(stored.id):
             label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)  # webhooks ignore this label
             request = Request(self._env.entropy.txn_id(), actor, self._env.config.me, self._env.clock.wall_ms(), label=label)
             outcome = await self._writes.submit(ChangeKind.LABEL, name, request, always)
             if outcome.kind is not OutcomeKind.COMMITTED:
-                raise ReadUnavailable(f"its pushes could not be stopped: {outcome.reason}; try again")
+                raise ReadUnavailable(f"pushes to the repository could not be stopped: {outcome.reason}; try again")
         await self._reads.read(name, Consistency.LINEARIZABLE)
         return await self._survey.examine(stored.id)
 
@@ -217,7 +217,9 @@ class RecoveryService:
         """Continues the repository under a new ID. ``made`` is that ID if an earlier recovery has already created the copy."""
         stored, old_id = job.stored, job.stored.id
         if dead := self._survey.undrained(stored):
-            raise RecoveryRefused(f"its copies would go to {', '.join(dead)} again: run 'gitquorum node drain' for each first")
+            raise RecoveryRefused(
+                f"copies would go to lost nodes ({', '.join(dead)}): run 'gitquorum node drain' for each first"
+            )
         new_id = made or edits.successor_id(old_id, f"{self._env.config.me} {job.source.position.digest}")
         name = f"{stored.name.partition('/')[0]}/{new_id.partition('/')[2]}" if stored.home_id else stored.name
         refs = len(await offloaded(job.source.refs, lambda: visible(job.source.refs)))
@@ -235,7 +237,7 @@ class RecoveryService:
             if not stored.home_id:
                 return edits.succeeded(lists, old_id, new_id, names)
             if lists.holder(name):
-                raise RecoveryRefused(f"the name {name} is in use: rename that repository")
+                raise RecoveryRefused(f"the name {name} is in use by another repository: rename that repository")
             return edits.detached(lists, old_id, new_id, name)
 
         return await self._finish(job, report, edit)
@@ -273,9 +275,9 @@ class RecoveryService:
 
         def change(access: Snapshot) -> Tags:
             if access.lists.get(old_id) != job.listing:
-                raise RecoveryRefused("it was renamed, deleted or recovered meanwhile")
+                raise RecoveryRefused("the repository was renamed, deleted or recovered meanwhile")
             if job.stored.has_majority and not self._is_frozen(access, job.listing):
-                raise RecoveryRefused("it is no longer archived")
+                raise RecoveryRefused("the repository is no longer archived")
             tags = edits.abandoned(access.lists, (each for each in self._survey.successors(old_id) if each != report.new_id))
             return tags | edit(access.lists.updated(tags))
 

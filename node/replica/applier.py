@@ -286,11 +286,11 @@ class Applier:
             try:
                 await self._storage.journal.flush()
             except StorageError as error:  # unless the journal has failed, the commit stays in its queue (J2)
-                raise NotReady(f"its commit is not in the journal: {error}") from error
+                raise NotReady(f"the commit is not in the journal: {error}") from error
         while self._pending_commits and self._pending_commits[0][1].done() and not unwritten(self._pending_commits[0][1]):
             self._pending_commits.popleft()
         if not self._next_run():
-            raise StorageError(f"its commit is not in the journal: {unwritten(self._pending_commits[0][1])}")
+            raise StorageError(f"the commit is not in the journal: {unwritten(self._pending_commits[0][1])}")
 
     def _sync_soon(self) -> None:
         """Schedule a sync, even while more changes are waiting: a long catch-up must not delay the sync until its end."""

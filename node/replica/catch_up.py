@@ -301,7 +301,7 @@ def _proved(signer: Signer, here: Register, page: HistoryPage, known_committed: 
     voters, verify = deciders(here, page.entries), signer.verify_history
     proved = steps(here.position, page, lambda change, proof: proof.flaw(voters[change.base], verify), known_committed)
     if not proved:
-        raise CatchUpFailed("the page holds no certified change")
+        raise CatchUpFailed("the history page contains no certified change")
     return proved
 
 

@@ -76,7 +76,7 @@ async def _send(config: Config, peers: Peers, peer: NodeId, message: Delegate) -
     try:
         while not (await asyncio.wait([asking], timeout=usual_s))[0]:
             if peer in peers.heartbeats.unanswering:
-                raise NoAnswer("it stopped answering heartbeats")
+                raise NoAnswer("the voter stopped answering heartbeats")
         return asking.result()
     finally:
         asking.cancel()

@@ -72,11 +72,11 @@ async def snapshot_pages(peers: Peers, here: Register, holder: NodeId) -> list[S
     while len(pages) < PAGES_MAX:
         pages.append(page := await peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S))
         if not page.version:
-            raise NoSnapshot("it has no snapshot to offer")
+            raise NoSnapshot("the peer has no snapshot to offer")
         if not page.more:
             return pages
         question = replace(question, version=page.version, page=len(pages))
-    raise NoSnapshot(f"its snapshot has more than {PAGES_MAX} pages")
+    raise NoSnapshot(f"the peer's snapshot has more than {PAGES_MAX} pages")
 
 
 async def _proved(signer: Signer, here: Register, pages: Sequence[SnapshotPage], known: Collection[Position]) -> Snapshot:
@@ -86,9 +86,9 @@ async def _proved(signer: Signer, here: Register, pages: Sequence[SnapshotPage],
     work = partial(proved, here.repository, pages, flaw, frozenset(known))
     snapshot = await asyncio.to_thread(work) if len(pages) > 1 and (pages[1].refs or pages[1].files) else work()
     if snapshot.register.position.version <= here.position.version:
-        raise NoSnapshot("it has no newer version")
+        raise NoSnapshot("the peer has no newer version")
     if here.position.version and not snapshot.register.voters.may_follow(here.voters):
-        raise HistoryRefused("its snapshot has different voters")
+        raise HistoryRefused("the peer's snapshot has different voters")
     return snapshot
 
 

@@ -94,14 +94,14 @@ class SnapshotRoutes:
         """Streams a pack, followed by its index."""
         chunks = await self._service.snapshots.pack(name.key, pack)
         if chunks is None:
-            raise problem("no-such-path", "The repository has no such pack any more: take a newer snapshot.")
+            raise problem("no-such-path", "The pack no longer exists in the repository: take a newer snapshot.")
         return _stream(chunks, "application/octet-stream")
 
     async def file(self, name: Name, local: Local, sha256: str) -> Response:
         """Streams a large file. On failure the body is truncated, and the client notices that the size is wrong."""
         listed = (await self._service.snapshots.present(name.key, local=local)).files.get(Digest(sha256))
         if listed is None:
-            raise problem("no-such-path", "The repository has no such file any more: take a newer snapshot.")
+            raise problem("no-such-path", "The file no longer exists in the repository: take a newer snapshot.")
         return _stream(truncated_on_error(self._service.files.download(listed.file, 0)), "application/octet-stream")
 
 

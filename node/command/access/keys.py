@@ -30,7 +30,7 @@ def read(file: File) -> str:
         with nullcontext(sys.stdin.buffer) if str(file) == "-" else file.open("rb") as opened:
             return public_key(decode(read_limited(opened, "the file"), file, errors="replace"))
     except (FileNotFoundError, IsADirectoryError) as error:
-        raise CommandError(f"there is no file {file}; to make a key: ssh-keygen -t ed25519", Exit.USAGE) from error
+        raise CommandError(f"there is no file {file}; to generate a key, run: ssh-keygen -t ed25519", Exit.USAGE) from error
     except ValueError as error:
         raise CommandError(f"{file}: {error}", Exit.USAGE) from error
 
@@ -67,7 +67,7 @@ def add(
     # The same key may be added again under its name, to change its rights or expiry.
     if held.get("keys", {}).get(name, {"key": key})["key"].split()[:2] != key.split():
         raise CommandError(
-            f"{holder.name} has a key {name} already: choose another --name, or: gitquorum key remove {name}{holder.option}"
+            f"{holder.name} has a key {name} already: choose another --name, or run: gitquorum key remove {name}{holder.option}"
         )
     ends = days and (datetime.now(UTC).date() + timedelta(days=days)).isoformat()
     refs = list(map(full_pattern, refs or ()))

@@ -50,7 +50,7 @@ def _bytes_of(size: str) -> int | None:
     if size == "none":
         return None
     if not (found := _SIZE.fullmatch(size.lower())):
-        raise CommandError(f"{size!r} is not a size: write 500MiB, 10GB or none", Exit.USAGE)
+        raise CommandError(f"{size!r} is not a size: use a value such as 500MiB, 10GB or none", Exit.USAGE)
     number, prefix, binary = found.groups()
     return int(Decimal(number) * (1024 if binary else 1000) ** ("kmgt".index(prefix) + 1 if prefix else 0))
 
@@ -58,7 +58,7 @@ def _bytes_of(size: str) -> int | None:
 def _usage(url: str, key: str) -> Record:
     answer = get(url, f"/repos/{key}/quota" if "/" in key else f"/-/quotas/{key}")
     if not answer.ok:
-        raise refuse(answer, f"the usage of {key} cannot be shown")
+        raise refuse(answer, f"cannot show the storage usage of {key}")
     return dict(answer.body)
 
 

@@ -58,7 +58,7 @@ def record(url: str, name: str) -> Record:
         who = get(url, "/whoami").body
         if who.get("account") == name:
             raise CommandError(f"the token {who['name']} may only revoke itself: to do more, use a token with --may all")
-        raise CommandError(f"there is no {name}, or you may not see its record: that requires an admin's token", Exit.NOT_FOUND)
+        raise CommandError(f"there is no {name}, or you may not see its record without an admin's token", Exit.NOT_FOUND)
     answer = get(url, f"/repos/{name}/access")  # the repository may have no record
     if not answer.ok:
         raise refuse(answer, name)

@@ -103,7 +103,7 @@ def edit(url: str, name: str, output: Output, settings: Mapping[str, object], de
     repository = repository_name(name)
     wanted = {key: value for key, value in settings.items() if value is not None}
     if not wanted and default_branch is None:
-        raise CommandError("nothing to change: name an option, for example --public", Exit.USAGE)
+        raise CommandError("nothing to change: specify an option, for example --public", Exit.USAGE)
     changed, wanted_head = False, {}
     if default_branch is not None:
         head = default_branch if default_branch.startswith("refs/") else f"refs/heads/{default_branch}"

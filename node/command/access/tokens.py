@@ -70,7 +70,7 @@ def whose(url: str, user: str | None, repository: str | None, what: str = "token
         raise refuse(answer, "cannot identify your account")
     if not answer.body.get("account"):
         raise CommandError(
-            f"whose {what}? You have no token of your own here: add --user NAME, or --repo OWNER/REPO", Exit.USAGE
+            f"cannot tell who owns the {what}, as you have no token here: add --user NAME, or --repo OWNER/REPO", Exit.USAGE
         )
     return Holder(answer.body["account"], given=False)
 
@@ -142,7 +142,7 @@ def issue(
         raise CommandError(f"{holder} has a token {name} already; to replace it: {again}")
     if answer.status == 202:
         raise CommandError(
-            f"outcome unknown: {holder} may have a token {name} now, whose secret was not received; replace it with: {again}",
+            f"outcome unknown: {holder} may have a token {name} now, but no secret was received; to replace the token: {again}",
             Exit.UNKNOWN,
         )
     return settled(answer, f"{holder} has no new token")
@@ -187,7 +187,7 @@ def revoke_command(
 ) -> None:
     """Revoke a token immediately."""
     if all_ == (name is not None) or (everybody and (not all_ or user or repo)):
-        raise CommandError("name one token, or use --all, or --all --everybody", Exit.USAGE)
+        raise CommandError("specify exactly one of: a token name, --all, or --all --everybody", Exit.USAGE)
     url = url_of(context, node)
     if everybody:
         revoke_everybodys(url, output, ask)
@@ -228,7 +228,7 @@ def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
     if not who.ok:
         raise refuse(who, "nothing was done")
     if not who.body.get("cluster_admin"):
-        raise CommandError("only a cluster admin can do this")
+        raise CommandError("only a cluster admin can revoke everybody's tokens")
     before = records(url)
     holders = [name for name, each in before.items() if each.get("tokens")]
     if not confirm(f"Revoke all tokens of {len(holders)} accounts and repositories? All users and CI jobs will need new ones."):
@@ -259,7 +259,7 @@ def operator(home: Home, output: Output) -> None:
     """Print an operator's password for git. It needs a node's private key, but no account and no majority."""
     home.load()
     if not (secret := CredentialStore(home).operator()):
-        raise CommandError("no node's private key can be read here: run it on a node's machine, as the nodes' user")
+        raise CommandError("no node's private key can be read here: run this command on a node's machine, as the nodes' user")
     _print_secret(secret, "valid for ten minutes, as password for git with any user name", output, {"token": secret})
 
 

@@ -158,13 +158,15 @@ def _read(file: Path) -> dict[str, Record]:
     except InvalidFile as error:
         raise CommandError(f"{error}; expected the output of: gitquorum access export", Exit.USAGE) from error
     except OSError as error:
-        raise CommandError(f"{file} cannot be read: {error}; make one with: gitquorum access export", Exit.USAGE) from error
+        raise CommandError(
+            f"{file} cannot be read: {error}; to create the file, run: gitquorum access export", Exit.USAGE
+        ) from error
     if not isinstance(found, dict) or not all(isinstance(record, dict) for record in found.values()) or not found:
         raise CommandError(f"{file} has no access records; make such a file with: gitquorum access export", Exit.USAGE)
     try:
         return as_stored(found)
     except RecordRefused as error:
-        raise CommandError(f"nothing was changed: {error}; correct that in {file}", Exit.USAGE) from error
+        raise CommandError(f"nothing was changed: {error}; fix the error in {file}", Exit.USAGE) from error
 
 
 def _check_admin(url: str) -> None:

@@ -107,7 +107,7 @@ def audit(
             disk = {"node": place.id, "encrypted": encrypted(config.data_dir)}
             flaws = write(db, proofs_for(config, load_nodes(config.data_dir), earlier), read, wanted, writer, disk)
     except (OSError, StorageError, sqlite3.Error) as error:
-        raise CommandError(f"the journal of {place.id} cannot be read: {error}; try another one with --node") from error
+        raise CommandError(f"the journal of {place.id} cannot be read: {error}; try another node with --node") from error
     if flaws:
         raise CommandError(f"{flaws} entries on {place.id} failed verification; check another node with --node")
 
@@ -236,7 +236,7 @@ def _audited_node(home: Home, node: str | None) -> ClusterNode:
     for place in cluster.nodes:
         if place.config.is_file():
             return place
-    raise CommandError("no node's configuration is here: run it on a node's machine", Exit.NOT_FOUND)
+    raise CommandError("no node configuration found: run this command on a node's machine", Exit.NOT_FOUND)
 
 
 @contextmanager

@@ -82,7 +82,7 @@ def backup(
     lacking = sum(map(len, (*run.incomplete.values(), *run.never_uploaded.values())))
     output.result(result, told + f"; large files that it lacks: {lacking}" * bool(lacking))
     if made.missed:
-        raise CommandError(f"backup {number} missed {len(made.missed)} repositories: run it again, with another --node")
+        raise CommandError(f"backup {number} missed {len(made.missed)} repositories: run the backup again with another --node")
     if run.incomplete:
         incomplete = ", ".join(map(run.reference, sorted(run.incomplete)))
         raise CommandError(f"backup {number} lacks large files of {incomplete}: see docs/lfs.md, Lost files")
@@ -160,7 +160,7 @@ class Run:
             try:
                 self._lists = lists_in(self._folder, saved_value(self._folder, REGISTER.key, saved, self._source.signers))
             except Damaged as error:
-                raise CommandError(f"{error}; remove it from {self._folder.path}, and run the backup again") from error
+                raise CommandError(f"{error}; remove the file from {self._folder.path}, and run the backup again") from error
             self._lists_version = saved.position.version
         return self._lists_version
 
@@ -274,7 +274,7 @@ class Run:
         If such a cluster were backed up to this folder, ``--keep`` could remove the repository's last copy."""
         path = self._folder.path
         return CommandError(
-            f"{path} has a version of {name} that this cluster never had. A restored cluster, or another one, needs a new "
+            f"{path} has a version of {name} that this cluster never had. A restored or different cluster needs a new "
             f"folder for its backups. If the cluster has lost data and is not restored yet, run: gitquorum restore {path}",
             Exit.USAGE,
         )

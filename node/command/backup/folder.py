@@ -210,9 +210,11 @@ class Folder:
 def writing(path: Path) -> Iterator[Folder]:
     """Locks the folder exclusively, and initializes it if it is new or empty. Raises ``CommandError``."""
     if os.path.isfile(path):
-        raise CommandError(f"{path} is a file: name a new or an empty folder", Exit.USAGE)
+        raise CommandError(f"{path} is a file: specify a new or an empty folder", Exit.USAGE)
     if data := next((each for each in Path(os.path.realpath(path)).parents if os.path.isfile(each / _JOURNAL)), None):
-        raise CommandError(f"{data} is a node's data, and a backup there would be lost with it: name another disk", Exit.USAGE)
+        raise CommandError(
+            f"{data} is a node's data directory; a backup there would be lost with the node: use another disk", Exit.USAGE
+        )
     try:
         path.mkdir(0o700, parents=True, exist_ok=True)
         found = set(os.listdir(path)) - {"lost+found"}
@@ -234,11 +236,11 @@ def writing(path: Path) -> Iterator[Folder]:
 def reading(path: Path) -> Iterator[Folder]:
     """Opens the folder without writing to it, so the disk may be read-only. Raises ``CommandError``."""
     if not (path / MARK).is_file():
-        raise CommandError(f"{path} is not a backup folder: name the one that gitquorum backup wrote", Exit.NOT_FOUND)
+        raise CommandError(f"{path} is not a backup folder: specify a folder created by gitquorum backup", Exit.NOT_FOUND)
     with _locked(path, os.O_RDONLY, fcntl.LOCK_SH):
         folder = Folder(path)
         if not folder.numbers():
-            raise CommandError(f"no backup in {path} was finished", Exit.NOT_FOUND)
+            raise CommandError(f"{path} contains no completed backup", Exit.NOT_FOUND)
         yield folder
 
 
@@ -249,7 +251,9 @@ def _locked(path: Path, flags: int, kind: int) -> Iterator[None]:
         try:
             fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
         except BlockingIOError as error:
-            raise CommandError(f"another gitquorum command uses {path}: try again when it ends", Exit.UNAVAILABLE) from error
+            raise CommandError(
+                f"another gitquorum command is using {path}: try again when that command has finished", Exit.UNAVAILABLE
+            ) from error
         yield
     finally:
         os.close(descriptor)

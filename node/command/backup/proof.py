@@ -25,9 +25,9 @@ def value_in(lines: Iterable[bytes], repository: RepoId, signers: Signers) -> Re
     try:
         pages = [_PAGE.decode(line) for line in lines]
     except (msgspec.DecodeError, UnicodeError) as error:
-        raise HistoryRefused(f"it is not a snapshot: {error}") from error
+        raise HistoryRefused(f"the data is not a snapshot: {error}") from error
     if not pages:
-        raise HistoryRefused("it is empty")
+        raise HistoryRefused("the snapshot is empty")
     return proved(repository, pages, lambda voters, certificate: certificate.flaw(voters, verify)).register
 
 

@@ -196,7 +196,7 @@ class Run:
                 (self.restored if self._one(name, rights) else self.existing).append(name)
             except (CommandError, Damaged) as error:
                 if isinstance(error, CommandError) and error.code is Exit.UNAVAILABLE:
-                    raise CommandError(f"stopped at {name}: {error}; run it again to continue", error.code) from error
+                    raise CommandError(f"stopped at {name}: {error}; run the command again to continue", error.code) from error
                 self.failed[name] = str(error)
                 self._output.warning(f"{name} is not restored: {error}")
 
@@ -257,17 +257,17 @@ class Run:
         """Leaves an existing repository unchanged. Raises ``CommandError`` unless it is the repository that was saved."""
         saved_id = self.ids[name]
         if self._new_name:
-            raise CommandError("this name is in use: choose another one for --as")
+            raise CommandError("this name is in use: choose another name for --as")
         if not (self._identity.continues(saved_id, found) or self._identity.was_restored(saved_id, creation_key)):
             owner, _, short = name.partition("/")
             other = f"{owner}/{short[: SEGMENT_MAX - len(SUGGESTED_SUFFIX)]}{SUGGESTED_SUFFIX}"
             advice = f"restore it under another name: {self._command} --only {name} --as {other}"
             if self._identity.state(saved_id) == "trash":
                 advice += f"; or bring it back from the trash: gitquorum repo undelete --id {saved_id} --as {other}"
-            raise CommandError(f"another repository has its name now; {advice}")
+            raise CommandError(f"another repository now has this name; {advice}")
         if found.position != self._backup.repositories[saved_id].position and (command := unfinished_command(found)):
             advice = f"run that command again with its own source or --number, or first run: gitquorum repo delete {name}"
-            raise CommandError(f"another '{command}' has not finished writing it; {advice}")
+            raise CommandError(f"another '{command}' has not finished writing this repository; {advice}")
         if found.position != self._backup.repositories[saved_id].position:
             self.left_out.append(f"{name}: it exists, and keeps its current refs and settings")
 

@@ -48,7 +48,9 @@ class Rights:
             self._unsure = {RepoId(new)} if old in self._unsure else set()
         closed = get(source.url, "/whoami").body.get("access") == "tokens"
         if self._saved and not closed:
-            raise CommandError("this cluster has no access control, but the cluster that was backed up did", Exit.USAGE)
+            raise CommandError(
+                "the backup is from a cluster with access control, but this cluster has no access control", Exit.USAGE
+            )
         self._same = _is_same(source, backup)
         self._present = records(source.url) if closed else {}
         self._removed = {name for name, record in self._saved.items() if record.get("kind") == "removed"}

@@ -125,7 +125,7 @@ def update_node(
     """Change a node's address, region, zone, weight or key. The other nodes need no restart."""
     body = {"url": url, "region": region, "zone": zone, "weight": weight, "public_key": key}
     if all(value is None for value in body.values()):
-        raise CommandError("nothing to change: give --url, --region, --zone, --weight or --key", Exit.USAGE)
+        raise CommandError("nothing to change: specify --url, --region, --zone, --weight or --key", Exit.USAGE)
     at = _other_node(context, name, node)
     show(update(at, resolve(at, name), body | {"new_region": new_region}), output)
 
@@ -164,7 +164,7 @@ def set_replicas(
 ) -> None:
     """Set how many nodes store each repository."""
     if number != "all" and not (number.isdecimal() and int(number) > 0):
-        raise CommandError("the number of replicas is a positive number, or all", Exit.USAGE)
+        raise CommandError("the number of replicas must be a positive number, or all", Exit.USAGE)
     listed, body = survey(url), {"replicas": number if number == "all" else int(number)}
     before, after = _copies(listed), _copies(listed | body)
     if after < before:

@@ -19,7 +19,9 @@ TIMEOUT_S = 120.0
 def stored(url: str, repository: str) -> Stored:
     answer = get(url, f"/-/stored/{repository_name(repository).key}", TIMEOUT_S)
     if answer.status == 404 and answer.body.get("type", "").endswith("/repository-absent"):
-        raise CommandError(f"no repository has the ID {repository}; if that is a name, leave out --id", Exit.NOT_FOUND)
+        raise CommandError(
+            f"no repository has the ID {repository}; to select a repository by name, leave out --id", Exit.NOT_FOUND
+        )
     if not answer.ok:
         raise refuse(answer, f"--id {repository}")
     return msgspec.convert(answer.body, Stored)
@@ -32,7 +34,7 @@ def stranded(url: str, voter: str = "") -> list[Stored]:
     while after is not None:
         answer = get(url, f"/-/stranded?{urlencode({'after': after, 'voter': voter})}", TIMEOUT_S)
         if not answer.ok:
-            raise refuse(answer, "the repositories without a majority cannot be listed")
+            raise refuse(answer, "cannot list the repositories that have lost their majority")
         page = msgspec.convert(answer.body, StoredPage)
         found += page.repositories
         after = page.next

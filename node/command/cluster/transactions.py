@@ -41,7 +41,7 @@ def show(
     except BadIdentifier as error:
         raise CommandError(f"{txn!r}: {error}", Exit.USAGE) from error
     if (repo is None) != (base is None):
-        raise CommandError("give both --repo and --base, as in the URL returned with the outcome, or neither", Exit.USAGE)
+        raise CommandError("specify both --repo and --base, or neither; their values are in the transaction's URL", Exit.USAGE)
     query = "" if repo is None else "?" + urlencode({"repo": repo, "base": base}, safe="/")
     answer = get(url, f"/transactions/{quote(txn, safe='')}{query}")
     if not answer.ok:
@@ -61,7 +61,9 @@ def _parts(address: str, repo: str | None, base: int | None) -> tuple[str, str |
     path, _, query = address.partition("?")
     named = dict(parse_qsl(query))
     if "repo" in named and base is None and not re.fullmatch("[0-9]{1,16}", named.get("base", "")):
-        raise CommandError("the URL has no base; put it in quotes, or the shell cuts it at the &", Exit.USAGE)
+        raise CommandError(
+            "the URL has no base parameter; put the URL in quotes, so that the shell does not cut it at the &", Exit.USAGE
+        )
     return path.rpartition("/")[2], repo or named.get("repo"), int(named["base"]) if base is None and "repo" in named else base
 
 

@@ -40,7 +40,7 @@ def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] 
             raise CommandError(f"{node.id} does not serve after {now - began_at:.0f} s{reason} ({DOCTOR})", Exit.UNAVAILABLE)
         if reason and now >= examined_at + EXAMINE_S:
             if why := obstacle():
-                raise CommandError(f"{node.id} runs, but cannot serve: {why}; {DOCTOR}", Exit.UNAVAILABLE)
+                raise CommandError(f"{node.id} is running, but cannot serve: {why}; {DOCTOR}", Exit.UNAVAILABLE)
             examined_at = now
         if reason and now >= reported_at + PROGRESS_S:
             output.progress(f"{node.id} does not serve yet{reason}")

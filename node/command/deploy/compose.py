@@ -83,18 +83,18 @@ def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict
         CommandError: USAGE for invalid options; FAILED if other files were derived from a source file that is missing.
     """
     if not (project / "compose.yaml").is_file():
-        raise CommandError(f"no compose.yaml in {project}; run it in gitquorum's own folder", Exit.USAGE)
+        raise CommandError(f"no compose.yaml in {project}; run this command in gitquorum's source folder", Exit.USAGE)
     if options.nodes != NODES:
         raise CommandError(f"compose.yaml has {NODES} nodes, not {options.nodes}", Exit.USAGE)
     if not 1 <= options.base_port <= 65_535 - SSH_ABOVE - NODES or not 1 <= options.management_port <= 65_535:
-        raise CommandError("ports are between 1 and 65535", Exit.USAGE)
+        raise CommandError("ports must be between 1 and 65535", Exit.USAGE)
     ports = [options.base_port + above + number for above in (0, SSH_ABOVE) for number in range(NODES)]
     if options.management_port in ports:
-        raise CommandError(f"port {options.management_port} cannot be both a node's and the management UI's", Exit.USAGE)
+        raise CommandError(f"port {options.management_port} cannot be used for both a node and the management UI", Exit.USAGE)
     check_name(options.name)
     if options.receiver and options.receiver.is_local:
         raise CommandError(
-            f"in Alertmanager's container, {options.receiver.host} is that container; name a host that it can reach", Exit.USAGE
+            f"{options.receiver.host} is Alertmanager's own container; use a host that Alertmanager can reach", Exit.USAGE
         )
     task = _Project(project, options)
     try:
@@ -219,7 +219,7 @@ class _Project:
         there = self._settings().get("COMPOSE_PROFILES")
         for profile in self._profiles(kind):
             if there is not None and profile not in there.split(","):
-                raise CommandError(f"{self._env} sets COMPOSE_PROFILES; add {profile} to it, then run it again")
+                raise CommandError(f"{self._env} sets COMPOSE_PROFILES; add {profile} to it, then run this command again")
 
     def _profiles(self, kind: Kind) -> list[str]:
         wanted = {PROFILE: kind == "quorum", watchers.PROFILE: self._options.observability}

@@ -57,7 +57,7 @@ def init_helm(
     """``target`` is NAMESPACE/RELEASE. ``urls`` is empty or contains the URL for clients. Raises ``CommandError``."""
     check_name(cluster)
     if not (found := _TARGET.fullmatch(target)):
-        raise CommandError("--helm takes NAMESPACE/RELEASE in lower case; a release has at most 28 characters", Exit.USAGE)
+        raise CommandError("--helm takes NAMESPACE/RELEASE in lower case; RELEASE must have at most 28 characters", Exit.USAGE)
     if not 1 <= pods <= PODS_MAX or len(urls) > 1:
         raise CommandError(f"--helm takes 1 to {PODS_MAX} --nodes, and at most one --url", Exit.USAGE)
     namespace, release = found.groups()

@@ -78,7 +78,7 @@ def _folders(urls: Sequence[str]) -> list[str]:
         if part.scheme != "https" or part.path:
             raise CommandError(f"--url {url}: give each machine a URL like https://git1.example.org", Exit.USAGE)
     if len(urls) > NODES_MAX or len({part.netloc for part in parts}) < len(urls):
-        raise CommandError(f"give one --url for each machine, at most {NODES_MAX}", Exit.USAGE)
+        raise CommandError(f"give one --url for each machine, for at most {NODES_MAX} machines", Exit.USAGE)
     hosts = [part.hostname or "" for part in parts]
     return [host if hosts.count(host) == 1 else f"{host}-{part.port or 443}" for host, part in zip(hosts, parts, strict=True)]
 
@@ -121,7 +121,7 @@ def make_node_folder(folder: Path, output: Output) -> None:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if not os.access(folder, os.W_OK | os.X_OK):
         create = f"install -d -o {os.geteuid()} -g {os.getegid()} -m 700 {quoted}"
-        raise CommandError(f"this user cannot write {folder}; run this as root, and try again: {create}")
+        raise CommandError(f"this user cannot write {folder}; run the following as root, then try again: {create}")
     if (owner := folder.stat().st_uid) != os.geteuid():
         output.warning(f"{folder} belongs to another user. If the node runs as that user, first run: chown -R {owner} {quoted}")
 

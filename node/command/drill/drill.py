@@ -57,9 +57,9 @@ class Plan:
         if unknown := [kind for kind in kinds if kind not in KINDS]:
             raise CommandError(f"--only takes {', '.join(KINDS)}, not {unknown[0]!r}", Exit.USAGE)
         if rounds is not None and not 0 < rounds <= ROUNDS_MAX:
-            raise CommandError(f"--rounds is a number from 1 to {ROUNDS_MAX}", Exit.USAGE)
+            raise CommandError(f"--rounds must be a number from 1 to {ROUNDS_MAX}", Exit.USAGE)
         if not 0 < hold_s <= HOLD_S_MAX:
-            raise CommandError(f"--hold is a number of seconds up to {HOLD_S_MAX:g}", Exit.USAGE)
+            raise CommandError(f"--hold must be a number of seconds up to {HOLD_S_MAX:g}", Exit.USAGE)
         return cls(rounds, kinds, hold_s, limits)
 
 
@@ -113,7 +113,7 @@ def drill(
     if not confirm(
         f"{', '.join(kinds)}: {rounds} times each, one node of {names} at a time, for about {about_s:.0f} s. Continue?"
     ):
-        raise CommandError("nothing was done")
+        raise CommandError("the drill was canceled; nothing was done")
     with ExitStack() as stack:
         stack.enter_context(_alone(home))
         interrupts = stack.enter_context(Interrupts())

@@ -112,7 +112,7 @@ class Partition:
 
     def end(self) -> None:
         if reason := _isolation(self.target, "DELETE"):
-            raise CommandError(f"{self.target.id}: {reason}; its partition ends by itself within {self._seconds:.0f} s")
+            raise CommandError(f"{self.target.id}: {reason}; its partition ends automatically within {self._seconds:.0f} s")
 
 
 def why_not(kind: str, target: Target) -> str:

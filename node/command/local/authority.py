@@ -47,7 +47,7 @@ def renew(home: Home, output: Output) -> None:
     if not home.config.is_file():
         raise CommandError(f"{home.folder} has no node.toml: run this on a node's machine, with -C /srv/gitquorum")
     if (home.folder / CERTIFICATE).exists() and not in_use(home.folder):
-        raise CommandError(f"{home.folder / CERTIFICATE} was not issued by the cluster's CA: renew it with its own issuer")
+        raise CommandError(f"{home.folder / CERTIFICATE} was not issued by the cluster's CA: ask its issuer to renew it")
     config = Config.from_file(home.config)
     hosts = sorted({urlsplit(url).hostname or "" for url in (config.urls[config.me], config.client_url)} | {*config.host_names})
     expires = issue(home.folder, hosts).not_valid_after_utc.date().isoformat()

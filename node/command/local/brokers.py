@@ -68,7 +68,7 @@ def check_wanted(wanted: str) -> str:
         CommandError: USAGE.
     """
     if wanted not in KINDS and not all(map(_usable, _urls(wanted))):
-        raise CommandError(f"--broker is one of {', '.join(KINDS)} or amqp://user:password@host:port/vhost", Exit.USAGE)
+        raise CommandError(f"--broker must be one of {', '.join(KINDS)} or amqp://user:password@host:port/vhost", Exit.USAGE)
     return wanted
 
 
@@ -173,7 +173,9 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
 
     if choice.kind == "url" and urlsplit(choice.wanted).username in {node.id for node in cluster.nodes}:
         # A node that logs in under its own name expects each message's user_id to match the sender, so it would reject peers.
-        raise CommandError("all nodes share the URL's user: it must not have the name of a node", Exit.USAGE)
+        raise CommandError(
+            "the user in the broker URL must not have the name of a node, because all nodes share that user", Exit.USAGE
+        )
     words = passwords(home, cluster) if choice.kind in ("local", "docker") else {}
     for node in cluster.nodes:
         url: str | None = None

@@ -72,7 +72,7 @@ def start_broker(home: Home, output: Output) -> None:
         with output.waiting("starting the broker …"):
             choice = broker.start()
         if (choice.amqp_port, choice.management_port) != (cluster.broker.amqp_port, cluster.broker.management_port):
-            raise CommandError("the broker came back on other ports; restart the cluster: gitquorum down && gitquorum up")
+            raise CommandError("the broker restarted on different ports; restart the cluster: gitquorum down && gitquorum up")
     output.progress("the broker is running already" if was_running else f"broker: {cluster.broker.title}")
     output.result({"broker": cluster.broker.kind, "started": not was_running})
 

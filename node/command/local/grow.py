@@ -31,7 +31,7 @@ def new_nodes(home: Home, cluster: Cluster, total: int) -> list[ClusterNode]:
     places = [home.local_node(f"node-{n}", offset + n) for n in range(1, SSH_ABOVE + 1) if offset + n + METRICS_ABOVE <= 65_535]
     free = [place for place in places if place.id not in used and _is_unused(place)][: NODES_MAX - len(cluster.nodes)]
     if total > (most := len(cluster.nodes) + len(free)):
-        raise CommandError(f"this local cluster can grow to {most} nodes, not {total}", Exit.USAGE)
+        raise CommandError(f"this local cluster can grow to at most {most} nodes, not {total}", Exit.USAGE)
     return free[: total - len(cluster.nodes)]
 
 

@@ -215,11 +215,11 @@ class Home:
             return
         if self.folder.stat().st_mode & 0o077:
             raise CommandError(
-                f"{self.folder} is open to others, so it may have come with a clone; if it is yours: chmod 700 {self.folder}"
+                f"{self.folder} is open to others and may come from a clone; if you trust it, run: chmod 700 {self.folder}"
             )
         if self.config.is_file() and not self.exists:
             raise CommandError(
-                f"{self.folder} is the folder of one node; if it is yours, name it: -C {self.folder}", Exit.USAGE
+                f"{self.folder} is the folder of one node; if you trust it, select it with: -C {self.folder}", Exit.USAGE
             )
 
     def make(self) -> None:
@@ -262,7 +262,7 @@ class Home:
         except InvalidFile as error:
             raise CommandError(str(error)) from error
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-            raise CommandError(f"{self.config} cannot be used: {error!r}; correct it") from error
+            raise CommandError(f"{self.config} cannot be used: {error!r}; correct the file") from error
         broker = urlsplit(url.partition(",")[0])
         choice = BrokerChoice("url", url, broker.port or 5672, host=broker.hostname or "") if url else BrokerChoice()
         return Cluster(settings.get("cluster", "gitquorum"), nodes, choice)
@@ -317,8 +317,7 @@ class Home:
         """
         if self.config.is_file() and not self.exists:
             raise CommandError(
-                f"{self.folder} is the folder of one node, which this command does not start or stop: name another folder with "
-                "--directory",
+                f"{self.folder} is the folder of one node, not of a local cluster: specify another folder with --directory",
                 Exit.USAGE,
             )
         if make:

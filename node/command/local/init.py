@@ -58,10 +58,10 @@ def init(
         CommandError: USAGE for impossible numbers; FAILED if there are files already.
     """
     if not 1 <= nodes <= NODES_MAX:
-        raise CommandError(f"a local cluster has 1 to {NODES_MAX} nodes, not {nodes}", Exit.USAGE)
+        raise CommandError(f"a local cluster must have 1 to {NODES_MAX} nodes, not {nodes}", Exit.USAGE)
     if not 1024 <= base_port <= 65_535 - METRICS_ABOVE - nodes:
         raise CommandError(
-            f"--base-port {base_port} does not fit: ports are between 1024 and 65535, and metrics need {METRICS_ABOVE} more",
+            f"--base-port {base_port} is out of range: all ports must be 1024 to 65535, including metrics at +{METRICS_ABOVE}",
             Exit.USAGE,
         )
     check_name(name)
@@ -81,7 +81,7 @@ def init(
 def check_name(name: str) -> None:
     """Raises ``CommandError`` if ``name`` is not a valid cluster name."""
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", name):
-        raise CommandError("a cluster's name is 1 to 64 letters, digits, '.', '_' or '-'", Exit.USAGE)
+        raise CommandError("a cluster's name must be 1 to 64 letters, digits, '.', '_' or '-'", Exit.USAGE)
 
 
 def _make_room(home: Home, force: bool) -> None:
@@ -153,7 +153,7 @@ def set_transport(path: Path, amqp_url: str | None) -> None:
     text = "\n".join(lines) + "\n"
     parsed = tomllib.loads(text)
     if parsed.get("transport") != ("direct" if amqp_url is None else "amqp") or parsed.get("amqp_url") != amqp_url:
-        raise CommandError(f"{path} could not be changed; set transport and amqp_url in it manually, then run it again")
+        raise CommandError(f"{path} could not be changed; set transport and amqp_url in it manually, then try again")
     if text != read_text(path):
         write_private_text(path, text)
 

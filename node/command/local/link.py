@@ -146,7 +146,7 @@ def _with_regions(home: Home) -> Cluster:
     cluster = home.load()
     if not cluster.regions:
         raise CommandError(
-            "this cluster has no link between regions; create one that does with: gitquorum -C FOLDER up --regions us,eu",
+            "this cluster has no link between regions; create a cluster with regions: gitquorum -C FOLDER up --regions us,eu",
             Exit.USAGE,
         )
     return cluster
@@ -157,9 +157,9 @@ def _directions(cluster: Cluster, selection: Selection) -> list[str]:
         if name is not None and name not in cluster.regions:
             raise CommandError(f"no region {name!r}; there are: {', '.join(cluster.regions)}", Exit.NOT_FOUND)
     if selection.region and (selection.source or selection.destination):
-        raise CommandError("name a region for both directions, or use --from and --to for one, but not both", Exit.USAGE)
+        raise CommandError("specify a region (two directions) or --from and --to (one direction), but not both", Exit.USAGE)
     if selection.source and selection.source == selection.destination:
-        raise CommandError("--from and --to name the same region; the link is only between regions", Exit.USAGE)
+        raise CommandError("--from and --to name the same region; they must name different regions", Exit.USAGE)
     return [
         direction_name(a, b)
         for a, b in permutations(cluster.regions, 2)

@@ -26,7 +26,7 @@ def parse_regions(text: str) -> dict[str, int]:
     for part in text.split(","):
         if not (found := _REGION.fullmatch(part.strip())):
             raise CommandError(
-                f"--regions: {part!r} is not a region; write names of lower-case letters, digits and '-', each with an "
+                f"--regions: {part!r} is not a region; use names made of lower-case letters, digits and '-', each with an "
                 "optional number of nodes: us,eu or us:3,eu:1",
                 Exit.USAGE,
             )
@@ -36,7 +36,7 @@ def parse_regions(text: str) -> dict[str, int]:
         if not counts[found[1]]:
             raise CommandError(f"--regions: {found[1]} needs at least one node", Exit.USAGE)
     if len(counts) < 2:
-        raise CommandError("--regions needs at least two regions, such as us,eu; the first is home", Exit.USAGE)
+        raise CommandError("--regions needs at least two regions, such as us,eu; the first is the home region", Exit.USAGE)
     return counts
 
 
@@ -44,7 +44,7 @@ def parse_delay(text: str) -> float:
     """Returns the round-trip time in milliseconds. Raises ``CommandError`` (USAGE)."""
     found = re.fullmatch(f"{_NUMBER}(ms|s)", "0ms" if text == "0" else text)
     if not found or (round_trip_ms := float(found[1]) * (1000 if found[2] == "s" else 1)) > ROUND_TRIP_MS_MAX:
-        raise CommandError(f"--delay is a round trip from 0 to 10s, such as 80ms or 0.5s, not {text!r}", Exit.USAGE)
+        raise CommandError(f"--delay must be a round-trip time from 0 to 10s, such as 80ms or 0.5s, not {text!r}", Exit.USAGE)
     return round_trip_ms
 
 
@@ -54,7 +54,7 @@ def parse_bandwidth(text: str) -> int:
         return 0
     found = re.fullmatch(f"{_NUMBER}([kmg])bit(?:/s)?", text.lower())
     if not found or (bits_per_s := round(float(found[1]) * 1000 ** (1 + "kmg".index(found[2])))) < BITS_PER_S_MIN:
-        raise CommandError(f"--bandwidth is at least 64kbit, such as 100Mbit or 1Gbit, or unlimited; not {text!r}", Exit.USAGE)
+        raise CommandError(f"invalid --bandwidth {text!r}: must be unlimited or at least 64kbit, such as 100Mbit", Exit.USAGE)
     return int(bits_per_s)
 
 

@@ -47,7 +47,9 @@ def replace_nodes(
                 f"{kept[0]} still has its settings or data; start it with: gitquorum start {kept[0]}", Exit.USAGE
             )
         if not (others := [node for node in cluster.nodes if node.config.exists() and node not in lost]):
-            raise CommandError("no node is left to rejoin from; restore a backup into a new cluster (docs/recovery.md)")
+            raise CommandError(
+                "no node with data is left to rejoin from; restore a backup into a new cluster (docs/recovery.md)"
+            )
         up.check_ports([node for node in lost if not processes.running(node)])
         members = _members(cluster, others)
         for node in lost:

@@ -34,7 +34,7 @@ def reset(
     if elsewhere := [node.id for node in nodes if not node.config.is_file()]:
         raise CommandError(f"the files of {', '.join(elsewhere)} are not here; run this on that node's machine", Exit.USAGE)
     if join and (found or not re.fullmatch("[0-9a-f]{16}", join)):
-        raise CommandError("--join takes a cluster ID as gitquorum doctor prints it, and conflicts with --found", Exit.USAGE)
+        raise CommandError("--join takes a cluster ID (see gitquorum doctor), and cannot be used with --found", Exit.USAGE)
     if found and home.exists and len(nodes) < len(cluster.nodes):
         everyone = " ".join(node.id for node in cluster.nodes)
         raise CommandError(f"a new cluster needs all nodes: gitquorum node reset {everyone} --found", Exit.USAGE)

@@ -153,11 +153,11 @@ def _check_regions(home: Home, options: UpOptions, counts: dict[str, int]) -> No
             Exit.USAGE,
         )
     if sum(counts.values()) > NODES_MAX:
-        raise CommandError(f"--regions: a local cluster has at most {NODES_MAX} nodes", Exit.USAGE)
+        raise CommandError(f"--regions: a local cluster can have at most {NODES_MAX} nodes", Exit.USAGE)
     if not present and (options.delay or options.bandwidth):
         raise CommandError("--delay and --bandwidth need a cluster with regions, such as --regions us,eu", Exit.USAGE)
     if present and options.nodes not in (None, sum(present.values())):
-        raise CommandError("a new cluster with regions takes its nodes from --regions us:3,eu:2, and cannot grow", Exit.USAGE)
+        raise CommandError("a cluster with regions cannot grow with --nodes; set its size with --regions us:3,eu:2", Exit.USAGE)
     if present and options.broker:
         brokers.check_linkable(options.broker)
 

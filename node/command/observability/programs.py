@@ -60,7 +60,7 @@ def _metrics_port(home: Home, node: ClusterNode) -> int | None:
     try:
         port: int | None = read_toml(config).get("metrics_port")
     except (OSError, ValueError) as error:
-        raise CommandError(f"{config} cannot be used: {error}; correct it") from error
+        raise CommandError(f"{config} cannot be used: {error}; correct the file") from error
     return port
 
 

@@ -62,7 +62,7 @@ def _webhook(url: str) -> Receiver:
 def _mail(address: str, smtp: str | None, password: str | None) -> Receiver:
     server = _SERVER.fullmatch(smtp or "")
     if server is None or not 0 < int(server["port"]) < 65_536 or ":" in (server["user"] or ""):
-        raise CommandError("an e-mail address needs a server: --smtp HOST:PORT, or --smtp USER@HOST:PORT", Exit.USAGE)
+        raise CommandError("alerts by e-mail need a mail server: --smtp HOST:PORT, or --smtp USER@HOST:PORT", Exit.USAGE)
     user, host = server["user"], server["host"]
     settings: dict[str, str | bool] = {
         "to": address,
@@ -73,7 +73,7 @@ def _mail(address: str, smtp: str | None, password: str | None) -> Receiver:
     }
     if user:
         if not password:
-            raise CommandError(f"--smtp names a user: put the password into {PASSWORD_VARIABLE}", Exit.USAGE)
+            raise CommandError(f"--smtp includes a user name, so set the password in {PASSWORD_VARIABLE}", Exit.USAGE)
         settings |= {"auth_username": user, "auth_password": password}
     return Receiver("email", host, settings)
 

@@ -172,7 +172,7 @@ def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: list[s
             for name, refs in read(node, wanted) if wanted else ():
                 source.holds[name.lower()].refs = refs
         except (NodeSilent, OSError, StorageError, sqlite3.Error) as error:
-            raise CommandError(f"{node.id} has changed while it was read: {error}; run the command again") from error
+            raise CommandError(f"{node.id} changed while it was being read: {error}; run the command again") from error
 
 
 def _stored_refs(node: ClusterNode, ids: list[str]) -> Iterator[tuple[str, dict[str, str]]]:

@@ -57,7 +57,7 @@ def _copy(database: Path, folder: Path) -> None:
         if _log_header(folder / log.name) == before:
             return
         (folder / log.name).unlink(missing_ok=True)
-    raise OSError("its journal changes too often to be copied")
+    raise OSError("the node's journal changes too often to be copied")
 
 
 def _log_header(log: Path) -> bytes:

@@ -45,7 +45,7 @@ def recover(
     --id and --all also cover the trash, erased repositories and outposts. Unless recovered, these block removing lost nodes.
     """
     if everything == (name is not None) or (into and not everything) or (by_id and everything):
-        raise CommandError("name one repository, or give --all; --into needs --all", Exit.USAGE)
+        raise CommandError("specify either one repository or --all; --into needs --all", Exit.USAGE)
     url = url_of(context, node)
     if name is None:
         from node.command.recovery.recover_all import recover_all  # it imports this module
@@ -87,7 +87,10 @@ def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: 
         output.progress(f"copying {report['reference']} between nodes")
     while report["state"] == "copying":
         if time.monotonic() > give_up_at:
-            raise CommandError("still copying; check 'gitquorum node list', and run this command again", Exit.UNAVAILABLE)
+            raise CommandError(
+                "the repository is still being copied; check 'gitquorum node list', and run this command again",
+                Exit.UNAVAILABLE,
+            )
         time.sleep(POLL_S)
         report = step()
     return report

@@ -54,7 +54,7 @@ def recover_all(url: str, source: str | None, into: Path | None, output: Output,
     cut_off = {name for name in alive if not members[name]["reachable"]}
     lost = [each for each in stranded(url) if not _has_majority(each, cut_off)]
     if not lost:
-        raise CommandError("a majority of every repository's voters answers, so nothing needs recovery")
+        raise CommandError("every repository still has a majority of its voters, so nothing needs recovery")
     result: dict[str, Any] = {
         "state": "done" if accept_loss else "planned",
         "lost_nodes": sorted(members.keys() - alive),
@@ -172,7 +172,9 @@ def _save(
 ) -> tuple[dict[RepoId, Best], list[str]]:
     """Saves the copies as a backup. Returns the saved versions, and what the backup lacks."""
     if into is None:
-        raise CommandError("the home region is lost, so the copies go into a backup: add --into FOLDER", Exit.USAGE)
+        raise CommandError(
+            "the home region is lost, so the surviving copies must be saved as a backup: add --into FOLDER", Exit.USAGE
+        )
     kept = {key: urls[each.node] for key, each in best.items() if each.copy.position.version}
     with closing(Survivors(kept)) as source, writing(into) as folder:
         if folder.numbers():

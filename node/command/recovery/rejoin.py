@@ -38,8 +38,8 @@ def rejoin(
     node = cluster.node(name)
     if sources is None:
         raise CommandError(
-            f"{node.id} rejoins by itself once a majority of the others answers (gitquorum status names the missing ones). "
-            "To continue without them, name the nodes to learn from: --from node-1,… or --from none",
+            f"{node.id} rejoins by itself once a majority of the other nodes answers (see gitquorum status). "
+            "To continue without a majority, name the nodes to copy from: --from node-1,… or --from none",
             Exit.USAGE,
         )
     chosen = [] if sources == "none" else [cluster.node(each.strip()).id for each in sources.split(",") if each.strip()]

@@ -92,7 +92,7 @@ def logout(
     if (found := store.find(url and _server(url))) is None:
         others = ", ".join(each.urls[0] for each in store.logins())
         if others:
-            raise CommandError(f"no login for that URL; you are signed in to {others}", Exit.NOT_FOUND)
+            raise CommandError(f"no saved login for that URL; you are signed in to {others}", Exit.NOT_FOUND)
         output.result({"url": None}, "not signed in")
         return
     store.remove(found)

@@ -44,7 +44,7 @@ def report(result: Mapping[str, Any], summary: str, lacking: Mapping[str, str], 
     output.result({**result, "missing_files": list(lacking)}, "\n".join([summary, *lines]))
     if lacking and not accepted:
         raise CommandError(
-            f"{result['folder']} lacks {counted(len(lacking), 'large file')} that no node has sent, and has everything else; "
+            f"{result['folder']} is complete except for {counted(len(lacking), 'large file')} that no node could send; "
             "to accept that, add --missing-files"
         )
 

@@ -43,7 +43,7 @@ def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *,
 def _save_objects(source: Source, register: Register, files: Folder, target: Path) -> None:
     for pack in register.needs(0).packs:
         if not source.copy(register.repository, pack, files):
-            raise CommandError(f"{pack.name} was replaced meanwhile, or is damaged: try again, or use another --node")
+            raise CommandError(f"{pack.name} was replaced during the download, or is damaged: try again, or use another --node")
     try:
         with objects_of(files, register) as objects:
             objects.git(

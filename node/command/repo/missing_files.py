@@ -29,7 +29,7 @@ def missing(
 ) -> None:
     """List the large files that commits point to, but that were never uploaded. Exits with 1 if there are any."""
     if name is None and accept:
-        raise CommandError("name the repository whose loss you accept: gitquorum lfs missing OWNER/NAME --accept", Exit.USAGE)
+        raise CommandError("--accept needs a repository: gitquorum lfs missing OWNER/NAME --accept", Exit.USAGE)
     if name is None:
         _show_all(url, output)
     elif accept:

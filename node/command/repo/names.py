@@ -78,7 +78,7 @@ def undelete(
         timeout_s=WRITE_S,
     )
     if answer.status == 409 and new is None:
-        raise CommandError(f"{name} was not undeleted: its name is in use; choose another one with --as OWNER/NAME")
+        raise CommandError(f"{name} was not undeleted: its name is in use; choose another name with --as OWNER/NAME")
     body = settled(answer, f"{name} was not undeleted")
     output.result(body, f"undeleted {body['repo_id']}")
 

@@ -30,7 +30,7 @@ def check_options(outpost: str | None, no_outpost: str | None, *, tuned: bool, a
     if accept_loss and no_outpost is None:
         raise CommandError("--accept-loss needs --no-outpost REGION", Exit.USAGE)
     if (outpost is not None) + (no_outpost is not None) + others > 1:
-        raise CommandError("change one outpost at a time, and other settings in a command of their own", Exit.USAGE)
+        raise CommandError("change one outpost at a time, and use a separate command for other settings", Exit.USAGE)
     if "" in (outpost, no_outpost):
         raise CommandError("name the outpost's region; see: gitquorum node list", Exit.USAGE)
 
@@ -43,7 +43,7 @@ def configure(url: str, name: str, region: str, output: Output, *, writes: str |
     body = settled(answer, f"the outposts of {name} were not changed")
     found = _wait(url, name, region, body, lambda found: found is None or found["state"] != "starting")
     if found is None:
-        raise CommandError(f"{name}@{region} was removed meanwhile")
+        raise CommandError(f"{name}@{region} was removed while this command was running")
     when = "all pushes of its region" if found["writes"] == "always" else "pushes while its region is cut off"
     lines = [f"{name}@{region} accepts {when}; conflicts: {found['policy']}"]
     if found["state"] == "starting":

@@ -52,7 +52,7 @@ def fork(
     asked = {"repo_id": str(repository_name(name)), "from": str(repository_name(parent))}
     answer = write(url, "POST", "/repos", asked, check_with=f"gitquorum repo fork {parent} {name}", timeout_s=FORK_S)
     if answer.status == 409:
-        raise CommandError(f"{name} exists already, and is left as it is: the second name must be a new one")
+        raise CommandError(f"{name} exists already and was not changed: choose a new name for the fork")
     if answer.status == 404 and get(url, path_of(repository_name(parent))).ok:
         raise CommandError(
             f"{name} is outside your namespace: begin its name with your account name, or ask an admin", Exit.NOT_FOUND

@@ -82,7 +82,7 @@ def _latest(url: str, name: str, ref: str) -> Entry:
     if not found:
         raise CommandError(f"{name} has never had a ref {ref}; see: gitquorum repo reflog {name}", Exit.NOT_FOUND)
     if len(found) > 1:
-        raise CommandError(f"{ref} is ambiguous; write {' or '.join(entry['ref'] for entry in found)}", Exit.USAGE)
+        raise CommandError(f"{ref} is ambiguous; specify {' or '.join(entry['ref'] for entry in found)}", Exit.USAGE)
     return found[0]
 
 

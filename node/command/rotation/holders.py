@@ -72,7 +72,7 @@ def _of_nodes(home: Home) -> Survey:
     members = _stored_members(places, configs)
     configs = {place: config for place, config in configs.items() if place.id in members}
     if not configs:
-        raise CommandError(f"{home.folder} has no node that is still a member: run this on another node's machine")
+        raise CommandError(f"{home.folder} has no node that is still a member: run this command on another node's machine")
     here = {place.id: _here(place.id, KeyFiles.of(config)) for place, config in configs.items()}
     urls, reason = [place.url for place in configs], ""
     if home.exists and members == here.keys():  # a local cluster

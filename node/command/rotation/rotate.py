@@ -101,7 +101,7 @@ class Rotation:
             raise CommandError(_NO_CA)
         for node, holding in self._progress.holdings.items():
             if holding.obstacle:
-                raise CommandError(f"{node} cannot follow a rotation: {holding.obstacle}")
+                raise CommandError(f"{node} cannot take part in a key rotation: {holding.obstacle}")
 
     def begin(self) -> None:
         """Gives every node the new key in addition to the old key. Resumes a rotation that is already in progress."""
@@ -156,7 +156,7 @@ class Rotation:
         if damaged := {node: each.damage for node, each in progress.holdings.items() if each.damage}:
             raise CommandError(f"a key file cannot be used.\n{_listed(damaged)}\nRepair it, or overwrite it with: {copy}")
         if not progress.keys:
-            raise CommandError(f"no node has the {self._title}; to make one: {self._command} --now")
+            raise CommandError(f"no node has the {self._title}; to generate one, run: {self._command} --now")
         if progress.conflict:
             raise CommandError(f"the nodes disagree about the {self._title} ({progress.differences}); choose with: {copy}")
         return progress
@@ -190,7 +190,7 @@ class Rotation:
 
     def _require_done(self, failed: Mapping[str, str], again: str) -> None:
         if failed:
-            raise CommandError(f"not all nodes are done.\n{_listed(failed)}\nThen run: {again}", Exit.UNAVAILABLE)
+            raise CommandError(f"some nodes could not be updated.\n{_listed(failed)}\nThen run: {again}", Exit.UNAVAILABLE)
 
 
 def _listed(reasons: Mapping[str, str]) -> str:

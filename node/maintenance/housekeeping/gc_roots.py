@@ -64,7 +64,7 @@ async def roots_of(journal: Journal, register: Register, first: int, last: int) 
                 else:
                     at_last.setdefault(update.ref, update.old)
         if len(roots) + len(at_last) > ROOTS_MAX:
-            raise StorageError(f"refs have moved more than {ROOTS_MAX:,} times: sweep with --now, or lower sweep_days")
+            raise StorageError(f"too many ref updates (over {ROOTS_MAX:,}): sweep with --now, or lower sweep_days")
     await asyncio.to_thread(
         roots.update, at_last.values(), (ref.oid for name, ref in register.refs.items() if name not in at_last)
     )

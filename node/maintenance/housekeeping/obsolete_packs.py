@@ -56,13 +56,13 @@ class ObsoletePackRemoval:
         ``NodeError``. ``urgent`` reports a sweep, even one during this call. Swept packs do not wait for a new bitmap."""
         replica = await self._registry.get(repository)
         if not await replica.write_out(patient=True):  # otherwise a repack still being written would be overlooked
-            raise RemovalDeferred("its latest changes are not written to disk yet")
+            raise RemovalDeferred("the repository's latest changes are not written to disk yet")
         if not (before := replica.disk_register).exists:
             return None
         began_at, files = self._clock.now(), await self._obsolete_packs.survey(before.name)
         register, needed = replica.disk_register, self._needed(before)
         if needed is None:
-            raise RemovalDeferred("its files do not match the journal yet")
+            raise RemovalDeferred("the repository's files do not match the journal yet")
         hide = files.shown - needed
         hidden_s = {name: age_s for name, age_s in files.hidden_s.items() if name not in needed}
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}

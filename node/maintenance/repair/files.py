@@ -115,7 +115,7 @@ class FileRepair:
         deleted or swept pack came back, only this node would accept a push that depends on it (K3). Raises ``Unrepaired``."""
         async with self._checker.paused(register.repository) as now:
             if now.deleted_at_version != register.deleted_at_version:
-                raise Unrepaired(f"{register.name} was deleted meanwhile")
+                raise Unrepaired(f"{register.name} was deleted during the repair")
             yield now
 
     async def _restore_page(self, register: Register, missing: dict[Digest, PackRef], failed: set[NodeId], since: int) -> None:

@@ -102,7 +102,7 @@ class JournalRepair:
                     voters = entry.change.voters_before(voters)
                     believed.insert(0, await self._believed(entry, voters))
                 return leading_to(repository, last, believed)
-        raise Unrepaired(f"no reachable voter has version {last.version} of {repository} as it was committed here")
+        raise Unrepaired(f"no reachable voter has a matching copy of version {last.version} of {repository}")
 
     async def _believed(self, entry: HistoryEntry, voters: VoterSet) -> HistoryEntry:
         """Returns the entry, dropping its certificate if the certificate is invalid."""

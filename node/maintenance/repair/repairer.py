@@ -207,7 +207,7 @@ class Repair:
         if amnesia := next((damage for damage in damages if damage.part in AMNESIA), None):
             log.error("acceptor record lost", reason=str(amnesia))
             self._membership.lose(str(amnesia), self._rebuild if amnesia.part is DamagedPart.DATABASE else None)
-            raise Unrepaired(f"{amnesia}; this node has lost its promises, so it has to rejoin")
+            raise Unrepaired(f"{amnesia}; this node has lost its voting state and has to rejoin")
         if findings and not damages and not await self._registry.aside(repository):
             await self._repair_in_place(repository, findings, actions)
             return
@@ -316,11 +316,11 @@ class Repair:
                 journal.repaired(damage)
         ended = {Cause.DAMAGED, Cause.INTERNAL_ERROR} if known and known.cause is Cause.INTERNAL_ERROR else {Cause.DAMAGED}
         if loaded.aside and loaded.aside.cause not in ended:
-            raise Unrepaired(f"repaired, but it was set aside before: {loaded.aside}")
+            raise Unrepaired(f"the replica was repaired, but had been set aside before: {loaded.aside}")
         left = await journal.integrity.clear_set_aside(repository, loaded.aside)
         replica = await self._registry.reload(repository, "this replica was repaired")
         if left or replica.aside:
-            raise Unrepaired(f"repaired, but it was set aside meanwhile: {left or replica.aside}")
+            raise Unrepaired(f"the replica was repaired, but was set aside meanwhile: {left or replica.aside}")
         actions.append("returned to service")
         for peer in sources(self._env.config, self._peers, replica.register):
             with suppress(TransportError):

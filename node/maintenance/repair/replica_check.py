@@ -86,7 +86,7 @@ class ReplicaChecker:
         if not (now := await self.register(repository)).position.version:
             return []  # the repository has moved to other nodes meanwhile
         if now.deleted_at_version != register.deleted_at_version:
-            raise NotChecked(f"{repository} was deleted meanwhile")
+            raise NotChecked(f"{repository} was deleted during the check")
         if not broken and not found:
             try:
                 wrong = await store.checker.verify_index(register.name) or (

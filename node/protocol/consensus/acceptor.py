@@ -25,7 +25,7 @@ class Accepted:
 
     def __post_init__(self) -> None:
         if self.change is not None and self.change.base != self.base:
-            raise ValueError("an accepted change must have the accepted base")
+            raise ValueError("the base of an accepted change must equal the base of its record")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,9 +43,9 @@ class AcceptorRecord:
     def __post_init__(self) -> None:
         if self.accepted is not None:
             if self.accepted.base.version > self.committed.version:
-                raise ValueError("invariant: the accepted base is never ahead of what is committed")
+                raise ValueError("invariant violated: the accepted base is ahead of the committed version")
             if self.accepted.ballot > self.promised:
-                raise ValueError("invariant: nothing is accepted above what is promised")
+                raise ValueError("invariant violated: the accepted ballot is higher than the promised ballot")
 
     @property
     def accepted_ballot(self) -> Ballot:

@@ -163,7 +163,7 @@ class Request:
         if len(self.updates) > UPDATES_PER_REQUEST_MAX or len(self.packs) > PACKS_PER_REQUEST_MAX:
             raise ValueError("too many ref updates or packs in one request")
         if self.replaces and (self.updates or self.head or not self.packs or len(self.replaces) > REPLACED_MAX):
-            raise ValueError(f"a repack must add a pack, replace at most {REPLACED_MAX}, and move no ref")
+            raise ValueError(f"a repack must add a pack, replace at most {REPLACED_MAX} packs, and leave refs unchanged")
         if self.lfs and (self.updates or self.head or self.packs):
             raise ValueError("a request for large files or locks must not change refs or packs")
         if self.parent:
@@ -216,15 +216,18 @@ class Change(_Remembered):
         if creates != (self.voters is not None) or creates != bool(self.name):
             raise ValueError("a creation must have a name and a voter set, and other changes must have neither")
         if creates and RepositoryName.parse(self.name).key != self.repository:
-            raise ValueError("the name belongs to another register")
+            raise ValueError("the repository name does not match the change's repository ID")
         replacing, marks = self.kind in REPLACING, self.kind is ChangeKind.MARK
         for request in self.requests:
             if replacing != bool(request.replaces) or ((replacing or marks) and len(self.requests) > 1):
                 raise ValueError(
-                    "a repack or sweep must replace packs, and no other change may; like a mark, it has one request"
+                    "a repack or sweep must replace packs, and no other change may do so; "
+                    "a mark, repack or sweep must have exactly one request"
                 )
             if marks != (request.keeps_from > 0) or (marks and (request.updates or request.head or request.packs)):
-                raise ValueError("only a mark may set keeps_from; a mark must set it, and must not change refs or packs")
+                raise ValueError(
+                    "keeps_from is required for a mark and invalid otherwise; a mark must not change refs or packs"
+                )
             if (request.lfs or self.kind in LFS) and _kind_of(request.lfs) is not self.kind:
                 raise ValueError("the change's kind does not match its update of large files or locks")
             if request.lfs and not request.lfs.adds and len(self.requests) > 1:

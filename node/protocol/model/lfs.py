@@ -32,7 +32,7 @@ class LargeFile:
         if self.upload:
             check_txn_id(self.upload)
         if not 0 <= self.size_bytes < 2**62:
-            raise BadIdentifier("the size of a file must be a valid number of bytes")
+            raise BadIdentifier("invalid file size: must be at least 0 and less than 2**62 bytes")
 
     def __str__(self) -> str:
         return f"{self.sha256} {self.size_bytes} {self.upload or '-'}"
@@ -82,7 +82,7 @@ class Lock:
         check_txn_id(self.id)
         control = any(letter < " " or "\x7f" <= letter <= "\x9f" or "\ud800" <= letter <= "\udfff" for letter in self.path)
         if control or not 0 < len(self.path.encode()) <= PATH_BYTES_MAX:
-            raise BadIdentifier(f"a path is 1 to {PATH_BYTES_MAX} bytes of UTF-8, without control characters")
+            raise BadIdentifier(f"invalid path: must be 1 to {PATH_BYTES_MAX} bytes of UTF-8, without control characters")
 
     def __str__(self) -> str:
         return json.dumps([self.id, self.path, self.holder, self.at_ms])
@@ -105,7 +105,7 @@ class LfsUpdate:
 
     def __post_init__(self) -> None:
         if sum(map(bool, (self.adds, self.drops, self.locks, self.unlocks))) != 1:
-            raise ValueError("a request adds files, drops files, locks or unlocks")
+            raise ValueError("an LFS request must do exactly one thing: add files, drop files, lock a path or unlock a path")
         if max(len(self.adds), len(self.drops)) > FILES_PER_REQUEST_MAX:
             raise ValueError("too many files in one request")
 

@@ -86,7 +86,7 @@ class RepositoryName:
         """
         owner, slash, name = text.partition("/")
         if not slash or "/" in name:
-            raise BadRepositoryName("a repository is named owner/name, with exactly one slash")
+            raise BadRepositoryName("invalid repository name: must be owner/name, with exactly one slash")
         _check_segment("owner", owner)
         _check_repository(name)
         return cls(owner, name)
@@ -116,7 +116,7 @@ def check_owner(text: str) -> OwnerId:
     _check_segment("name", text)
     _check_last("name", text)
     if text != text.lower():
-        raise BadRepositoryName(f"accounts and groups are named in lower case: {text.lower()}")
+        raise BadRepositoryName(f"account and group names must be in lower case: {text.lower()}")
     return OwnerId(text)
 
 
@@ -156,7 +156,7 @@ def check_repo_id(text: str) -> RepoId:
     """
     key = RepositoryName.parse(text).key
     if key != text:
-        raise BadRepositoryName("a register's key is in lower case")
+        raise BadRepositoryName("invalid repository ID: must be in lower case")
     return key
 
 
@@ -169,7 +169,7 @@ def check_ref_format(text: str, length_max: int = REF_NAME_LENGTH_MAX) -> RefNam
     if not text.startswith("refs/") or text.count("/") < 2:
         raise BadRefName("a ref is named refs/<kind>/<name>")
     if len(text.encode("utf-8", "surrogatepass")) > length_max:
-        raise BadRefName(f"a ref name is at most {length_max} bytes long")
+        raise BadRefName(f"invalid ref name: must be at most {length_max} bytes long")
     if _REF_FORBIDDEN.search(text) or text.endswith(("/", ".")):
         raise BadRefName("git-check-ref-format refuses this ref name")
     if _REF_PART.search(text):
@@ -231,20 +231,20 @@ def check_name_level(name: str, level: int) -> None:
 
 def check_node_id(text: str) -> NodeId:
     if not _NODE_ID.fullmatch(text):
-        raise BadIdentifier("a node id is 1 to 64 letters, digits, '.', '_' or '-'")
+        raise BadIdentifier("invalid node id: must be 1 to 64 letters, digits, '.', '_' or '-'")
     return NodeId(text)
 
 
 def check_token_name(text: str) -> str:
     """Validate a token name, such as ``laptop`` in ``ada/laptop``. After a rotation, the old token is named ``laptop~``."""
     if not _TOKEN_NAME.fullmatch(text):
-        raise BadIdentifier("a token's name is 1 to 64 letters, digits, '.', '_' or '-'")
+        raise BadIdentifier("invalid token name: must be 1 to 64 letters, digits, '.', '_' or '-'")
     return text
 
 
 def check_txn_id(text: str) -> TxnId:
     if not _TXN_ID.fullmatch(text):
-        raise BadIdentifier("a transaction id is 1 to 128 letters, digits, '.', '_' or '-'")
+        raise BadIdentifier("invalid transaction id: must be 1 to 128 letters, digits, '.', '_' or '-'")
     return TxnId(text)
 
 
@@ -255,11 +255,11 @@ def looks_like_txn(text: str) -> bool:
 
 def check_oid(text: str) -> Oid:
     if not _OID.fullmatch(text):
-        raise BadIdentifier("an object name is 40 hexadecimal digits in lower case")
+        raise BadIdentifier("invalid object name: must be 40 hexadecimal digits in lower case")
     return Oid(text)
 
 
 def check_digest(text: str) -> Digest:
     if not _DIGEST.fullmatch(text):
-        raise BadIdentifier("a digest is 64 hexadecimal digits in lower case")
+        raise BadIdentifier("invalid digest: must be 64 hexadecimal digits in lower case")
     return Digest(text)

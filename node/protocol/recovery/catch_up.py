@@ -84,11 +84,11 @@ def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, 
 def leading_to(repository: RepoId, last: Position, entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
     """Returns ``entries`` if they are a chain that ends at the committed ``last`` (K10). Raises ``HistoryRefused``."""
     if not entries:
-        raise HistoryRefused(f"it does not have version {last.version}")
+        raise HistoryRefused(f"the peer does not have version {last.version}")
     for entry in reversed(entries):
         proof = entry.certificate or entry.change
         if (entry.change.repository, entry.change.position, proof.position) != (repository, last, last):
-            raise HistoryRefused(f"its history does not lead to {last}")
+            raise HistoryRefused(f"the peer's history does not lead to {last}")
         last = entry.change.base
     return list(entries)
 
@@ -96,4 +96,4 @@ def leading_to(repository: RepoId, last: Position, entries: Sequence[HistoryEntr
 def _same_as_ours(here: Position, entry: HistoryEntry) -> None:
     position = entry.change.position
     if position.version == here.version and position != here:
-        raise HistoryRefused(f"a peer committed {position}, this node {here}", divergent=True)
+        raise HistoryRefused(f"a peer committed {position}, but this node committed {here}", divergent=True)

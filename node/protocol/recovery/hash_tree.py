@@ -165,7 +165,7 @@ def check_prefix(prefix: str) -> str:
 
 def _check(whole: Sum, parts: Sequence[Sum]) -> None:
     if whole != (sum(part.leaves for part in parts), reduce(xor, (part.total for part in parts), 0)):
-        raise ValueError("the parts of a subtree do not add up")
+        raise ValueError("damaged hash tree: the parts of a subtree do not add up")
 
 
 def _path(repository: RepoId) -> str:

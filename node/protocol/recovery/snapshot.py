@@ -82,7 +82,7 @@ def proved(
     """
     outline = pages[0].outline
     if outline is None or outline.entry.change.repository != repository:
-        raise HistoryRefused(f"it is not a snapshot of {repository}")
+        raise HistoryRefused(f"the reply is not a snapshot of {repository}")
     change, certificate = outline.entry.change, outline.entry.certificate
     position = change.position
     if certificate is None and position not in known_committed:
@@ -113,5 +113,5 @@ def proved(
         outline.labeled or 0,
     )
     if register.value != change.value:
-        raise HistoryRefused(f"the snapshot is not the value of version {position.version}")
+        raise HistoryRefused(f"the snapshot is not the value that was committed at version {position.version}")
     return Snapshot(register, outline.entry)

@@ -107,7 +107,7 @@ class Settling:
         entries = await self._journal.history(replica.repository, base, 1)
         refuse_if_set_aside(replica)  # its history may be damaged
         if not entries or entries[0].change.base.version != base:
-            raise ReadUnavailable(f"its journal does not have version {base + 1} yet")
+            raise ReadUnavailable(f"this node's journal does not have version {base + 1} yet")
         change = entries[0].change
         if first_try(txn) in map(first_try, change.txns):
             return Fate(OutcomeKind.COMMITTED, "found in history", change.position)

@@ -184,7 +184,7 @@ class FileCopies:
         try:
             while not (await asyncio.wait([coming], timeout=self._config.suspect_after_s))[0]:
                 if holder in self._peers.heartbeats.unanswering:
-                    raise NoAnswer(f"{holder} is silent")
+                    raise NoAnswer(f"{holder} stopped answering heartbeats")
             return coming.result()
         finally:
             if not coming.done():

@@ -126,7 +126,9 @@ async def _keys_of(url: str) -> logins.Keys:
     async with aiohttp.ClientSession(auto_decompress=False, headers={"Accept-Encoding": "identity"}) as session:
         metadata = await _get(session, url.rstrip("/") + DISCOVERY, _Metadata)
         if metadata.issuer != url:
-            raise _BadAnswer(f"{url} identifies itself as {metadata.issuer!r}: if that is the same issuer, use it as url")
+            raise _BadAnswer(
+                f"{url} identifies itself as {metadata.issuer!r}: if this name is correct, set the issuer's url to it"
+            )
         keys = logins.usable((await _get(session, metadata.jwks_uri, _KeySet)).keys)
     if not keys:
         raise _BadAnswer(f"{metadata.jwks_uri} has no usable key")
@@ -143,7 +145,7 @@ async def _get(session: aiohttp.ClientSession, url: str, kind: type[_T]) -> _T:
         async for piece in response.content.iter_any():
             body += piece
             if len(body) > ANSWER_BYTES_MAX:
-                raise _BadAnswer(f"{url} has more than {ANSWER_BYTES_MAX} bytes")
+                raise _BadAnswer(f"the response from {url} has more than {ANSWER_BYTES_MAX} bytes")
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.MsgspecError, RecursionError) as error:

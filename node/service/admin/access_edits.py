@@ -152,7 +152,7 @@ class AccessEdits:
             tokens, now = tokens_of(access.records.get(holder)), self._access.now
             old = tokens.get(wish.name)
             if old is not None and not wish.rotate and not old.ended(now):
-                raise TokenExists(f"{holder} has a token {wish.name} already: choose another name, or replace that one")
+                raise TokenExists(f"{holder} has a token {wish.name} already: choose another name, or replace the token")
             made[:] = [_new_token(wish, secret, old if wish.rotate else None, who, now)]
             # If each CI job gets its own token, expired tokens would soon fill the record.
             expired = {name: None for name, token in tokens.items() if token.expires_at and token.ended(now)}
@@ -314,7 +314,7 @@ def _new_token(wish: TokenRequest, secret: str, replaced: Token | None, maker: W
         expires_at = now.replace(microsecond=0) + timedelta(minutes=wish.minutes)
         ends = expires_at.date()
     elif replaced and replaced.expires_at and wish.default_lifetime:
-        raise RecordRefused(f"the token {wish.name} has a lifetime in minutes: give minutes or days for the new one")
+        raise RecordRefused(f"the token {wish.name} has a lifetime in minutes: give minutes or days for the new token")
     may = wish.may or (replaced.may if replaced else "write")
     refs = replaced.refs if replaced and wish.refs is None and may != "read" else wish.refs or ()
     try:

@@ -185,7 +185,7 @@ class ListWriter:
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
             late = ", ".join(self._late("ready") or self._late("done")) or "the cluster"
-            raise ReadUnavailable(f"the list of repositories is being built, and waits for {late}; try again") from None
+            raise ReadUnavailable(f"the list of repositories is still being built (waiting for {late}); try again") from None
 
     async def _begin(self, actor: str) -> None:
         if (active := self._storage.journal.levels.current.active) < LEVEL:

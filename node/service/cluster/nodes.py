@@ -197,7 +197,9 @@ class NodeService:
         def redeem(nodes: NodeList) -> NodeList:
             invitation = nodes.invitations.get(node)
             if invitation is None or invitation.expires_at_s < self._now_s or not request.signed_by(invitation.public_key):
-                raise NodeChangeRefused("the invitation has expired, or was used or revoked; make one with: gitquorum node add")
+                raise NodeChangeRefused(
+                    "the invitation has expired, or was used or revoked; create a new one with: gitquorum node add"
+                )
             return edits.add(nodes, node, replace(invitation.record, public_keys=(request.public_key,)))
 
         own = redeem(self._nodes.current).nodes[node]  # refuses an uninvited request without contacting any peer
@@ -212,7 +214,7 @@ class NodeService:
         config = self._config
         if len(config.members) == 1 and not config.existing_cluster and not self._nodes.outlasts_data:
             raise NodeChangeRefused(
-                f"{config.me} cannot write beside its private key, so it would found a second cluster if it lost its data: "
+                f"{config.me} cannot write to its key's directory, so it would found a second cluster after a data loss: "
                 "restart it with existing_cluster = true first"
             )
 
@@ -229,7 +231,7 @@ class NodeService:
             if "wrong version" in str(error):  # every release uses these words for an envelope that it cannot read
                 raise NodeChangeRefused(f"{node} runs a version that is too old: upgrade it") from error
             raise NodeChangeRefused(
-                f"{node} must run at {record.url} with its key, and have {self._config.me} in its members: {error}"
+                f"{node} must run at {record.url} with the given key, and list {self._config.me} in its members: {error}"
             ) from error
 
     def _checked(self, node: NodeId, record: NodeRecord) -> NodeRecord:
@@ -272,7 +274,7 @@ class NodeService:
         edit(self._first_list)
         if wanted != known:
             if node == self._config.me:
-                raise NodeChangeRefused(f"{node} does not run with these values: change its node.toml and restart it first")
+                raise NodeChangeRefused(f"{node} is running with different settings: change its node.toml and restart it first")
             await self._reach(node, wanted)
         await self._change(actor, edit)
 
@@ -332,7 +334,9 @@ class NodeService:
         if (active := self._storage.journal.levels.current.active) < LEVEL:
             raise NodeChangeRefused(too_low("changing nodes", LEVEL, active))
         if self._config.quorum.isdecimal():
-            raise NodeChangeRefused('with a numeric quorum, the number of voters cannot change: set it to "majority" or "all"')
+            raise NodeChangeRefused(
+                'the number of voters cannot change with a numeric quorum: set quorum to "majority" or "all"'
+            )
         await self._keeper.refresh()
 
     async def _change(self, actor: str, edit: Edit) -> None:

@@ -41,7 +41,7 @@ class SharedKeyService:
         if sender not in self._nodes.members or not self._signer.verify(sender, request.statement, request.signature):
             raise KeyRefused("the request is not signed by a member of this cluster")
         if request.recipient != self._config.me:
-            raise KeyRefused(f"the request is for another node, and this is {self._config.me}")
+            raise KeyRefused(f"the request is for another node, not for {self._config.me}")
 
     def _answer(self, request: KeyRequest, members: dict[str, Address]) -> KeyAnswer:
         files, private = KeyFiles.of(self._config), read_private(self._config.private_key)

@@ -180,7 +180,7 @@ class LargeFileService:
             ReadUnavailable, BucketFailed, FileRefused.
         """
         if self._bucket is None:
-            raise FileRefused("this node has no lfs_store: nodes remove large files from their disks by themselves")
+            raise FileRefused("nothing to prune: this node has no lfs_store, and large files on disk are removed automatically")
         found = await in_bucket.unneeded(self._env, self._storage, self._cluster, self._bucket, prefix)
         for file in found if delete else ():
             await self._bucket.delete(file)

@@ -83,7 +83,7 @@ async def missing(bucket: Bucket, files: Collection[LargeFile]) -> set[LargeFile
 
 async def read(bucket: Bucket | None, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
     if bucket is None:
-        raise BucketFailed("the file is in a bucket, and this node has no lfs_store")
+        raise BucketFailed("the file is in a bucket, but this node has no lfs_store configured")
     try:
         async with aclosing(bucket.read(file, offset)) as pieces:
             async for piece in pieces if offset else _checked(file, pieces):

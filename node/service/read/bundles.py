@@ -236,7 +236,7 @@ class BundleCache:
         """Append ``held`` to the bundle. To make room, drop the least recently requested bundles."""
         config, size_bytes = self._config, bundle.size_bytes + len(held)
         if size_bytes > config.bundles_bytes_max or self._disk_is_short():
-            raise DiskFull("it exceeds bundles_bytes_max, or the disk is short of space")
+            raise DiskFull("the bundle exceeds bundles_bytes_max, or the disk is short of space")
         while (
             len(self._bundles) >= BUNDLES_MAX
             or size_bytes + sum(each.size_bytes for each in self._bundles) > config.bundles_bytes_max

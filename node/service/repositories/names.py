@@ -274,7 +274,7 @@ class NameService:
             if done := await self._writes.done_before(kind, RepositoryName.parse(repository), key):
                 return done
             if listing.last and listing.last.key == key:  # this node has no copy of the repository's history
-                raise RepositoryAbsent(f"{name} was deleted with this idempotency key")
+                raise RepositoryAbsent(f"{name} was already deleted by a request with this idempotency key")
             repository = RepoId(listing.follows)
         return None
 

@@ -102,7 +102,7 @@ class NodeSnapshots:
         try:
             return await self._cluster.peers.request(node, Summaries(since), timeout_s=QUERY_TIMEOUT_S)
         except TransportError as error:
-            raise ReadUnavailable(f"{node} does not list its repositories: {error}") from error
+            raise ReadUnavailable(f"cannot list the repositories of {node}: {error}") from error
 
     async def present(self, repository: RepoId, *, local: bool = False) -> Register:
         """Performs a linearizable read, or returns this node's copy if ``local`` is set. Raises ``ReadRefused``."""
@@ -131,7 +131,7 @@ class NodeSnapshots:
         request = Request(self._env.entropy.txn_id(), SYSTEM, self._env.config.me, self._env.clock.wall_ms())
         outcome = await self._writes.submit(ChangeKind.UPDATE, RepositoryName.parse(register.name), request, always)
         if outcome.kind is not OutcomeKind.COMMITTED:
-            raise ReadUnavailable(f"its first backup after the upgrade needs one write, which failed: {outcome.reason}")
+            raise ReadUnavailable(f"cannot prepare the repository for its first backup since the upgrade: {outcome.reason}")
         return await self.present(register.repository)
 
     async def _entries(self, node: NodeId, repository: RepoId, version: int) -> tuple[HistoryEntry, ...]:

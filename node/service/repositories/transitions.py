@@ -55,7 +55,7 @@ class Transitions:
                 return await self._writer.change(actor, edit, admit)
             except Unfinished as earlier:
                 await self.finish(earlier.repository)
-        raise Busy("other requests keep renaming or deleting this repository; try again")
+        raise Busy("this repository is being renamed or deleted by other requests; try again")
 
     async def finish(self, repository: RepoId) -> Outcome | None:
         """Returns the outcome of the label or deletion, or ``None`` if another node has written it. Raises ``NodeError``."""

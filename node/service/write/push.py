@@ -231,7 +231,7 @@ class Pushes:
             if not await push.revalidation.recover_from(str(error)):
                 raise PackRefused(f"{error}{push.revalidation.lag_note}") from error
             if not small:
-                raise PackRefused(f"{error} (this node lacked data, and has now caught up: push again)") from error
+                raise PackRefused(f"{error} (this node was missing data but has now caught up; push again)") from error
         return await self._quarantine(push, start, None)
 
     async def _quarantine(self, push: _Push, start: bytes, rest: AsyncIterator[bytes] | None) -> Quarantine:

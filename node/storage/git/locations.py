@@ -48,7 +48,7 @@ class Locations:
             except FileNotFoundError:
                 return None
             if not stat.S_ISDIR(mode):
-                raise WrongKind(f"{name} is not a folder on this node's disk (a symbolic link?)")
+                raise WrongKind(f"{name} is not a folder on this node's disk (it may be a symbolic link)")
         return path
 
     def need(self, name: str) -> Path:

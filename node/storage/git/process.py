@@ -384,5 +384,5 @@ def find_git() -> tuple[str, str]:
     version = version_of(said)
     if version is None or version < VERSION_MIN:
         wanted = ".".join(map(str, VERSION_MIN))
-        raise UnsupportedEnvironment(f"{binary} says {said!r}; a node needs git {wanted} or newer (clients may be older)")
+        raise UnsupportedEnvironment(f"{binary} reports {said!r}; a node needs git {wanted} or newer (clients may be older)")
     return binary, said.split()[2]

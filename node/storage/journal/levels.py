@@ -84,7 +84,7 @@ def _write(db: sqlite3.Connection, levels: Levels) -> None:
 def _prepare(db: sqlite3.Connection, level: int) -> None:
     old, *owner, checksum = db.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
     if checksum != row_sum("identity", old, *owner):
-        raise JournalDamaged(None, DamagedPart.DATABASE, "its identity does not match its checksum")
+        raise JournalDamaged(None, DamagedPart.DATABASE, "the node identity does not match its checksum")
     if (new := _last_format(level)) > old:
         apply_steps(db, old, new)
         db.execute("UPDATE identity SET schema = ?, sum = ?", (new, row_sum("identity", new, *owner)))

@@ -175,7 +175,7 @@ def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = 
         raise storage_error(error) from error
     except OSError as error:
         file_check.abandon(connection, folder / FILE_NAME)
-        raise StorageError(f"{folder} cannot be made durable: {error.strerror}") from error
+        raise StorageError(f"cannot fsync {folder}: {error.strerror}") from error
     except UnicodeDecodeError as error:
         file_check.abandon(connection, folder / FILE_NAME)
         raise _no_text() from error
@@ -189,9 +189,9 @@ def check_sqlite() -> None:
     """Raises ``UnsupportedEnvironment`` if this SQLite is unsuitable. It could report an intact journal as malformed."""
     found = sqlite3.sqlite_version
     if sqlite3.sqlite_version_info < SQLITE_MIN:
-        raise UnsupportedEnvironment(f"a node needs SQLite {SQLITE_MIN[0]}.{SQLITE_MIN[1]} or newer, and Python uses {found}")
+        raise UnsupportedEnvironment(f"a node needs SQLite {SQLITE_MIN[0]}.{SQLITE_MIN[1]} or newer, but Python uses {found}")
     if not sqlite3.threadsafety:
-        raise UnsupportedEnvironment(f"a node needs threads, and SQLite {found} was built without them")
+        raise UnsupportedEnvironment(f"a node needs thread support, but SQLite {found} was built without it")
     try:
         with closing(sqlite3.connect(":memory:")) as connection:
             connection.executescript(TABLES)
@@ -299,7 +299,7 @@ def _identity(connection: sqlite3.Connection, node: NodeId, cluster: str) -> Ide
         )
     *row, kept_sum = connection.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
     if row_sum("identity", *row) != kept_sum:
-        raise JournalDamaged(None, DamagedPart.DATABASE, "its identity does not match its checksum")
+        raise JournalDamaged(None, DamagedPart.DATABASE, "the node identity does not match its checksum")
     _, owner, home, journal, incarnation = row
     if owner != node:
         raise JournalRefused(f"the journal belongs to {owner}, not to {node}; check node_id and data_dir")

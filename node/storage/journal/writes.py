@@ -120,7 +120,7 @@ def add_history(
     """Adds a history row and returns its sequence number, which defaults to the next unused number."""
     repository, position = change.repository, change.position
     if certificate is not None and (certificate.repository, certificate.position) != (repository, position):
-        raise StorageError("a commit came with the certificate of another change; nothing was written")
+        raise StorageError("the commit's certificate belongs to another change; nothing was written")
     version, text, proof = position.version, to_text(change), to_text(certificate) if certificate else None
     sums = history_sum(repository, version, position.digest, text, at_ms), certificate_sum(repository, version, proof)
     sequence = db.execute(_ADD_HISTORY, (sequence, repository, version, position.digest, text, proof, at_ms, *sums)).lastrowid
@@ -135,9 +135,9 @@ def add_history(
 def check_step(before: AcceptorRecord, after: AcceptorRecord) -> None:
     """Checks the invariants between consecutive records, on every write. Each record validates its own fields separately."""
     if after.promised < before.promised or after.accepted_ballot < before.accepted_ballot:
-        raise StorageError(f"invariant: a promised or accepted ballot would drop ({before} → {after}); nothing was written")
+        raise StorageError(f"invariant: a promised or accepted ballot would decrease ({before} → {after}); nothing was written")
     if after.committed.version < before.committed.version:
-        raise StorageError(f"invariant: the committed version would drop ({before} → {after}); nothing was written")
+        raise StorageError(f"invariant: the committed version would decrease ({before} → {after}); nothing was written")
 
 
 def set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside) -> None:

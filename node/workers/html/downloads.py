@@ -9,7 +9,7 @@ from node.workers.html.job import PageJob, PageResult
 def blob(git: Git, job: PageJob) -> PageResult:
     _, entry = git.locate(job)
     if not entry.is_file:
-        raise Absent("This is not a file.")
+        raise Absent("The requested path is not a file.")
     head = git.blob(entry.oid, SAMPLE_BYTES)
     charset = "" if is_binary(head) else charset_of(sample(head))
     return PageResult(oid=entry.oid, charset=charset, large_file=file_named_by(head) or "")
@@ -18,7 +18,7 @@ def blob(git: Git, job: PageJob) -> PageResult:
 def patch(git: Git, job: PageJob) -> PageResult:
     (commit,) = git.commits("-n1", git.commit_id(job.oid, job.rev))
     if len(commit.parents) > 1:
-        raise Absent("A merge has no patch.")
+        raise Absent("A merge commit cannot be downloaded as a patch.")
     git.advise("format-patch", "-1", job.rev)
     git.output("diff-tree", "-r", "--root", "--name-only", commit.oid)  # size check: a few trees can expand to a huge path list
     return PageResult(oid=commit.oid)

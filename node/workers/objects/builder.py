@@ -135,7 +135,7 @@ def _names(path: str) -> list[bytes]:
     """Validates and splits a path. Git itself refuses the spellings that only Windows or macOS would confuse with ``.git``."""
     names = path.encode().split(b"/")
     if len(path.encode()) > PATH_BYTES_MAX or len(names) > DEPTH_MAX or max(map(len, names)) > NAME_BYTES_MAX:
-        raise Refused(f"A path is limited to {PATH_BYTES_MAX} bytes, and to {DEPTH_MAX} names of {NAME_BYTES_MAX} bytes each.")
+        raise Refused(f"A path is limited to {PATH_BYTES_MAX} bytes and {DEPTH_MAX} components of {NAME_BYTES_MAX} bytes each.")
     if re.search(r"[\x00-\x1f\x7f]", path):
         raise Refused(f"A path must not contain a control character: {path!r}.")
     for name in names:

@@ -38,7 +38,7 @@ def blob(git: Git, call: Call) -> CallResult:
     if call.media == "raw":
         return _raw(git, entry)
     if entry.size > BLOB_BYTES_MAX:
-        raise Refused(f"The blob is larger than {BLOB_BYTES_MAX} bytes: send Accept: application/vnd.github.raw.")
+        raise Refused(f"The blob is larger than {BLOB_BYTES_MAX} bytes. Request it with Accept: application/vnd.github.raw.")
     return result_of(
         {**shapes.pointer(call, "blob", entry.oid), "node_id": entry.oid, "size": entry.size} | _base64(git, entry)
     )

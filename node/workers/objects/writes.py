@@ -54,7 +54,7 @@ def repeat_commit(git: Git, call: Call) -> CallResult:
     (first,) = parse(git, [git.commit_id(call.oid, call.rev)])
     again = _commit_files(git, call, Builder(call.login), first.one("parent"))
     if (again.one("tree"), again.message) != (first.one("tree"), first.message):
-        raise Refused("This key was used for other files or another message.", "key-reused")
+        raise Refused("This idempotency key was already used with different files or a different message.", "key-reused")
     return _native(first, b"")
 
 
@@ -81,7 +81,7 @@ def create_tree(git: Git, call: Call) -> CallResult:
             elif entry.content is not None and not isinstance(entry.sha, str) and (S_ISREG(mode) or S_ISLNK(mode)):
                 editor.put(entry.path, mode, builder.blob(entry.content.encode()))
             else:
-                raise Refused(f"{entry.path} needs either a sha, or content and a file mode.")
+                raise Refused(f"Invalid entry {entry.path}: specify either a sha, or content with a file mode.")
     return CallResult(oid=editor.write(builder), pack=builder.pack())
 
 
@@ -124,7 +124,7 @@ def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed
     calls.check_unique_fields(call.body)
     for path, count in Counter(file.path for file in asked.files if file.content is not None).items():
         if count > 1:
-            raise Refused(f"{path} is written twice.")
+            raise Refused(f"{path} is written twice in this request.")
     with git.reader() as reader:
         editor = TreeEditor(reader, parent)
         for file in asked.files:

@@ -217,7 +217,7 @@ async def test_an_outpost_sends_all_its_pushes_home_before_it_is_removed(tmp_pat
         await w.add_outpost(), await w.add_outpost("asia")
         home, name, near, key = w.site.service, await resolved(w), w.leader(), w.outpost().id
         bob, service = await w.clone("bob", near), w.cluster[near].service
-        with pytest.raises(RecordRefused, match="remove them first"):
+        with pytest.raises(RecordRefused, match="remove the outposts first"):
             await home.names.delete(name, by=OPERATOR, key=None, permanent=True)
         with pytest.raises(AccessRefused):
             await home.outposts.remove(name, "asia", by=Credential.of(w.tokens["ada"]), accept_loss=True)
@@ -228,7 +228,7 @@ async def test_an_outpost_sends_all_its_pushes_home_before_it_is_removed(tmp_pat
             await bob.push("main:topic")
             routed, listed = service.access.nearest(await resolved(w, near)), w.cluster[near].runtime.cluster.catalog.version
             assert (await home.names.delete(name, by=OPERATOR, key=None)).kind is OutcomeKind.COMMITTED
-            with pytest.raises(RecordRefused, match="remove them first"):
+            with pytest.raises(RecordRefused, match="remove the outposts first"):
                 await home.names.purge(WEB, by=OPERATOR)
             await w.wait_for(lambda: w.cluster[near].runtime.cluster.catalog.get(WEB).state == "trash")
             await w.wait_for(lambda: w.register("eu").labeled)

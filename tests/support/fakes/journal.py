@@ -373,7 +373,7 @@ class MemoryJournal:
     def _commit(self, row: Row, op: CommitOp | SnapshotOp, entry: HistoryEntry) -> None:
         change, certificate, since = op.change, entry.certificate, row.record.committed.version
         if certificate and (certificate.repository, certificate.position) != (change.repository, change.position):
-            raise StorageError("a commit came with the certificate of another change; nothing was written")
+            raise StorageError("the commit's certificate belongs to another change; nothing was written")
         before = row.register or Register(change.repository, change.voters or VoterSet((self._identity.node,)))
         row.register = op.register if isinstance(op, SnapshotOp) else before.applied(change)
         self.files_removed.update(name[:2] for name, each in before.files.items() if row.register.files.get(name) != each)

@@ -41,4 +41,4 @@ async def test_git_prints_which_setting_is_missing(tmp_path: Path) -> None:
     app = SmartHttp(FakeService(), config)
     answer = await ask(app, "GET", PATHS[1], headers={"Host": "git.corp", "User-Agent": "git/2.47"})
     assert answer.headers["content-type"].startswith("text/plain")
-    assert b"This node is not known as git.corp. If it should be, set public_url" in answer.body
+    assert b"Unknown host name git.corp. To allow this name, set public_url" in answer.body

@@ -57,7 +57,7 @@ def test_the_url_of_an_issuer_is_kept_verbatim(tmp_path: Path) -> None:
         ('public_url = "git.example.org"', "is not an http:// or https:// URL"),
         ('public_url = "http://user:secret@git.example.org"', "no user, query or fragment"),
         ('public_url = "http://git.example.org:99999"', "is not a usable address: Port out of range"),
-        ('public_url = "http://git.example.org:0"', "there is no port 0"),
+        ('public_url = "http://git.example.org:0"', "the port must not be 0"),
         ('public_url = "http://git\\u0000.example.org"', "a space or a control character"),
         ('public_url = "http://git .example.org"', "a space or a control character"),
         ('public_url = "http://git..example.org"', "is not a usable address"),
@@ -76,7 +76,7 @@ def test_a_wrong_setting_is_reported_in_one_plain_line(tmp_path: Path, line: str
     assert len(told.splitlines()) == 1
 
 
-OUTSIDE = "connects this machine with others without TLS: use tls_certificate, https:// and amqps://, or set plaintext = true"
+OUTSIDE = "sends traffic over the network without TLS: use tls_certificate, https:// and amqps://, or set plaintext = true"
 
 
 @pytest.mark.parametrize(
@@ -114,7 +114,7 @@ def test_open_access_is_allowed_only_on_a_single_machine(tmp_path: Path, line: s
         path.write_text(path.read_text().partition("[[members]]")[0])
     with pytest.raises(ValidationError) as refused:
         Config.from_file(path)
-    assert f'{what} is not: set access = "tokens"' in plain(refused.value)
+    assert f'{what} is not a local address: set access = "tokens"' in plain(refused.value)
     path.write_text(path.read_text().replace('"open"', '"tokens"'))
     assert Config.from_file(path).access == "tokens"
 

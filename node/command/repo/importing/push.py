@@ -61,7 +61,7 @@ def push(
         with connection.request("POST", f"/{name}.git/git-receive-pack", headers, body) as answer:
             if answer.status != 200:
                 said = answer.read(1000).decode("utf-8", "replace").strip()
-                raise CommandError(said or f"the node answers HTTP {answer.status}")
+                raise CommandError(said or f"the node returned HTTP {answer.status}")
             _finish(answer, output)
     except NodeSilent as error:
         reason = str(error)

@@ -147,7 +147,7 @@ class _Import:
             if job.prune and live and not there:
                 raise CommandError("the source has no refs, so --prune would delete everything; check the source")
             if job.only_related and live and not self._is_related(there, here):
-                raise CommandError("it has no commit in common with the source; rename it, or update it without --all")
+                raise CommandError("the repository has no commit in common with the source; rename it, or omit --all")
             if job.public is False and self._created_version is None:
                 self._set({"public": False})  # before the source's private commits arrive
             if head is not None and head in there:

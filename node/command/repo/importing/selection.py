@@ -40,7 +40,7 @@ def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
         if not ref.startswith("refs/") or ref.endswith("^{}"):
             continue
         if ref.startswith(INCOMPLETE_PREFIXES):
-            raise CommandError("the source is itself half imported or half restored; finish that first")
+            raise CommandError("the source is itself half imported or half restored; finish its import or restore first")
         reason = _refusal(ref, level)
         if value.startswith("ref: "):
             if not reason:

@@ -165,7 +165,7 @@ def _scan(pack: bytes, inflated_bytes_max: int) -> tuple[int, Parents]:
         if entry.base is not None:
             source, target = delta_sizes(head)
             if target > max(EXPANSION_FREE_BYTES, EXPANSION_MAX * source):
-                raise PackRefused(f"delta expands {source} bytes to {target}, which is more than git ever produces")
+                raise PackRefused(f"delta expands {source} bytes to {target} bytes, exceeding the expansion limit")
             total += target
             _bound(total, inflated_bytes_max)
         elif entry.kind is EntryKind.COMMIT and len(head) == entry.size and len(parents) < COMMITS_MAX:
@@ -196,7 +196,7 @@ def _inflate(pack: bytes, entry: PackEntry) -> tuple[bytes, int]:
         if size > entry.size or (not out and not rest and not stream.eof):
             raise MalformedPack("bad zlib stream")
     if size != entry.size:
-        raise MalformedPack("declared size is wrong")
+        raise MalformedPack("object size does not match its header")
     return head, len(pack) - len(stream.unused_data)
 
 
@@ -223,7 +223,7 @@ def _sha256(path: Path) -> tuple[Digest, int]:
 def verify_small(ref: PackRef, inline: InlinePack) -> None:
     """Raises ``PackRefused``."""
     if inline.sha256 != ref.sha256:
-        raise PackRefused(f"{ref.name}: a different pack was received instead")
+        raise PackRefused(f"{ref.name}: the received pack is not the expected pack")
     _verify(ref, _sums([inline.pack]), _sums([inline.index]))
 
 
@@ -377,7 +377,7 @@ class Pack:
         except zlib.error as error:
             raise MalformedPack("bad zlib stream") from error
         if len(text) != entry.size:
-            raise MalformedPack("declared size is wrong")
+            raise MalformedPack("object size does not match its header")
         return text
 
     def _entry(self, at: int) -> PackEntry:
@@ -385,7 +385,7 @@ class Pack:
         if not isinstance(entry.base, int):
             return replace(entry, data_at=at + entry.data_at)
         if not 0 < at + entry.base < at:
-            raise MalformedPack("a delta's source must come before it")
+            raise MalformedPack("delta base offset is out of bounds")
         return replace(entry, data_at=at + entry.data_at, base=at + entry.base)
 
     def _source(self, base: int | Oid) -> int | None:
@@ -413,13 +413,13 @@ def _open(base: str | Path, suffix: str) -> int:
     try:
         return os.open(f"{base}{suffix}", os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError as error:
-        raise MalformedPack("a file of this pack is gone") from error
+        raise MalformedPack("the pack file or its index is missing") from error
 
 
 def _exactly(descriptor: int, at: int, size: int) -> bytes:
     found = os.pread(descriptor, size, at)
     if len(found) != size:
-        raise MalformedPack("the index ends too early")
+        raise MalformedPack("the pack index is truncated")
     return found
 
 

@@ -133,7 +133,7 @@ class DiskRepacker:
             try:
                 made = describe(new, scratch.folder / f"{new}.pack", scratch.folder / f"{new}.idx")
             except ValueError as error:
-                raise PackRefused(f"git pack-objects made no pack: {error}") from error
+                raise PackRefused(f"git pack-objects did not produce a pack: {error}") from error
             self._stage.adopt(scratch.folder, made)
             staged.append(made)
             return made
@@ -158,12 +158,12 @@ class DiskRepacker:
                 pack.write_bytes(inline.pack)
             made = scratch.git(["index-pack", "-o", f"pack/{index.name}", f"pack/{pack.name}"])
             if f"pack-{made}" != staged.name or describe(staged.name, pack, index) != staged:
-                raise PackRefused(f"{staged.name}: git builds a different index for it")
+                raise PackRefused(f"{staged.name}: git builds a different index for this pack")
             try:
                 if problem := flaw(scratch, str(pack.with_suffix(""))):
                     raise PackRefused(f"{staged.name} {problem}")
             except MalformedPack as error:
-                raise PackRefused(f"{staged.name} cannot be compared: {error}") from error
+                raise PackRefused(f"cannot verify {staged.name}: {error}") from error
 
         try:
             await self._in_turn(check)

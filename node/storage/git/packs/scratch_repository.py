@@ -108,5 +108,5 @@ class ScratchRepository:
         if "No space left on device" in errors or "Disk quota exceeded" in errors:
             raise DiskFull("disk full")
         if code:
-            raise PackRefused(f"git {arguments[0]} ended with {code}: {error_line(errors)}")
+            raise PackRefused(f"git {arguments[0]} exited with code {code}: {error_line(errors)}")
         return output

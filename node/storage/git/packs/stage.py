@@ -119,7 +119,7 @@ class SmallPacks:
         while self._bytes + size > self._bytes_max:
             droppable = next((key for key, held in self._held.items() if held.released or held.since < expired), None)
             if droppable is None:
-                raise Busy("too many small packs are waiting for their votes")
+                raise Busy("too many small packs are waiting to be committed")
             self._drop(droppable)
 
     def _drop(self, sha256: Digest) -> None:

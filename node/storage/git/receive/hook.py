@@ -40,7 +40,7 @@ async def run_pre_receive(
         return git.spawn(["-c", _SHELL, str(program)], whole, repository, binary="/bin/sh")
 
     if not os.access(program, os.X_OK):
-        raise PreReceiveFailed("this node cannot run its pre-receive hook: tell its operator")
+        raise PreReceiveFailed("this node cannot run its pre-receive hook; contact the operator")
     try:
         async with asyncio.timeout(HOOK_S), await git.start(spawn) as process:
             lines = "".join(f"{update.old} {update.new} {update.ref}\n" for update in updates)

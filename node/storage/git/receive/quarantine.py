@@ -90,7 +90,7 @@ class IntakeTurns:
                 await turns.acquire()
         except TimeoutError as error:
             self._refused += 1
-            raise Busy(f"{self.limits.pushes_max} packs are being indexed; try again later") from error
+            raise Busy(f"server busy: {self.limits.pushes_max} packs are being indexed; try again later") from error
         finally:
             self._waiting[small] -= 1
         self._running += 1

@@ -40,7 +40,7 @@ class SmallPack:
         """Object names by offset."""
         count = int.from_bytes(body[8:12], "big")
         if not body.startswith(_BEGINNING) or not 0 < count <= OBJECTS_MAX or sha1(body).digest() != pack[-20:]:
-            raise MalformedPack("no small pack")
+            raise MalformedPack("not a valid small pack")
         at, deltas = 12, []
         for _ in range(count):
             entry = entry_at(body, at)
@@ -51,7 +51,7 @@ class SmallPack:
                 deltas.append((at, entry.base, content))
             at = end
         if at != len(body):
-            raise MalformedPack("junk at the end")
+            raise MalformedPack("pack has junk at the end")
         steps = iter(range(INSTRUCTIONS_MAX))
         for at, base, delta in deltas:
             source = self._source(at, base)
@@ -67,13 +67,13 @@ class SmallPack:
         except zlib.error as error:
             raise MalformedPack("bad zlib stream") from error
         if not stream.eof or len(content) != entry.size:
-            raise MalformedPack("declared size is wrong")
+            raise MalformedPack("object size does not match its header")
         return content, len(self._body) - len(stream.unused_data)
 
     def _source(self, at: int, base: int | str) -> Object:
         if isinstance(base, int):
             if base >= at or base not in self._names:
-                raise MalformedPack("no entry at the offset of a source")
+                raise MalformedPack("invalid delta base offset")
             return self.objects[self._names[base]]
         if (source := self.objects.get(bytes.fromhex(base))) is None:
             raise MalformedPack("unresolved delta")

@@ -50,7 +50,7 @@ def check(data_dir: Path, database: Path) -> None:
         if repositories := repositories_in(data_dir):
             raise _damaged(f"{database.name} {what}, but there are repositories ({', '.join(repositories)} …)")
     elif stamp_in(header) != CLOSED and not log.exists():
-        raise _damaged(f"{log.name} is missing, and it held the latest acknowledged writes")
+        raise _damaged(f"{log.name} is missing; it contained the latest acknowledged writes")
 
 
 def stamp_of(database: Path) -> int:
@@ -81,7 +81,7 @@ def check_pair(connection: sqlite3.Connection, stamp: int) -> None:
         JournalDamaged: the log is based on a different state of the file.
     """
     if stamp not in stamps(connection):
-        raise _damaged("its database and its log do not belong together: one of them is an older copy")
+        raise _damaged("the database and its log do not belong together: one of the two files is an older copy")
 
 
 def mark_in_use(connection: sqlite3.Connection, over: int) -> None:

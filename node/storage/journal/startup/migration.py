@@ -96,7 +96,7 @@ def _old_identity(db: sqlite3.Connection) -> tuple[object, ...] | None:
     _, number, *identity, checksum = row
     says_old, sums_as_old = number == OLD_FORMAT, row_sum("identity", OLD_FORMAT, *identity) == checksum
     if says_old != sums_as_old:
-        raise JournalDamaged(None, DamagedPart.DATABASE, "its identity does not match its checksum")
+        raise JournalDamaged(None, DamagedPart.DATABASE, "the node identity does not match its checksum")
     return tuple(identity) if says_old else None
 
 

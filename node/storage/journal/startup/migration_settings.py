@@ -69,7 +69,7 @@ def keep_open(config_path: Path) -> bool:
     except OSError as error:
         raise JournalRefused(
             f"the data is from a release without accounts, and {config_path} cannot be updated ({error.strerror}). "
-            f'Add {OPEN} at its top to keep clients without a token working, or access = "tokens"'
+            f'At the top of that file, add {OPEN} to allow clients without a token, or access = "tokens" to require one'
         ) from error
     return True
 

@@ -44,7 +44,7 @@ def packed_at(db: sqlite3.Connection, repository: str, version: int) -> HistoryR
     holders = list(_blocks(db, repository, version - 1, version))
     found = next((row for block in holders for row in block.rows(version - 1, version)), None)
     if holders and found is None:
-        raise JournalDamaged(RepoId(repository), DamagedPart.HISTORY, "old history is corrupt", version)
+        raise JournalDamaged(RepoId(repository), DamagedPart.HISTORY, "a block of old history is corrupt", version)
     return found
 
 

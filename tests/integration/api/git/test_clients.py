@@ -206,7 +206,7 @@ def test_a_pre_receive_hook_can_read_the_push_and_refuse_it(tmp_path: Path) -> N
         server.create("alice/project")
         work = server.work(commits=1)
         ran = server.git("push", "origin", "main", cwd=work, ok=False)
-        assert "(this node cannot run its pre-receive hook: tell its operator)" in ran.err
+        assert "(this node cannot run its pre-receive hook; contact the operator)" in ran.err
         program.chmod(0o755)
         said = server.git("push", "--quiet", server.url("ALICE/project"), "main", cwd=work).err
         assert "remote: anonymous pushes to alice/project" in said

@@ -190,9 +190,9 @@ async def test_a_refused_form_is_shown_again_with_the_users_input(world: SignedI
         ("/-/new", NEW, {"branch": "a..b"}, "Not done"),
         ("/-/new", NEW, {"about": "x" * 161}, "at most 160 characters"),
         ("/-/account", TOKEN, {"name": "old"}, "you already have a token named old"),
-        ("/-/account", TOKEN, {"name": "my laptop"}, "a token's name is"),
+        ("/-/account", TOKEN, {"name": "my laptop"}, "invalid token name"),
         (SETTINGS, {"do": "about"}, {"about": "x" * 161}, "at most 160 characters"),
-        (SETTINGS, {"do": "protect"}, {"pattern": "a**b"}, "protect refs/heads/main"),
+        (SETTINGS, {"do": "protect"}, {"pattern": "a**b"}, "invalid pattern"),
         (SETTINGS, {"do": "protect", "pattern": "a"}, {"push": "nobdy"}, "no such account or group"),
     ):
         answer = await world.ada.post(path, world.sure(fields | typed))

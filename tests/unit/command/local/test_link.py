@@ -45,7 +45,7 @@ def test_options_have_defaults_and_units():
         ({"regions": "us,us"}, "names us twice"),
         ({"regions": "us,eu:0"}, "at least one node"),
         ({"regions": "us,eu:99"}, "at most 15 nodes"),
-        ({"regions": "us,eu", "nodes": 3}, "takes its nodes from --regions"),
+        ({"regions": "us,eu", "nodes": 3}, "set its size with --regions"),
         ({"regions": "us,eu", "broker": "amqps://127.0.0.1/"}, "a single amqp:// URL"),
         *(({"regions": "us,eu", "delay": text}, "such as 80ms") for text in ("80", "-1ms", "11s", "nanms")),
         *(({"regions": "us,eu", "bandwidth": text}, "such as 100Mbit") for text in ("100", "100MB", "1kbit")),

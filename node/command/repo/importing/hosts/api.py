@@ -73,7 +73,7 @@ class SourceApi:
                 raise CommandError(f"the list at {first.url} has not ended after {len(seen):,} pages; nothing was imported")
             seen.add(url)
             page = self.get(url)
-        raise CommandError(f"{page.url} answers {page.reason}; nothing was imported")
+        raise CommandError(f"{page.url} returned {page.reason}; nothing was imported")
 
     def allows_anonymous_clone(self, clone_url: str) -> bool:
         """Sends the first request of a clone without credentials. A sign-in page with status 200 counts as a refusal."""
@@ -90,7 +90,7 @@ class SourceApi:
             self._output.progress(f"the source answers {response.reason}; trying again in {wait_s:,.0f} s")
             if self._stopping.wait(wait_s):
                 raise KeyboardInterrupt
-        raise CommandError(f"{url} answers {response.reason}; try again later", Exit.UNAVAILABLE)
+        raise CommandError(f"{url} returned {response.reason}; try again later", Exit.UNAVAILABLE)
 
 
 def wait_for(response: Response, tried: int) -> float | None:

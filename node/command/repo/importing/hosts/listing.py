@@ -58,7 +58,7 @@ class Listed(msgspec.Struct, frozen=True):
 
     def __post_init__(self) -> None:
         if "/" not in self.path:
-            raise ValueError("a repository's name lacks its owner")
+            raise ValueError("a repository's name does not include its owner")
 
     @property
     def path(self) -> str:
@@ -113,7 +113,7 @@ def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[
         return host, [own[path] for path in sorted(own)]
     if refusal := next((each for each in failures if each.status in (401, 403)), None):
         advice = f"check the token in {TOKEN_VARIABLE}" if api.token else f"put a token into {TOKEN_VARIABLE}"
-        raise CommandError(f"{refusal.url.partition('?')[0]} answers {refusal.reason}; {advice}")
+        raise CommandError(f"{refusal.url.partition('?')[0]} returned {refusal.reason}; {advice}")
     problem = f"no GitHub, Gitea or GitLab at {hosts[0].web} lists the owner {hosts[0].owner}: {failures[0].reason}"
     raise CommandError(f"{problem}; check the URL. A private owner requires a token in {TOKEN_VARIABLE}", Exit.NOT_FOUND)
 

@@ -57,7 +57,7 @@ class Mover:
 
     def _is_public(self, move: Move) -> bool:
         if not (roles := get(self._url, f"{path_of(repository_name(move.name))}/access")).ok:
-            raise refuse(roles, "it exists already, and its settings cannot be read")
+            raise refuse(roles, "the repository exists already, and its settings cannot be read")
         return any(role["who"] == "everybody" for role in roles.body["access"])
 
     def _visibility(self, move: Move, *, exists: bool, was_public: bool) -> bool | None:
@@ -65,14 +65,14 @@ class Mover:
         if move.listed.may_be_public and self._api.allows_anonymous_clone(move.source):
             return None if exists and self._wanted.update else True
         if was_public and not self._wanted.update:
-            raise CommandError("it exists already and is public, unlike its source; --update would make it private")
+            raise CommandError("the repository exists already and is public, unlike its source; --update makes it private")
         return False
 
     def compare(self, move: Move) -> None:
         """Rereads the refs of the source and the cluster. The import has already checked which large files the cluster has."""
         assert move.report is not None
         if not (found := get(self._url, path_of(repository_name(move.name)))).ok:
-            raise refuse(found, "it cannot be compared")
+            raise refuse(found, "the repository cannot be compared with its source")
         listing = Remote(move.source, self._wanted.git_settings, quiet=True).listing()
         selected = select(
             listing, found.body.get("limits", {}).get("level", LOWEST), skip_invalid=self._wanted.skip_invalid_refs

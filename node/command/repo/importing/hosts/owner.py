@@ -43,7 +43,7 @@ def import_all(url: str, wanted: Job, output: Output, *, jobs: int) -> dict[str,
     host, repositories = find(api, hosts, output)
     if not repositories:
         problem = f"{host.product} lists no repositories of {host.owner}"
-        raise CommandError(f"{problem}; private ones require a token in {TOKEN_VARIABLE} that can read them", Exit.NOT_FOUND)
+        raise CommandError(f"{problem}; private repositories require a token in {TOKEN_VARIABLE}", Exit.NOT_FOUND)
     owner = _check_owner(wanted.name or host.owner.rpartition("/")[2])
     if is_open := caller.body.get("access") == "open":
         output.warning("the cluster has no access control: anyone can read these repositories, and their settings are left out")
