@@ -12,7 +12,7 @@ from node.command.client import acting_with
 from node.command.cluster.status import node_status
 from node.command.doctor import outposts
 from node.command.local.home import ClusterNode
-from node.protocol.outpost_reports import VOTERS_UNREACHABLE
+from node.protocol.outpost_reports import HOME_UNREACHABLE, VOTERS_UNREACHABLE
 from node.service.cluster.nodes import NodeUpdate
 from tests.integration.outposts.test_reconciler import resolved
 from tests.support.in_process.outposts import MAIN, WEB, world
@@ -79,7 +79,7 @@ async def test_the_printed_command_completes_a_removal_blocked_by_a_lost_region(
         await w.add_outpost()
         near, key, home = w.leader(), w.outpost().id, w.site.service
         await w.cut()
-        await w.wait_for(lambda: report(w).problem and home.outposts.of(WEB)[0].report is None)
+        await w.wait_for(lambda: report(w).problem == HOME_UNREACHABLE and home.outposts.of(WEB)[0].report is None)
         assert [(each.state, "cannot reach home" in each.detail) for each in await findings(w)] == [("note", True)]
         await home.names.delete(await resolved(w), by=OPERATOR, key=None)
         await w.site.create(WEB)
