@@ -362,6 +362,7 @@ class Pusher(threading.Thread):
         assert not self.is_alive()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_no_push_fails_when_the_broker_is_killed(own_rabbitmq: Cluster, tmp_path: Path) -> None:
     cluster = own_rabbitmq

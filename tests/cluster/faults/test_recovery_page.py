@@ -160,6 +160,7 @@ def test_recovery_from_lost_voters(operator):
     operator.is_healthy(name)
 
 
+@pytest.mark.long
 @pytest.mark.cluster
 @pytest.mark.slow
 def test_recovery_from_one_lost_machine(operator):

@@ -46,6 +46,7 @@ def clone(tmp_path: Path) -> Iterator[Path]:
     Cluster(folder, "rabbitmq").close()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_the_tutorial_prints_the_documented_output(clone: Path) -> None:
     if server_script() is None:

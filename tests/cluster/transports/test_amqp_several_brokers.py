@@ -42,6 +42,7 @@ async def test_dead_first_broker_is_skipped_immediately(broker: Broker) -> None:
         assert min(consumer(one).reconnects, publisher(one).reconnects) >= 1, "each tried the dead one"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_next_broker_is_used_when_the_current_one_dies(broker: Broker, killable_broker: Broker) -> None:
     async with amqp_cluster(broker) as cluster:

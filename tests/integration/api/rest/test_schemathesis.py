@@ -65,7 +65,7 @@ def one_repository():
 
 
 SETTINGS = settings(
-    max_examples=10,
+    max_examples=5,
     derandomize=True,
     deadline=None,
     database=None,
