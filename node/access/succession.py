@@ -21,7 +21,7 @@ class Held(NamedTuple):
 
     @property
     def identity(self) -> tuple[str, ...]:
-        """Identifies the proof that a client must present. It stays the same if the credential's name or limits change."""
+        """Identifies the client's secret or key. The result does not depend on the credential's name or limits."""
         match self.value:
             case Token(sha256=sha256):
                 return "token", sha256

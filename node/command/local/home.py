@@ -312,7 +312,7 @@ class Home:
         """Lets only one command at a time change a cluster. The lock is released on exit. ``make`` creates the folder.
 
         Raises:
-            CommandError: NOT_FOUND if there is no folder; USAGE if it is a single node's; UNAVAILABLE if another command does
+            CommandError: NOT_FOUND if there is no folder; USAGE for a node's folder; UNAVAILABLE if another command does
                 not finish in ``wait_s``.
         """
         if self.config.is_file() and not self.exists:

@@ -124,7 +124,7 @@ class PackReplacement:
         version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
         store, needs = self._storage.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
         try:
-            await store.missing(needs)  # keeps the pack staged, however long the peers take, despite other writes
+            await store.missing(needs)  # this keeps the pack in the stage while the peers download it
             current = (await self._registry.get(register.repository)).register  # the voters may have changed meanwhile (P15)
             if problem := await self._distributor.on_peers(
                 current, (pack,), lambda _: None, replaces=replaces, version=version, marked=marked

@@ -179,7 +179,7 @@ def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Chang
 
 
 def recent(db: sqlite3.Connection, limit: int) -> list[Committed]:
-    """Lists recent changes for display, without verifying checksums. Shows the key if a name does not match its key."""
+    """Lists recent changes for display, without verifying checksums. A damaged name is replaced by its key."""
     return list(map(Committed._make, db.execute(_READ_RECENT, (limit,))))
 
 

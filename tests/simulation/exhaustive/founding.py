@@ -180,7 +180,7 @@ class Explorer:
         return State(_acquainted(nodes) if self.bound.founded and self.bound.founders > 1 else tuple(nodes))
 
     def _others(self, state, at):
-        """Returns the peers that this node knows. A node that is not a founder runs only after the cluster has grown."""
+        """Returns the peers that this node knows. A sole founder knows none until the cluster has grown."""
         if state.nodes[at].disk.files.grown or self.bound.founders > 1:
             return [other for other in range(3) if other != at]
         return []

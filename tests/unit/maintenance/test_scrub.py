@@ -465,7 +465,7 @@ async def test_a_repository_that_git_cannot_check_is_retried_with_growing_delays
 
 
 @simulated
-async def test_a_replica_set_aside_by_a_short_rejoin_is_still_repaired() -> None:
+async def test_a_replica_is_still_repaired_after_a_short_rejoin_has_set_it_aside() -> None:
     """The scrub polls once a second, and must also notice a rejoin that begins and ends between two polls."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()

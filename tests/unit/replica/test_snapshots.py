@@ -186,7 +186,7 @@ async def test_a_snapshot_across_a_deletion_leaves_no_data_of_the_old_repository
 
 @simulated
 async def test_a_paginated_rejoin_removes_all_data_of_a_deleted_repository(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One shared pack must not cause the old folder to be reused, or git would see objects that no other node has."""
+    """The old folder has a pack in common with the snapshot. If it were reused, git would see objects that peers lack."""
     monkeypatch.setattr(catch_up, "HISTORY_PAGE", 3)
     async with InProcessCluster() as cluster:
         await away(cluster, 0)
