@@ -151,15 +151,31 @@ class Runtime:
         self.journal_abandoned = asyncio.Event()
         """Set when the journal has vanished and is no longer in use. ``serve.py`` then starts over with a new journal."""
 
-        # The basic parts.
+        # The basic parts. Their callbacks are their only way to call a higher layer, and do not run before ``start``.
         self.env = env = Environment(config, clock, entropy, signer, Faults(config.fault_points))
         self.storage = storage = Storage(journal, store, Fence(), DamageSigns(), DirtySet(config.join_packs), asyncio.Event())
         self._disk = disk = Disk(config, journal, store)
         self.nodes = nodes = nodes or Nodes(config)
         budget = budget or RetryBudget(clock)
-        peers = Peers(config, nodes, clock, direct, transport, journal, epochs, budget, supervisor, fallback, identity)
-        majority, catalog = Majority(config.me, peers, clock), Catalog(nodes)
-        locator, outposts = Locator(config, peers, nodes, catalog), OutpostView(config, peers, catalog)
+        peers = Peers(
+            config,
+            nodes,
+            clock,
+            direct,
+            transport,
+            journal,
+            epochs,
+            budget,
+            supervisor,
+            fallback,
+            identity,
+            on_change=self._on_suspicion,
+            on_pong=self._on_pong,
+            since=lambda peer: self._lag_detector.since(peer),
+        )
+        catalog = Catalog(nodes, lambda: self.service.access, self._on_lists_changed)
+        locator = Locator(config, peers, nodes, catalog, lambda question: self.service.directory.locations(question))
+        majority, outposts = Majority(config.me, peers, clock), OutpostView(config, peers, catalog)
         self.cluster = cluster = ClusterView(nodes, peers, majority, catalog, locator, outposts)
         self.traces = traces = Traces(env, journal)
         report = Report(debug=config.log_level == "debug")
@@ -187,7 +203,8 @@ class Runtime:
         copies = IncomingCopies(env, storage, activity, registry, sender.copy_marks, tasks)
         read_replicas = ReadReplicas(config, cluster, transfers, registry, copies)
         self.rebalancer = Rebalancer(env, storage, cluster, activity, registry, read_replicas)
-        self._lag_detector = lag_detector = LagDetector(peers, registry, read_replicas, journal.followed, clock, tasks)
+        lag_detector = LagDetector(peers, registry, read_replicas, journal.followed, clock, tasks)
+        self._lag_detector: LagDetector = lag_detector
         self.status = status = NodeStatus(
             env,
             storage,
@@ -227,6 +244,7 @@ class Runtime:
         self.shared_keys = SharedKeyService(config, nodes, signer, node_list)
         usage = Usage(clock, storage, tasks)
         probe = probe or (lambda node, _: peers.request(node, Ping(), timeout_s=config.suspect_after_s))
+        self.service: Service
         self.service = service = Service(
             status=status,
             access=access,
@@ -305,17 +323,11 @@ class Runtime:
 
     def _subscribe(self) -> None:
         """Subscribes the higher-level components to the events of the basic parts. Subscribers are called in this order."""
-        peers, catalog, registry, restorer = self.cluster.peers, self.cluster.catalog, self._registry, self.membership.restorer
+        peers, registry, restorer = self.cluster.peers, self._registry, self.membership.restorer
         fenced = registry, restorer, self._reconciler, self.integrity, self, self._backfill, self.rebalancer
         self.storage.fence.subscribe(self.membership, restorer, *fenced)
         for follower in peers, self.membership.upgrade, self._node_list, self._outpost_scheduler, self.rebalancer:
             self.nodes.subscribe(follower.on_nodes_changed)
-        catalog.source = self.service.access
-        catalog.listeners.append(self._on_lists_changed)
-        self.cluster.locator.answer = self.service.directory.locations
-        peers.on_pong = self._on_pong
-        peers.on_change = lambda: registry.suspect(peers.suspected)
-        peers.heartbeats.since = self._lag_detector.since
 
     async def start(self) -> None:
         """Replay the journal, remove leftovers, connect, and contact the peers. Earlier doubts are then settled. A rejoining
@@ -415,6 +427,9 @@ class Runtime:
         self._list_writer.on_lists_changed()
         self._outpost_scheduler.on_lists_changed(tags)
         self.rebalancer.enter()
+
+    def _on_suspicion(self) -> None:
+        self._registry.suspect(self.cluster.peers.suspected)
 
     def _on_pong(self, peer: NodeId, pong: Pong) -> None:
         self.membership.on_heartbeat(peer, pong)

@@ -42,10 +42,9 @@ class Source(Protocol):
 class Catalog:
     """This node's in-memory view of the lists."""
 
-    source: Source
-    """Set after construction, because reading the lists requires a replica, and a replica requires the lists."""
-
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: Nodes, source: Callable[[], Source], on_change: Callable[[Collection[RefName]], None]) -> None:
+        """``source`` is a function, because reading the lists requires a replica, and a replica requires the lists.
+        ``on_change`` is called with the tags that have changed."""
         self.lists = Lists()
         self.version = 0
         """The version of ``gitquorum/access`` that the view reflects."""
@@ -56,11 +55,13 @@ class Catalog:
         """The repositories in the trash, each with its ``Listing.until_ms``."""
         self.pending: set[RepoId] = set()
         """Repositories with an unfinished transition."""
-        self.listeners: list[Callable[[Collection[RefName]], None]] = []
-        """Called with the tags of the lists that have changed."""
-        self._nodes = nodes
+        self._nodes, self._source, self._on_change = nodes, source, on_change
         self._keys: list[RepoId] = []
         """All ids and names, sorted."""
+
+    @property
+    def source(self) -> Source:
+        return self._source()
 
     @property
     def founders(self) -> VoterSet:
@@ -195,5 +196,5 @@ class Catalog:
                     self.trash[key] = listing.until_ms
                 (self.pending.add if listing.pending else self.pending.discard)(key)
         self.lists, self.version, self.enabled, self.complete, self.loaded = lists, version, lists.enabled, lists.complete, True
-        for listener in self.listeners if changed else ():
-            listener(changed)
+        if changed:
+            self._on_change(changed)

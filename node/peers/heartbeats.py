@@ -94,9 +94,10 @@ class Heartbeats:
         supervisor: Supervisor | None = None,
         well: Callable[[], bool] = lambda: True,
         nodes: Nodes | None = None,
+        since: Callable[[NodeId], int | Unset] = lambda peer: UNSET,
     ) -> None:
         """``well`` returns whether the other components allow heartbeats to slow down."""
-        self.since: Callable[[NodeId], int | Unset] = lambda peer: UNSET
+        self.since = since
         """Supplies ``Ping.since``. Used only once the cluster has a list of nodes, because earlier releases lack that field."""
         self.sent = 0
         self._well = well

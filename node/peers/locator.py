@@ -26,10 +26,11 @@ KNOWN_MAX = 16_384
 class Locator:
     """One node's view of where repositories are."""
 
-    answer: Callable[[Locate], Awaitable[Locations]]
-    """This node's own answer. It is set to ``Directory.locations`` after construction, because replicas need the locator."""
-
-    def __init__(self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog) -> None:
+    def __init__(
+        self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog, answer: Callable[[Locate], Awaitable[Locations]]
+    ) -> None:
+        self.answer = answer
+        """Answers a query from this node's own replicas."""
         self.known = BoundedDict[RepoId, VoterSet](KNOWN_MAX)
         """The newest known voters of each repository. They may be outdated."""
         self.pins = Counter[RepoId]()

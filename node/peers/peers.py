@@ -70,6 +70,7 @@ from node.protocol.messages import (
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import quorum
 from node.protocol.recovery.founding import cluster_id
+from node.protocol.unset import Unset
 
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, Download)
 QUICK = (Ping, Query, Transaction)
@@ -96,7 +97,12 @@ class Peers:
         supervisor: Supervisor,
         fallback: Transport | None = None,
         identity: ClusterIdentity | None = None,
+        *,
+        on_change: Callable[[], None],
+        on_pong: Callable[[NodeId, Pong], None],
+        since: Callable[[NodeId], int | Unset],
     ) -> None:
+        """``on_change`` is called when ``suspected`` has changed, and ``on_pong`` with each answer to a heartbeat."""
         self.identity = identity or ClusterIdentity(journal.epochs)
         self.nodes = nodes
         self._config = config
@@ -105,10 +111,7 @@ class Peers:
         self.router = Router(clock, sorted(self.others), transport, fallback)
         self.router.far = self._far()
         self.epochs = epochs
-        self.on_change: Callable[[], None] = lambda: None
-        """Called when ``suspected`` has changed."""
-        self.on_pong: Callable[[NodeId, Pong], None] = lambda peer, pong: None
-        """Called with each answer to a heartbeat."""
+        self.on_change, self.on_pong = on_change, on_pong
         self._clock = clock
         self._direct = direct
         self._budget = budget
@@ -131,6 +134,7 @@ class Peers:
             supervisor=supervisor,
             well=lambda: self._breakers.closed and not self.router.without_broker,
             nodes=nodes,
+            since=since,
         )
         self.outbox = Outbox(clock, self.router, epochs, self._breakers, budget, self.heartbeats)
 

@@ -37,6 +37,8 @@ async def test_packages_store_only_the_expected_functions_of_other_packages() ->
         await cluster.create(A)
         await asyncio.sleep(1)
         assert sorted(kept(cluster[A].runtime, set())) == [
+            "Catalog._on_change",
+            "Catalog._source",
             "Heartbeats.since",
             "HookEdges.keys",  # an adapter
             "IncomingCopies._copy_marks",  # webhooks and maintenance are one layer
