@@ -16,10 +16,11 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, JsonValue, Wi
 from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, SettingsConfigDict, TomlConfigSettingsSource
 
 from node.access.hooks import split_url
+from node.access.records import RESERVED
 from node.common.fault_points import FaultPoint
 from node.common.text.files import read_toml
 from node.protocol.model.ids import NodeId
-from node.protocol.model.names import check_node_id, check_token_name
+from node.protocol.model.names import check_node_id, check_owner, check_token_name
 from node.protocol.model.quorum import VoterSet, majority, quorum
 from node.protocol.timing import Timing
 
@@ -111,6 +112,30 @@ class Issuer(BaseModel):
     name: str = Field(description="Name of the issuer in records and commands.")
     url: str = Field(description="The exact iss claim of its JWTs. Its keys are fetched from there (OpenID Connect Discovery).")
     audience: str = Field(min_length=1, description="The aud claim of its JWTs for this cluster.")
+    client_id: str = Field(default="", description="The cluster's client ID at the issuer. It enables sign-in in the browser.")
+    client_secret: str = Field(default="", repr=False, description="The client's secret. A public client has none.")
+    scopes: str = Field(default="openid profile", description="The scopes that a sign-in requests, separated by spaces.")
+    create_accounts: bool = Field(default=False, description="Whether a person's first sign-in creates an account.")
+    name_claim: str = Field(default="preferred_username", description="The claim that names a new account.")
+    groups_claim: str = Field(default="groups", description="The claim that lists a person's groups at the issuer.")
+    groups: dict[str, dict[str, Literal["read", "write", "admin"]]] = Field(
+        default={}, description="For each value of groups_claim, the groups that a sign-in fills, and the role in each."
+    )
+
+    @property
+    def filled_groups(self) -> set[str]:
+        return {group for roles in self.groups.values() for group in roles}
+
+    @model_validator(mode="after")
+    def _browser(self) -> Self:
+        if not self.client_id and (self.client_secret or self.create_accounts or self.groups):
+            raise ValueError("client_secret, create_accounts and groups apply to sign-in in the browser, which needs client_id")
+        if "openid" not in self.scopes.split():
+            raise ValueError("scopes must include openid")
+        for group in self.filled_groups:
+            if check_owner(group) in RESERVED:
+                raise ValueError(f"the name {group} is reserved, so no group can have it")
+        return self
 
     @field_validator("name")
     @classmethod
@@ -275,8 +300,8 @@ class Config(BaseSettings):
 
     issuers: tuple[Issuer, ...] = Field(
         default=(),
-        description="OIDC issuers for single sign-on and CI jobs: name, url, audience. The same on all nodes. Never reuse a "
-        "name for another issuer.",
+        description="OIDC issuers for single sign-on and CI jobs: name, url, audience, and the settings for the browser "
+        "(docs/access.md). The same on all nodes. Never reuse a name for another issuer.",
     )
 
     pre_receive: Path | None = Field(

@@ -159,7 +159,7 @@ def set_transport(path: Path, amqp_url: str | None) -> None:
 
 
 def settings_toml(settings: Mapping[str, Any], made_by: str) -> str:
-    """Renders a ``node.toml``. Settings may be scalars, lists of scalars, or lists of flat tables."""
+    """Renders a ``node.toml``. Settings may be scalars, lists of scalars, or lists of tables."""
     tables = {name: rows for name, rows in settings.items() if isinstance(rows, list) and rows and isinstance(rows[0], dict)}
     return (
         f"# Made by {made_by}. Every setting is described in docs/reference.md.\n"
@@ -173,7 +173,13 @@ def _toml_tables(name: str, rows: Sequence[Mapping[str, Any]]) -> str:
 
 
 def _toml_pairs(values: Mapping[str, Any]) -> str:
-    return "".join(f"{name} = {json.dumps(value, ensure_ascii=False)}\n" for name, value in values.items())
+    return "".join(f"{name} = {_toml_value(value)}\n" for name, value in values.items())
+
+
+def _toml_value(value: object) -> str:
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{toml_string(key)} = {_toml_value(each)}" for key, each in value.items()) + "}"
+    return json.dumps(value, ensure_ascii=False)
 
 
 def toml_string(text: str) -> str:
