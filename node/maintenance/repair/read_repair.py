@@ -37,6 +37,10 @@ from node.replica.registry import Registry
 HEAL_S = 5.0
 """How long a request waits for a repair."""
 
+ROUTINE_S = 3.0
+"""How long a request waits for the first check of a repository in which no file is suspect. That check reads every ref, which
+can take longer than ``HEAL_S``. The request then proceeds while the check continues, and git reports any file that it lacks."""
+
 DOUBT_S = 1.0
 """How long a client waits for a check that it triggered, either by repeating a request or by asking for a missing object."""
 
@@ -215,7 +219,13 @@ class ReadRepair:
                 return
             if self.repair_number(repository) != before:
                 continue  # these files may be the ones that were repaired meanwhile
-            problem = await self._joined((repository, None), partial(self._touched, register, suspicion))
+            key = repository, None
+            check = self._checks.get(key) or self._begin(key, partial(self._touched, register, suspicion))
+            if not suspicion.files:
+                await asyncio.wait([check], timeout=ROUTINE_S)
+                if not (check.done() or self._scrub.repairing(repository)):
+                    return
+            problem = await asyncio.shield(check)
             if problem is None:
                 return  # the check had no result; git will report any damage
             if problem:

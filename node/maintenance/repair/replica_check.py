@@ -20,6 +20,9 @@ from node.replica.registry import Registry
 
 PACKS_PAGE = 64
 
+PAUSED_REFS_MAX = 10_000
+"""A repository with more refs is first compared without pausing its writes, because a long pause fails requests."""
+
 QUIET_TRIES = 20
 QUIET_PAUSE_S = 0.25
 """How long to wait for a repository whose objects are still being downloaded. After that, the repository is skipped."""
@@ -106,8 +109,7 @@ class ReplicaChecker:
         length, and the content of the packs in ``packs`` (``None`` for all). It does not have git check for missing objects,
         because an unchanged pack still has all its objects. If ``lengths`` is false, it skips all packs outside ``packs``.
         Raises the same errors as ``findings``."""
-        async with self.paused(repository) as register:
-            found = [*await self._storage.store.checker.verify_refs(register)]
+        register, found = await self._compared_refs(repository)
         if not register.exists or any(finding.part == "repository" for finding in found):
             return found
         if lengths or packs is None or packs:
@@ -136,8 +138,18 @@ class ReplicaChecker:
                 if self._registry.peek(repository) is None:
                     return loaded.register, found
         await (await self._registry.get(repository)).write_out()
+        return await self._compared_refs(repository)
+
+    async def _compared_refs(self, repository: RepoId) -> tuple[Register, list[Finding]]:
+        """Like ``_refs``, but loads the replica. A difference counts only if it is seen while writes are paused."""
+        verify_refs = self._storage.store.checker.verify_refs
         async with self.paused(repository) as register:
-            return register, await self._storage.store.checker.verify_refs(register)
+            if len(register.refs) <= PAUSED_REFS_MAX:
+                return register, [*await verify_refs(register)]
+        if not await verify_refs(register):
+            return register, []
+        async with self.paused(repository) as register:
+            return register, [*await verify_refs(register)]
 
     async def register(self, repository: RepoId) -> Register:
         replica = self._registry.peek(repository)

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from node.maintenance.repair.read_repair import CHECKS_MAX, HEAL_S, ReadRepair
+from node.maintenance.repair.read_repair import CHECKS_MAX, HEAL_S, ROUTINE_S, ReadRepair
 from node.ports.errors import DamagedPart, JournalDamaged, ReadUnavailable, RepositoryAbsent, WrongKind
 from node.ports.object_checker import Finding, Spend, Suspicion
 from node.protocol.consensus.outcome import OutcomeKind
@@ -109,6 +109,38 @@ async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
         await cluster.settle(2 * HEAL_S)
         await read_repair(cluster).ensure_intact(await applied(cluster))
         assert cluster[B].store.repositories[str(NAME)].refs[MAIN] == oid(2)
+
+
+@pytest.mark.parametrize("damaged", [False, True])
+@simulated
+async def test_a_slow_first_check_refuses_no_push_and_still_finds_damage(monkeypatch, damaged) -> None:
+    monkeypatch.setattr("node.maintenance.repair.replica_check.PAUSED_REFS_MAX", 0)
+    async with InProcessCluster(**FAST) as cluster:
+        await pushed(cluster)
+        await cluster.settle(3)
+        store, replica = cluster[B].store, await cluster[B].replica()
+        verify_refs, checks = store.checker.verify_refs, []
+
+        async def slow(register: Register) -> Sequence[Finding]:
+            checks.append(await verify_refs(register))
+            if len(checks) == 1:
+                await asyncio.sleep(4 * HEAL_S)
+            return checks[-1]
+
+        monkeypatch.setattr(store.checker, "verify_refs", slow)
+        store.suspicions[str(NAME)] = Suspicion(True)
+        if damaged:
+            store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
+        began_at = asyncio.get_running_loop().time()
+        await read_repair(cluster).ensure_intact(replica.applied_register)
+        assert asyncio.get_running_loop().time() - began_at == pytest.approx(ROUTINE_S, abs=0.1)
+        if not damaged:
+            assert (await cluster.push(B, 3, 2)).kind is OutcomeKind.COMMITTED
+            assert await replica.write_out()
+        assert len(checks) == 1
+        await cluster.settle(4 * HEAL_S)
+        assert scrub(cluster, B).repaired == damaged
+        assert store.repositories[str(NAME)].refs[MAIN] == oid(2 if damaged else 3)
 
 
 @simulated

@@ -43,7 +43,7 @@ _OLD_CONFIG = CONFIG.replace(_ANY + _REACHABLE, _REACHABLE + _ANY)
 
 
 def verify_refs(locations: Locations, register: Register) -> list[Finding]:
-    """Blocking. The caller makes sure that no change is being applied."""
+    """Blocking. If a change is applied meanwhile, the findings may be false."""
     try:
         folder = locations.find(register.name) if register.name else None
     except StorageError as error:
@@ -100,11 +100,11 @@ def _readable(path: Path) -> bool:
 
 
 def _refs(folder: Path, register: Register) -> Iterator[Finding]:
+    loose: dict[RefName, Oid | None] = dict(_loose(folder))  # read first, because parsing packed-refs can take seconds
     packed = _packed(folder)
     if packed is None:
         yield Finding("refs", "packed-refs is corrupt")
         packed = {}
-    loose: dict[RefName, Oid | None] = dict(_loose(folder))
     wrong = [ref for ref, oid in loose.items() if oid is None or ref not in register.refs or register.refs[ref].oid != oid]
     wrong += [ref for ref, value in packed.items() if ref not in loose and register.refs.get(ref) != value]
     wrong += [ref for ref in packed if ref not in register.refs and ref in loose]
