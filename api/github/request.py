@@ -72,6 +72,8 @@ class Backend:
         """``workers`` is ``None`` only in an application that has no storage."""
         self.service, self.config, self.workers, self.readable = service, config, workers, readable
         self.turns = ConcurrencyLimiter("REST writes", at_once=64, at_once_each=1, waiting=512, wait_s=10.0, each="ref")
+        self.lists = ConcurrencyLimiter("lists", at_once=4, at_once_each=2, waiting=512, wait_s=10.0, each="client")
+        self.queries = ConcurrencyLimiter("GraphQL queries", at_once=8, at_once_each=2, waiting=512, wait_s=10.0, each="client")
         self._budget = Budget(BODY_BYTES_MAX, waiting_max=128)
 
     @asynccontextmanager

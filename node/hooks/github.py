@@ -9,6 +9,7 @@ from uuid import UUID
 
 from node.access.hooks import Hook
 from node.access.records import RepositoryRecord
+from node.access.snapshot import Snapshot
 from node.config import Config
 from node.hooks.commits import Added, Commit
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
@@ -112,6 +113,16 @@ def user(config: Config, login: str) -> Json:
         "html_url": f"{config.client_url}/{login}",
         **{f"{link}_url": f"{api}/{link}" for link in _USER_LINKS.split()},
     }
+
+
+def organization(config: Config, login: str) -> Json:
+    """The node ID contains the name, because a name can own repositories without having a record."""
+    return user(config, login) | {"type": "Organization", "node_id": f"O_{login.lower()}"}
+
+
+def owner(config: Config, login: str, access: Snapshot) -> Json:
+    """Every owner that is not an account is an organization. If told that the owner is a user, gh uses the caller's account."""
+    return user(config, login) if access.user(login.lower()) else organization(config, login)
 
 
 def number_of(name: str) -> int:
