@@ -9,17 +9,19 @@ import msgspec
 from msgspec import Meta, Struct
 from starlette.responses import Response
 
-from api.authorization import visitor
-from api.github import contents
+from api.authorization import client_of, visitor
+from api.github import contents, listing
+from api.github.internal import call
 from api.github.pushes import require_committed
 from api.github.request import PREFIX, ApiRequest
 from api.problems import problem
-from api.rest.parameters import PAGE_MAX
+from node.access.records import Group
 from node.access.rules import CLUSTER, Right
 from node.config import Config
 from node.hooks import github
 from node.ports.errors import HistorySkipped
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName, check_owner
 from node.protocol.model.register import Register
 from node.workers.objects.shapes import Json, timestamp
@@ -45,46 +47,57 @@ class _NewFork(Struct):
 
 
 async def user(req: ApiRequest) -> Response:
-    """Returns a user for every valid name, because any name can own repositories. This also hides which accounts exist."""
-    named = "owner" in req.parts
+    """Answers for every valid name, because any name can own repositories. Hides from guests which accounts exist."""
+    named, access = "owner" in req.parts, req.service.access
     login = check_owner(req.parts["owner"].lower()) if named else req.login
+    req.who = await visitor(access, req.by)
+    if req.signed_in and login != req.login and login not in access.snapshot.records:
+        await access.try_refresh()  # another node may just have created the account
+    shown = owner_of(req, login)
+    if login == req.login or not (req.signed_in or isinstance(access.snapshot.records.get(login), Group)):
+        shown = github.user(_config(req), login)
     unknown = dict.fromkeys(("company", "blog", "location", "email", "hireable", "bio"))
-    admin = not named and req.may(Right.ADMIN, CLUSTER)
-    return req.answer(github.user(_config(req), login) | _PROFILE | unknown | {"site_admin": admin})
+    return req.answer(shown | _PROFILE | unknown | {"site_admin": not named and req.may(Right.ADMIN, CLUSTER)})
 
 
 async def organization(req: ApiRequest) -> Response:
-    login = check_owner(req.parts["owner"].lower())
-    url = f"{req.site_url}{PREFIX}/orgs/{login}"
-    shown = {
-        **github.user(_config(req), login),
-        **_PROFILE,
-        **{f"{name}_url": f"{url}/{name}" for name in ("repos", "events", "hooks", "issues", "members", "public_members")},
-        **dict.fromkeys(("has_organization_projects", "has_repository_projects"), False),
-        **dict.fromkeys(("description", "archived_at")),
-    }
-    return req.answer(shown | {"url": url, "type": "Organization"})
+    return req.answer(_organization(req, check_owner(req.parts["owner"].lower())))
+
+
+async def organizations(req: ApiRequest) -> Response:
+    """Lists the groups that the caller is a member of."""
+    groups, paging = req.service.access.snapshot.groups.get(req.who.holder, ()), req.paging()
+    req.link(paging, len(groups))
+    return req.answer([_organization(req, each) for each in groups[paging.window]])
 
 
 async def index(req: ApiRequest) -> Response:
-    """Lists repositories. Pages are numbered, so each request scans all names on the earlier pages too."""
     req.who = await visitor(req.service.access, req.by)
-    after = prefix = f"{req.parts['owner'].lower()}/" if "owner" in req.parts else ""
-    paging, count, more, shown = req.paging(), 0, True, list[Register]()
-    while more and count <= paging.window.stop:
-        found = await req.backend.readable(req.who, after, PAGE_MAX)
-        found = [each for each in found if req.full_name(each).lower().startswith(prefix)]
-        shown += found[max(paging.window.start - count, 0) : paging.window.stop - count]
-        count += len(found)
-        if more := len(found) == PAGE_MAX:
-            after = req.full_name(found[-1]).lower()
-    req.link(paging, None if more else count)
-    return req.answer([_shown(req, each) for each in shown])
+    req.client = client_of(req.service.access, req.who, req.request.scope)
+    paging, wanted = req.paging(), listing.filter_of(req)
+    found, total = await listing.select(req, wanted, paging.window)
+    req.link(paging, total)
+    return req.answer([summary(req, each) | {"fork": bool(wanted.fork)} for each in found])
+
+
+async def by_id(req: ApiRequest) -> Response:
+    """Answers as ``show`` does. A numeric ID is a hash, so every repository that the caller may read is checked for a match."""
+    access = req.service.access
+    req.who = await visitor(access, req.by)
+    client = client_of(access, req.who, req.request.scope)
+    if req.signed_in:
+        await access.try_refresh()  # another node may just have created the repository
+    async with req.backend.lists.turn(RepoId(client), client):
+        found = await listing.readable(req, "", lambda each: str(github.number_of(each)) == req.parts["id"])
+    if not found:
+        raise problem("repository-absent" if req.signed_in else "unauthenticated")
+    answer = await call(req, "GET", f"/repos/{access.snapshot.lists.name_of(found[0])}")
+    return answer if answer.status_code != 200 else req.answer(msgspec.Raw(bytes(answer.body)))
 
 
 async def show(req: ApiRequest, status: int = 200) -> Response:
     register, name = req.register, await req.target()
-    shown = _shown(req, register)
+    shown = summary(req, register)
     for since, fields in (
         (register.deleted_at_version, ["created_at"]),
         (register.position.version - 1, ["updated_at", "pushed_at"]),
@@ -148,11 +161,30 @@ def _created(req: ApiRequest, name: RepositoryName, outcome: Outcome) -> ApiRequ
     return replace(req, parts={"owner": name.owner, "repo": name.name}, created=req.service.access.snapshot.lists.resolve(name))
 
 
-def _shown(req: ApiRequest, register: Register) -> Json:
+def owner_of(req: ApiRequest, login: str) -> Json:
+    return github.owner(_config(req), login, req.service.access.snapshot)
+
+
+def _organization(req: ApiRequest, login: str) -> Json:
+    url = f"{req.site_url}{PREFIX}/orgs/{login}"
+    return {
+        **github.organization(_config(req), login),
+        **_PROFILE,
+        **{f"{name}_url": f"{url}/{name}" for name in ("repos", "events", "hooks", "issues")},
+        **{f"{name}_url": f"{url}/{name}{{/member}}" for name in ("members", "public_members")},
+        **dict.fromkeys(("has_organization_projects", "has_repository_projects"), False),
+        **dict.fromkeys(("description", "archived_at")),
+        "url": url,
+    }
+
+
+def summary(req: ApiRequest, register: Register) -> Json:
+    """Describes a repository without its dates, which only its history records."""
     permissions = {name: req.may(right, register.repository) for name, right in _PERMISSIONS.items()}
     name = req.full_name(register)
     return github.repository(_config(req), register.repository, name, register.head, req.settings(register), 0) | {
         "url": f"{req.site_url}{PREFIX}/repos/{name}",
+        "owner": owner_of(req, name.partition("/")[0]),
         "permissions": permissions,
         "disabled": False,
         "size": sum(each.pack.size_bytes for each in register.packs.values()) // 1024,

@@ -23,6 +23,8 @@ from node.replica.registry import Registry
 QUERY_TIMEOUT_S = 2.0
 ROWS = 64
 """The number of rows in the first read from a journal."""
+NAMES = 256
+"""The number of names that are scanned before other tasks may run."""
 
 
 @dataclass(slots=True)
@@ -51,17 +53,38 @@ class Directory:
             return await self._storage.journal.repositories(after, limit)
         found: list[Register] = []
         while len(found) < limit and (names := self._names(after, max(limit, ROWS))):
-            lists, ids = self._catalog.lists, [repository for _, repository in names if wanted(repository)]
-            locations = await self._cluster.locator.find_all(ids)
-            for repository in ids:
-                listed = Register(repository, lists.founders, exists=True, name=lists.name_of(repository))
-                if (known := locations.get(repository)) is None:
-                    found.append(listed)
-                elif known.exists:
-                    found.append(replace(listed, voters=known.voters, position=known.position, head=known.head))
+            found += await self.located([repository for _, repository in names if wanted(repository)])
             after = names[-1][0]
             await asyncio.sleep(0)
         return found[:limit]
+
+    async def ids(self, prefix: str) -> AsyncGenerator[list[RepoId], None]:
+        """Yields pages of the IDs of the repositories whose names start with ``prefix``, sorted by name. No peer is queried."""
+        self._registry.check()
+        after = prefix
+        while True:
+            if self._catalog.complete:
+                names = self._names(after, NAMES)
+            else:
+                names = [(row.repository, row.repository) for row in await self._storage.journal.repositories(after, NAMES)]
+            yield [repository for name, repository in names if name.startswith(prefix)]
+            if len(names) < NAMES or not (after := names[-1][0]).startswith(prefix):
+                return
+            await asyncio.sleep(0)
+
+    async def located(self, ids: Sequence[RepoId]) -> list[Register]:
+        """Returns these repositories as ``repositories`` does, in the given order. Omits those that do not exist."""
+        if not self._catalog.complete:
+            rows = await self._rows(ids)
+            return [rows[repository] for repository in ids if repository in rows]
+        lists, locations, found = self._catalog.lists, await self._cluster.locator.find_all(ids), []
+        for repository in ids:
+            listed = Register(repository, lists.founders, exists=True, name=lists.name_of(repository))
+            if (known := locations.get(repository)) is None:
+                found.append(listed)
+            elif known.exists:
+                found.append(replace(listed, voters=known.voters, position=known.position, head=known.head))
+        return found
 
     def _names(self, after: str, limit: int) -> list[tuple[RepoId, RepoId]]:
         own = [(REGISTER.key, REGISTER.key)] if after < REGISTER.key else []

@@ -1,0 +1,16 @@
+"""The part of GitHub's GraphQL API that gh needs, answered through the REST routes."""
+
+import asyncio
+from importlib import import_module
+
+from starlette.responses import Response
+
+from api.github.request import ApiRequest
+
+PATH = "/api/graphql"
+
+
+async def answer(req: ApiRequest) -> Response:
+    """Imports graphql-core in a thread and on first use, so that it delays neither a node's start nor its event loop."""
+    execution = await asyncio.to_thread(import_module, f"{__name__}.execution")
+    return req.answer(await execution.run(req))

@@ -1,0 +1,63 @@
+"""The routes that clients request first, to check the server's address and their token, and the message for absent features."""
+
+import re
+
+from starlette.responses import Response
+
+from api.authorization import visitor
+from api.github.request import NOT_OFFERED, PREFIX, ApiRequest
+
+EXCLUDED = "Pull requests, issues and OAuth applications are not part of gitquorum."
+OAUTH_PATHS = frozenset(("/login/device/code", "/login/oauth/authorize", "/login/oauth/access_token"))
+UNLIMITED = 1_000_000
+"""The hourly quota that is reported if no rate limit applies."""
+
+_EXCLUDED_PATH = re.compile(
+    rf"/login/.*|{PREFIX}/(repos/[^/]+/[^/]+/(pulls|issues|labels|milestones|assignees|commits/.+/pulls)"
+    r"|((user|search|orgs/[^/]+)/)?issues|search/labels|applications|authorizations|apps?|(user/)?installations?)(/.*)?"
+)
+_LINKS = {
+    "current_user": "/user",
+    "current_user_authorizations_html": "/applications{/client_id}",
+    "current_user_repositories": "/user/repos{?type,page,per_page,sort}",
+    "organization": "/orgs/{org}",
+    "organization_repositories": "/orgs/{org}/repos{?type,page,per_page,sort}",
+    "organization_teams": "/orgs/{org}/teams",
+    "repository": "/repos/{owner}/{repo}",
+    "user": "/users/{user}",
+    "user_organizations": "/user/orgs",
+    "user_repositories": "/users/{user}/repos{?type,page,per_page,sort}",
+    "following": "/user/following{/target}",
+    "gists": "/gists{/gist_id}",
+    "starred": "/user/starred{/owner}{/repo}",
+    **{f"{name}_gists": f"/gists/{name}" for name in ("public", "starred")},
+    **{name: f"/{name}" for name in ("emojis", "events", "feeds", "issues", "notifications", "rate_limit")},
+    **{name: f"/user/{name}" for name in ("emails", "followers", "keys")},
+    **{f"{name}_search": f"/search/{name}s?q={{query}}" for name in ("commit", "issue", "label", "user")},
+    **{f"{name}_search": f"/search/{path}?q={{query}}" for name, path in (("code", "code"), ("repository", "repositories"))},
+}
+
+
+async def links(req: ApiRequest) -> Response:
+    """Lists every link that typed clients require. Like the other routes here, it needs no token but refuses an invalid one."""
+    await visitor(req.service.access, req.by)
+    return req.answer({f"{name}_url": f"{req.site_url}{PREFIX}{path}" for name, path in _LINKS.items()})
+
+
+async def meta(req: ApiRequest) -> Response:
+    await visitor(req.service.access, req.by)
+    return req.answer({"verifiable_password_authentication": False, "ssh_keys": list(req.service.status.state().host_keys)})
+
+
+async def rate_limit(req: ApiRequest) -> Response:
+    """Reports how many requests the caller may send in the next hour. The real limit is per second, so no quota is used up."""
+    await visitor(req.service.access, req.by)
+    per_s = 0 if req.service.access.open or req.by.operator else req.config.client_requests_per_s
+    limit = min(per_s * 3600, 2**31 - 1) or UNLIMITED
+    rate = {"limit": limit, "remaining": limit, "used": 0, "reset": int(req.service.access.now.timestamp()) + 3600}
+    return req.answer({"resources": dict.fromkeys(("core", "search", "graphql", "integration_manifest"), rate), "rate": rate})
+
+
+def not_offered(path: str) -> str:
+    """Returns the message for a path that has no route."""
+    return f"Not Found: {EXCLUDED}" if _EXCLUDED_PATH.fullmatch(path) else NOT_OFFERED

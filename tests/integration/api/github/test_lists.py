@@ -1,0 +1,157 @@
+"""Tests the root routes, organizations, lists of repositories and GraphQL, on four nodes that forward requests."""
+
+import asyncio
+import re
+import time
+
+from api.github import listing
+from api.github.graphql import resolvers
+from api.github.root import EXCLUDED
+from node.service.read import directory
+from tests.support.github import Api, validate
+from tests.support.in_process.forwarding import forwarding_site
+from tests.support.in_process.runtime import A
+from tests.support.waiting import until
+
+V3 = "/api/v3"
+
+
+async def test_lists_and_graphql_show_only_what_the_caller_asks_for_and_may_read(tmp_path, monkeypatch):
+    monkeypatch.setattr(directory, "NAMES", 2)
+    monkeypatch.setattr(listing, "PAGE_MAX", 2)
+    async with forwarding_site(tmp_path) as here:
+        tokens = {name: (await here.account(name)).token for name in ("ada", "bob")}
+        await here.edit({"acme": {"kind": "group", "members": {"ada": "admin"}}})
+        ada, bob = Api(here, A, tokens["ada"]), Api(here, A, tokens["bob"])
+        await bob("POST", f"{V3}/user/repos", {"name": "shared"})
+        await bob("POST", f"{V3}/user/repos", {"name": "open", "private": False})
+        await ada("POST", f"{V3}/orgs/acme/repos", {"name": "web", "auto_init": True, "description": "The site"})
+        await ada("POST", f"{V3}/orgs/acme/repos", {"name": "docs", "private": False})
+        await ada("POST", "forks")
+        await here.edit({"bob/shared": {"grants": {"ada": "read"}}})
+        nodes = [here.cluster[node].service for node in here.cluster.nodes]
+        await until(lambda: all(each.access.snapshot.named("bob/shared").grants for each in nodes))
+        outsider, _ = await here.places("acme/web")
+        ada, bob, guest = (Api(here, outsider, token) for token in (*tokens.values(), ""))
+
+        await check_root(here, ada, bob, guest)
+        await check_lists(ada, guest, monkeypatch)
+        await check_graphql(here, ada, bob, guest, monkeypatch)
+
+
+async def check_root(here, ada, bob, guest):
+    for path, model in ("", "Root"), ("/", "Root"), ("/meta", "ApiOverview"), ("/rate_limit", "RateLimitOverview"):
+        validate(model, await guest.get(V3 + path))
+        await Api(here, A, "wrong")("GET", V3 + path, status=401)
+    assert (await ada.get(f"{V3}/rate_limit"))["rate"]["remaining"] == 3600 * here.cluster.config(A).client_requests_per_s
+    validate("OrganizationSimple", groups := await ada.get(f"{V3}/user/orgs"))
+    assert ([each["login"] for each in groups], await bob.get(f"{V3}/user/orgs")) == (["acme"], [])
+    for api, kinds in (ada, "Organization User Organization"), (guest, "Organization User User"):
+        validate("PublicUser", owners := [await api.get(f"{V3}/users/{name}") for name in ("acme", "bob", "typo")])
+        assert [each["type"] for each in owners] == kinds.split()
+
+    validate("FullRepository", web := await ada.get(f"{V3}/repos/acme/web"))
+    assert web["owner"]["type"] == "Organization"
+    assert await ada.get(f"{V3}/repositories/{web['id']}") == web
+    for api, status in (bob, 404), (guest, 401):
+        hidden, absent = [await api("GET", f"{V3}/repositories/{number}", status=status) for number in (web["id"], 1)]
+        assert hidden.body == absent.body
+    for path in ("pulls", "issues/1/comments", "commits/main/pulls", f"{V3}/search/issues", f"{V3}/applications/x/token"):
+        assert EXCLUDED in (await ada("GET", path, status=404)).json["message"]
+    assert EXCLUDED in (await guest("POST", "/login/device/code", status=404)).json["message"]
+
+
+async def check_lists(ada, guest, monkeypatch):
+    async def names(path, api=ada):
+        return " ".join(each["full_name"] for each in await api.get(V3 + path))
+
+    expected = {
+        "/user/repos": "acme/docs acme/web ada/web bob/open bob/shared",
+        "/user/repos?visibility=public": "acme/docs bob/open",
+        "/user/repos?type=private&direction=desc": "bob/shared ada/web acme/web",
+        "/user/repos?type=private&visibility=public": "",
+        "/user/repos?type=owner": "ada/web",
+        "/user/repos?type=member": "acme/docs acme/web bob/shared",
+        "/user/repos?affiliation=owner,collaborator": "ada/web bob/shared",
+        "/user/repos?affiliation=organization_member&visibility=private": "acme/web",
+        "/user/repos?type=forks": "ada/web",
+        "/user/repos?sort=created&type=sources": "acme/docs acme/web bob/open bob/shared",
+        "/user/repos?since=2999-01-01T00:00:00Z": "",
+        "/user/repos?before=1970-01-02": "",
+        "/orgs/acme/repos?since=1970-01-02&before=2999-01-01": "acme/docs acme/web",
+        "/orgs/acme/repos?sort=pushed&direction=asc": "acme/web acme/docs",
+        "/orgs/acme/repos?type=public": "acme/docs",
+        "/orgs/acme/repos?type=internal": "",
+        "/users/bob/repos?type=owner": "bob/open bob/shared",
+    }
+    for path, listed in expected.items():
+        deadline = time.monotonic() + 30
+        while (found := await names(path)) != listed:  # a list is a local read, so it may lag behind a write
+            assert time.monotonic() < deadline, (path, found)
+            await asyncio.sleep(0.05)
+    assert (await names("/users/bob/repos", guest), await names("/users/bob/repos?type=private", guest)) == ("bob/open", "")
+    page = await ada("GET", f"{V3}/user/repos?per_page=1&page=2")
+    validate("Repository", page.json)
+    assert (page.json[0]["full_name"], re.findall(r'page=(\d)>; rel="last"', page.headers["link"])) == ("acme/web", ["5"])
+
+    monkeypatch.setattr(listing, "ORIGINS_MAX", 4)
+    for query in ("type=x", "visibility=x", "affiliation=owner,x", "sort=x", "direction=x", "since=x", "type=forks"):
+        await ada("GET", f"{V3}/user/repos?{query}", status=422)
+    await ada("GET", f"{V3}/users/bob/repos?type=member", status=422)
+
+
+async def check_graphql(here, ada, bob, guest, monkeypatch):
+    async def ask(query, api=ada, **variables):
+        return (await api("POST", "/api/graphql", {"query": query, "variables": variables})).json
+
+    async def error(query, api=ada):
+        found = (await ask(query, api))["errors"][0]
+        return f"{found.get('type')}: {found['message']}"
+
+    fields = """{description viewerPermission createdAt isEmpty defaultBranchRef{name target{oid}} ref(qualifiedName:"v9"){id}
+        object(expression:"HEAD:README.md"){...on Blob{text}}}"""
+    one = f'{{repository(owner:"acme",name:"web"){fields}}}'
+    web, tip = await ada.get(f"{V3}/repos/acme/web"), (await ada.get("git/ref/heads/main"))["object"]["sha"]
+    here.forwarded.clear()
+    assert (await ask(one))["data"]["repository"] == {
+        "description": "The site",
+        "viewerPermission": "ADMIN",
+        "createdAt": web["created_at"],
+        "isEmpty": False,
+        "defaultBranchRef": {"name": "main", "target": {"oid": tip}},
+        "ref": None,
+        "object": {"text": "# web\n"},
+    }
+    assert here.forwarded
+    assert await error(one, bob) == "NOT_FOUND: Could not resolve to a Repository with the name 'acme/web'."
+    await guest("POST", "/api/graphql", {"query": one}, 401)
+
+    listed = """query($after:String){repositoryOwner(login:"acme"){repositories(first:1,after:$after){
+        totalCount pageInfo{hasNextPage endCursor} nodes{name isFork isEmpty}}}}"""
+    first = (await ask(listed))["data"]["repositoryOwner"]["repositories"]
+    second = (await ask(listed, after=first["pageInfo"]["endCursor"]))["data"]["repositoryOwner"]["repositories"]
+    assert first["nodes"] + second["nodes"] == [
+        {"name": name, "isFork": False, "isEmpty": name == "docs"} for name in ("docs", "web")
+    ]
+    assert (first["totalCount"], first["pageInfo"]["hasNextPage"], second["pageInfo"]["hasNextPage"]) == (2, True, False)
+    assert (await ask(listed, bob))["data"]["repositoryOwner"]["repositories"]["totalCount"] == 1
+
+    create = 'mutation{createRepository(input:{name:"x",visibility:PRIVATE,ownerId:"%s"}){repository{id}}}'
+    for owner in (web["owner"], await ada.get(f"{V3}/user")):
+        assert (await error(create % owner["node_id"], bob)).startswith("FORBIDDEN: This needs admin on " + owner["login"])
+
+    refused = {
+        '{repository(owner:"acme",name:"web"){pullRequests{totalCount}}}': EXCLUDED,
+        '{repository(owner:"acme",name:"web/keys"){id}}': "UNPROCESSABLE",
+        '{search(type:REPOSITORY,first:1,query:"language:go"){repositoryCount}}': "Cannot search for language:go",
+        "{viewer{repositories(first:101){totalCount}}}": "first must be 0 to 100",
+        '{repository(owner:"acme",name:"web")' + "{parent" * 12 + "{id" + "}" * 14: "levels deep",
+        "{...a} fragment a on Query{...a}": "levels deep",
+        "{viewer{repositories(first:1){nodes{owner{repositories(first:1){nodes{id}}}}}}}": "10000 fields",
+        "{viewer{" + "login " * 1000 + "}}": "1000 tokens",
+    }
+    for query, message in refused.items():
+        assert message in await error(query)
+    await ada("POST", "/api/graphql", {"query": " " * 40_000}, 413)
+    monkeypatch.setattr(resolvers, "CALLS_MAX", 2)
+    assert "more than 2 lookups" in await error(one)
