@@ -112,7 +112,7 @@ def create_app(
     if forwarding is not None:
         app.forwarded = RequestMiddleware(_forwarded(app, config, forwarding, ssh), request_log, "peer")
     repositories, rate_limiter = RepositoryRoutes(service, config), RateLimiter(config)
-    backend = Backend(service, config, rest_workers, repositories.readable)
+    backend = Backend(service, config, rest_workers)
     app.github = GitHubApi(backend, rate_limiter, request_log, web, routed)
     routers = [
         HealthRoutes(service, sampler).router,

@@ -11,7 +11,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.authorization import ANYBODY, EVERYBODY, Authorizer, Needs, On
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, freshness_of
-from api.github import contents, refs, repositories
+from api.github import contents, graphql, refs, repositories, root
 from api.github.pushes import UNKNOWN
 from api.github.request import NOT_OFFERED, PREFIX, ApiRequest, Backend
 from api.hosts import check_host
@@ -34,7 +34,13 @@ class Route:
 _ONE = "/repos/{owner}/{repo}"
 
 ROUTES = (
+    Route("GET", "/", EVERYBODY, root.links),
+    Route("GET", "/meta", EVERYBODY, root.meta),
+    Route("GET", "/rate_limit", EVERYBODY, root.rate_limit),
+    Route("POST", "/graphql", ANYBODY, graphql.answer),  # its fields send REST requests, which check further rights
+    Route("GET", "/repositories/{id}", EVERYBODY, repositories.by_id),
     Route("GET", "/user", ANYBODY, repositories.user),
+    Route("GET", "/user/orgs", ANYBODY, repositories.organizations),
     Route("GET", "/user/repos", ANYBODY, repositories.index),
     Route("POST", "/user/repos", ANYBODY, repositories.create),
     Route("GET", "/users/{owner}", EVERYBODY, repositories.user),
@@ -82,7 +88,8 @@ ROUTES = (
 )
 
 
-_ROOTS = frozenset(route.path.split("/")[3] for route in ROUTES)
+_ROOTS = frozenset(route.path.split("/")[3] for route in ROUTES) - {""}
+_ALIASES = {PREFIX: f"{PREFIX}/", graphql.PATH: f"{PREFIX}/graphql"}
 _BELOW_REPOSITORY = re.compile(rb"(.*?/api/v3/repos/[^/]+/[^/]+/[^/]+/)(.*)")
 _CONTROL = re.compile(r"[\x00-\x1f]")
 
@@ -105,12 +112,15 @@ class GitHubApi:
 
     def handles(self, scope: Scope) -> bool:
         """Whether the request is for this API. Web UI pages of a repository named ``api/v3`` are excluded."""
+        if scope["path"] in root.OAUTH_PATHS or (scope["method"], scope["path"]) == ("POST", graphql.PATH):
+            return True
         path = f"{scope['path']}/"
         return path.startswith(f"{PREFIX}/") and (path.split("/")[3] in _ROOTS or not (self._web and self._web.handles(scope)))
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if found := _BELOW_REPOSITORY.fullmatch(scope.get("raw_path") or b""):  # clients escape the slashes of paths and refs
             scope["raw_path"] = found[1] + re.sub(b"%2[fF]", b"/", found[2])
+        scope["app"], scope["path"] = self, _ALIASES.get(scope["path"], scope["path"])
         await self._app(scope, receive, send)
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -148,6 +158,8 @@ def _explain(error: Exception, scope: Scope) -> Response:
     body = {"message": detail, "documentation_url": kind.type, "status": str(kind.status), **what.fields}
     if kind.slug == "repository-absent":
         body["message"] = "Not Found"
+    elif detail == NOT_OFFERED:
+        body["message"] = root.not_offered(scope["path"])
     elif kind.slug == "unauthenticated":
         shown = any(name == b"authorization" for name, _ in scope["headers"])
         body |= {"message": "Bad credentials" if shown else "Requires authentication", "detail": detail}

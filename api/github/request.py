@@ -2,7 +2,7 @@
 
 import gzip
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -25,7 +25,7 @@ from api.web.page_request import PageRequest
 from api.web.revisions import Rev, rev_of
 from node.access import rules
 from node.access.records import RepositoryRecord
-from node.access.rules import ANONYMOUS, Right, Who
+from node.access.rules import ANONYMOUS, Right
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.config import Config
 from node.protocol.model.names import RepositoryName
@@ -44,8 +44,6 @@ BODY_COPIES = 3
 PAGES_MAX = 100_000
 NO_REV = Rev("", "")
 LATEST = Freshness(Consistency.LINEARIZABLE)
-
-Lister = Callable[[Who, str, int], Awaitable[list[Register]]]
 
 _MEDIA = re.compile(r"application/vnd\.github(?:\.\w+)?\.(raw|object|sha|diff|patch|html)\b")
 
@@ -68,9 +66,9 @@ def rest_workers(environment: Mapping[str, str]) -> Workers:
 class Backend:
     """The state that a node's API requests share."""
 
-    def __init__(self, service: Service, config: Config, workers: Workers | None, readable: Lister) -> None:
+    def __init__(self, service: Service, config: Config, workers: Workers | None) -> None:
         """``workers`` is ``None`` only in an application that has no storage."""
-        self.service, self.config, self.workers, self.readable = service, config, workers, readable
+        self.service, self.config, self.workers = service, config, workers
         self.turns = ConcurrencyLimiter("REST writes", at_once=64, at_once_each=1, waiting=512, wait_s=10.0, each="ref")
         self.lists = ConcurrencyLimiter("lists", at_once=4, at_once_each=2, waiting=512, wait_s=10.0, each="client")
         self.queries = ConcurrencyLimiter("GraphQL queries", at_once=8, at_once_each=2, waiting=512, wait_s=10.0, each="client")

@@ -184,6 +184,7 @@ class Delivery:
                 raise Superseded
             access = self._access.snapshot
             shown = github.repository(config, key, access.lists.shown(register), head, access.repository(key), at_ms // 1000)
+            shown["owner"] = github.owner(config, shown["owner"]["login"], access)
             body = msgspec.json.encode(github.push(shown, github.user(config, pusher), ref, old, new, added))
             if not (reception := await self._send(name, hook, event, body)).ok:
                 break

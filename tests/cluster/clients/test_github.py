@@ -27,6 +27,11 @@ MODELS = {
     r"GET /user(s/\w+)?": "PublicUser",
     r"GET /orgs/\w+": "OrganizationFull",
     "GET /user/repos": "Repository",
+    "GET /user/orgs": "OrganizationSimple",
+    "GET /": "Root",
+    "GET /meta": "ApiOverview",
+    "GET /rate_limit": "RateLimitOverview",
+    r"GET /repositories/\d+": "FullRepository",
     "GET .*/repos": "MinimalRepository",
     "POST .*/(repos|forks)|GET ~": "FullRepository",
     "GET ~/contents/?(docs)?": "ContentDirectoryItems",
@@ -49,7 +54,7 @@ MODELS = {
 @pytest.fixture
 def unused(monkeypatch):
     """Validates every JSON response, and returns the set of routes that have not yet answered successfully."""
-    routes, send = set(ROUTES), requests.Session.send
+    routes, send = set(ROUTES) - {each for each in ROUTES if each.path.endswith("/graphql")}, requests.Session.send
 
     def checked(session, prepared, **options):
         answer, path = send(session, prepared, **options), unquote(urlsplit(prepared.url).path)
@@ -142,6 +147,10 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
         for path in ("contents", "readme/docs", "git/matching-refs"):  # PyGithub has no call for these
             assert json.load(fetch(f"{repo.url}/{path}"))
 
+        for path in ("/", "/meta", "/rate_limit"):
+            assert json.load(fetch(repo.url.replace("/repos/cat/web", path)))
+        assert hub.get_repo(repo.id).full_name == "cat/web"
+        assert [each.login for each in hub.get_user().get_orgs()] == ["cats"]
         group = hub.get_organization("cats")
         assert not group.create_repo("open", private=False).private
         fork = group.create_fork(repo)

@@ -17,7 +17,9 @@ from tests.unit.api.test_authorization import (
 )
 
 ROWS = (
-    (ANYBODY, "GET", "/user /user/repos"),
+    (EVERYBODY, "GET", "/ /meta /rate_limit /repositories/{id}"),
+    (ANYBODY, "POST", "/graphql"),
+    (ANYBODY, "GET", "/user /user/repos /user/orgs"),
     (ANYBODY, "POST", "/user/repos /orgs/{owner}/repos"),
     (EVERYBODY, "GET", "/users/{owner} /users/{owner}/repos /orgs/{owner} /orgs/{owner}/repos"),
     (READERS, "GET", "~ ~/contents ~/contents/{path} ~/readme ~/readme/{path} ~/branches ~/branches/{ref} ~/tags"),
