@@ -8,12 +8,14 @@ refs never form one string. For speed, the loops make no function call per ref. 
 for UTF-8, ``sorted`` produces the same order.
 """
 
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from api.git.fetch_request import LsRefs
 from api.git.pkt import FLUSH_PKT, pkt, pkt_lines
 from node import __version__
-from node.protocol.model.ids import ZERO_OID, RefName
+from node.protocol.model.ids import RefName
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import KEPT_PREFIXES, below, is_kept_ref, visible
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
@@ -30,17 +32,17 @@ UPLOAD_PACK_V2 = (
     b"ls-refs=unborn",
     b"fetch=shallow wait-for-done filter sideband-all",
     b"server-option",
-    b"object-format=sha1",
 )
 
-RECEIVE_PACK = (
-    b"report-status report-status-v2 delete-refs side-band-64k quiet atomic ofs-delta push-options object-format=sha1 " + AGENT
-)
+RECEIVE_PACK = b"report-status report-status-v2 delete-refs side-band-64k quiet atomic ofs-delta push-options"
+
+_OLD_GIT = re.compile(rb"git/2\.(29|3[0-9]|40)\.")
+"""In a SHA-256 clone, these versions reject the usual placeholder line of an empty SHA-1 repository."""
 
 PIECE_BYTES = 64 * 1024
 """The size of one piece. A stalled client ties up a few pieces in memory. Annotated tags can double the size of a piece."""
-_LINE_BYTES = 46
-"""The length of a line, excluding the ref name."""
+_FRAMING_BYTES = 6
+"""The length of a line without its object ID and ref name."""
 
 Lines = Callable[[Mapping[RefName, Ref], Sequence[RefName]], list[str]]
 
@@ -51,18 +53,18 @@ def upload_pack_v0(register: Register, before: bytes = b"") -> Iterator[bytes]:
     ``before`` holds the lines that HTTP sends first."""
     head = register.refs.get(register.head)
     symref = b" symref=HEAD:" + register.head.encode() if head else b""
-    offered = UPLOAD_PACK + symref + b" filter object-format=sha1 " + AGENT
+    offered = UPLOAD_PACK + symref + b" filter %b %b" % (_capability(register.object_format), AGENT)
     first = [f"{head.oid} HEAD"] if head else []
     return _pieces(first, register, visible(register.refs), _peeled_below, before, offered)
 
 
-def upload_pack_v2(*, bundles: bool = False) -> bytes:
+def upload_pack_v2(register: Register, *, bundles: bool = False) -> bytes:
     """Advertises the capabilities of protocol v2. The client requests the refs separately, with ``ls-refs``."""
-    lines = b"".join(pkt(line + b"\n") for line in (b"version 2", AGENT, *UPLOAD_PACK_V2))
+    lines = b"".join(pkt(line + b"\n") for line in (b"version 2", AGENT, *UPLOAD_PACK_V2, _capability(register.object_format)))
     return lines + (pkt(b"bundle-uri\n") if bundles else b"") + FLUSH_PKT
 
 
-def receive_pack(register: Register, before: bytes = b"") -> Iterator[bytes]:
+def receive_pack(register: Register, before: bytes = b"", user_agent: bytes = b"") -> Iterator[bytes]:
     """Advertises refs for a push, without HEAD or peeled values. An empty repository sends one placeholder line.
 
     Kept refs (``kept_refs.py``) appear as ``.have``, so a mirror push neither deletes them nor resends their objects."""
@@ -72,9 +74,24 @@ def receive_pack(register: Register, before: bytes = b"") -> Iterator[bytes]:
         kept = dict.fromkeys(name for name in names[part] if is_kept_ref(name, refs[name].oid))
         first += [f"{refs[name].oid} .have" for name in kept]
         names[part] = [name for name in names[part] if name not in kept]
+    offered = b" ".join((RECEIVE_PACK, _capability(register.object_format), AGENT))
     if not (first or names):
-        first = [f"{ZERO_OID} capabilities^{{}}"]
-    return _pieces(first, register, names, _plain, before, RECEIVE_PACK)
+        placeholder = ".have" if _OLD_GIT.match(user_agent) else "capabilities^{}"
+        first, offered = [f"{register.object_format.zero} {placeholder}"], offered + _other_formats(register)
+    return _pieces(first, register, names, _plain, before, offered)
+
+
+def _other_formats(register: Register) -> bytes:
+    """Offers the remaining formats, so that git sends a first push in any format. The node either takes the format of that
+    push or explains its refusal.
+
+    The separator is a tab. git accepts it, and other clients take the text for a part of the agent. With a space, go-git would
+    refuse the repeated capability."""
+    return b"".join(b"\t" + _capability(each) for each in ObjectFormat if each is not register.object_format)
+
+
+def _capability(object_format: ObjectFormat) -> bytes:
+    return b"object-format=" + object_format.value.encode()
 
 
 def ls_refs(register: Register, asked: LsRefs) -> Iterator[bytes]:
@@ -108,7 +125,7 @@ def _pieces(
     first: list[str], register: Register, names: Sequence[RefName], lines_of: Lines, head: bytes = b"", offered: bytes = b""
 ) -> Iterator[bytes]:
     """Yields the advertisement, with the capabilities on its first line. If there are no lines, only a flush is sent."""
-    page = PIECE_BYTES // (_LINE_BYTES + max(map(len, names), default=0))
+    page = PIECE_BYTES // (_FRAMING_BYTES + register.object_format.oid_digits + max(map(len, names), default=0))
     lines = first + lines_of(register.refs, names[:page])
     if lines and offered:
         lines[0] += f"\0{offered.decode()}"

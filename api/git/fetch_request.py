@@ -8,7 +8,7 @@ Reference: gitprotocol-v2(5), gitprotocol-http(5).
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from itertools import chain
 from operator import itemgetter
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from api.git.pkt import BadPktLine, Special, framed, packets, pkt
 from node.protocol.model.ids import RefName
+from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 
 if TYPE_CHECKING:
     from hashlib import _Hash
@@ -24,7 +25,7 @@ REF_PREFIXES_MAX = 65_536
 """As in git, a request with this many prefixes or more matches all refs."""
 
 _V0_WORDS = (b"want ", b"have ", b"shallow ", b"deepen ", b"deepen-since ", b"deepen-not ", b"deepen-relative", b"filter ")
-_MALFORMED = re.compile(rb"shallow (?![0-9a-f]{40}\Z)|deepen(-since)? (?![0-9]+\Z)")
+_MALFORMED = re.compile(rf"shallow (?!{OID_PATTERN}\Z)|deepen(-since)? (?![0-9]+\Z)".encode())
 """Matches malformed lines. git would quote such a line in an error, which would let a client fake git's error messages."""
 _V2_CAPABILITIES = (b"agent", b"object-format", b"server-option")
 _WHO_ASKS = re.compile(rb"(agent|session-id)=[!-~]*")
@@ -56,6 +57,7 @@ class LsRefs:
     unborn: bool = False
     prefixes: tuple[str, ...] = ()
     """Selects refs by prefix. An empty tuple selects all refs. Invariant: the prefixes are sorted; none starts with another."""
+    object_format: ObjectFormat = ObjectFormat.SHA1
 
     def wanted(self, names: Sequence[RefName]) -> Sequence[RefName]:
         """Returns the requested refs among the sorted ``names``. Uses bisection, because there may be 65,000 prefixes."""
@@ -77,6 +79,8 @@ class Objects:
     """The exact bytes that must precede any progress message in git's response, or ``None`` if they are unknown."""
     quiet: bool
     """Whether the client has disabled progress messages."""
+    object_format: ObjectFormat | None = None
+    """The format that the client expects. A v0 request names none."""
 
 
 FetchRequest = Nothing | BundleUri | LsRefs | Objects
@@ -119,7 +123,7 @@ def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
 
 
 def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> BundleUri | LsRefs | Objects:
-    command, end = _v2_head(chain((first,), lines))
+    command, object_format, end = _v2_head(chain((first,), lines))
     arguments: list[bytes] = []
     if end is Special.DELIM:
         end = None
@@ -134,7 +138,7 @@ def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> BundleUri |
         if arguments:
             raise BadFetchRequest(f"unexpected line: {arguments[0][:100]!r}")
         return BundleUri()
-    return _ls_refs(arguments) if command == b"ls-refs" else _fetch(arguments)
+    return replace(_ls_refs(arguments) if command == b"ls-refs" else _fetch(arguments), object_format=object_format)
 
 
 def _fetch(arguments: list[bytes]) -> Objects:
@@ -156,10 +160,10 @@ def _add(asked: "_Hash", line: bytes | Special) -> None:
     asked.update(framed(line))
 
 
-def _v2_head(lines: Iterator[bytes | Special]) -> tuple[bytes, Special | None]:
-    """Returns the command, and the packet that ends the capabilities. Any order is accepted: git 2.30 sends the object format
-    before the command, contrary to gitprotocol-v2(5), and git's own server allows it (``serve.c``, ``process_request``)."""
-    command = b""
+def _v2_head(lines: Iterator[bytes | Special]) -> tuple[bytes, ObjectFormat, Special | None]:
+    """Returns the command, the client's object format, and the packet that ends the capabilities. Any order is accepted, as by
+    git's own server (``serve.c``), because git 2.30 sends the object format before the command."""
+    command, object_format = b"", ObjectFormat.SHA1
     end: Special | None = None
     for line in lines:
         if isinstance(line, Special):
@@ -172,11 +176,14 @@ def _v2_head(lines: Iterator[bytes | Special]) -> tuple[bytes, Special | None]:
             command = value
         elif key not in _V2_CAPABILITIES:
             raise BadFetchRequest(f"unknown capability {line[:100]!r}")
-        elif key == b"object-format" and value != b"sha1":
-            raise BadFetchRequest("mismatched object format: server sha1")
+        elif key == b"object-format":
+            try:
+                object_format = ObjectFormat.parse(value.decode(errors="replace"))
+            except ValueError as error:
+                raise BadFetchRequest(str(error)) from error
     if not command:
         raise BadFetchRequest("no command requested")
-    return command, end
+    return command, object_format, end
 
 
 def _ls_refs(arguments: list[bytes]) -> LsRefs:

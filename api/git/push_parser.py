@@ -9,7 +9,8 @@ import re
 from dataclasses import dataclass
 
 from api.git.pkt import BadPktLine, PktParser, Special
-from node.protocol.model.ids import Oid
+from node.protocol.model.ids import ZERO_OID, Oid
+from node.protocol.model.object_format import OID_PATTERN, ObjectFormat, is_zero
 from node.service.write.command import Command
 
 PUSH_OPTIONS_MAX = 256
@@ -17,8 +18,8 @@ PUSH_OPTION_BYTES_MAX = 4096
 SHALLOW_LINES_MAX = 20_000
 """Far more than any real shallow clone sends. Each line names a commit at which the client's history is cut off."""
 
-_COMMAND = re.compile(rb"([0-9a-f]{40}) ([0-9a-f]{40}) ([^\x00\n]+)(?:\x00(.*))?", re.DOTALL)
-_SHALLOW = re.compile(rb"shallow ([0-9a-f]{40})")
+_COMMAND = re.compile(rf"({OID_PATTERN}) ({OID_PATTERN}) ([^\x00\n]+)(?:\x00(.*))?".encode(), re.DOTALL)
+_SHALLOW = re.compile(f"shallow ({OID_PATTERN})".encode())
 
 
 class BadPushRequest(ValueError):
@@ -35,6 +36,7 @@ class PushRequest:
     options: tuple[bytes, ...] = ()
     refusal: str = ""
     """Describes the exceeded limit, if any. It is sent in the report, because git shows only the status of an HTTP error."""
+    object_format: ObjectFormat = ObjectFormat.SHA1
 
     @property
     def atomic(self) -> bool:
@@ -69,6 +71,7 @@ class PushRequestParser:
         self._options: list[bytes] = []
         self._in_options = False
         self._refusal = ""
+        self._format: ObjectFormat | None = None
 
     def feed(self, data: bytes) -> PushRequest | None:
         """Adds bytes. Returns the request once its last flush packet has arrived.
@@ -98,14 +101,14 @@ class PushRequestParser:
     def _on_line(self, line: bytes) -> None:
         if match := _COMMAND.fullmatch(line):
             old, new, ref, capabilities = match.groups()
-            self._commands.append(Command(ref.decode("utf-8", "surrogateescape"), Oid(old.decode()), Oid(new.decode())))
+            self._commands.append(Command(ref.decode("utf-8", "surrogateescape"), self._oid(old), self._oid(new)))
             if capabilities is not None:
                 self._on_capabilities(capabilities)
         elif match := _SHALLOW.fullmatch(line):
             if len(self._shallow) >= SHALLOW_LINES_MAX:
                 self._refusal = f"at most {SHALLOW_LINES_MAX} shallow commits: run git fetch --unshallow"
             else:
-                self._shallow.append(Oid(match[1].decode()))
+                self._shallow.append(self._oid(match[1]))
         elif line.startswith(b"push-cert"):
             raise BadPushRequest("signed pushes are not supported")
         else:
@@ -116,8 +119,23 @@ class PushRequestParser:
             raise BadPushRequest("capabilities must be sent only once, with the first command")
         self._capabilities = frozenset(text.split())
         for capability in self._capabilities:
-            if capability.startswith(b"object-format=") and capability != b"object-format=sha1":
-                raise BadPushRequest("unsupported object format: this repository's object format is sha1")
+            key, _, value = capability.partition(b"=")
+            if key == b"object-format":
+                try:
+                    named = ObjectFormat.parse(value.decode(errors="replace"))
+                except ValueError as error:
+                    raise BadPushRequest(str(error)) from error
+                self._require(named)
+
+    def _oid(self, digits: bytes) -> Oid:
+        oid = Oid(digits.decode())
+        self._require(ObjectFormat.of(oid))
+        return ZERO_OID if is_zero(oid) else oid
+
+    def _require(self, object_format: ObjectFormat) -> None:
+        if self._format not in (None, object_format):
+            raise BadPushRequest("a push must use only one object format")
+        self._format = object_format
 
     def _on_option(self, option: bytes) -> None:
         if len(self._options) >= PUSH_OPTIONS_MAX or len(option) > PUSH_OPTION_BYTES_MAX:
@@ -126,4 +144,11 @@ class PushRequestParser:
             self._options.append(option)
 
     def _request(self) -> PushRequest:
-        return PushRequest(tuple(self._commands), self._capabilities, tuple(self._shallow), tuple(self._options), self._refusal)
+        return PushRequest(
+            tuple(self._commands),
+            self._capabilities,
+            tuple(self._shallow),
+            tuple(self._options),
+            self._refusal,
+            self._format or ObjectFormat.SHA1,
+        )

@@ -42,6 +42,8 @@ async def for_capabilities(service: Service, exchange: GitExchange, name: Reposi
     """Reads the local copy, because the v2 capabilities reveal only that the repository exists. Peers are asked later, for the
     refs. If the request for refs is certain to fail, the error is raised now, because git displays errors best at this step."""
     register = await service.reads.require_exists(name, fresh.consistency, client=exchange.client)
+    if register.takes_any_format:  # the capabilities name the object format, and this node may have missed the first push
+        return await read(service, exchange, name, fresh)
     exchange.position, exchange.consistency = register.position, Consistency.LOCAL
     return register
 

@@ -146,11 +146,12 @@ class SmartHttp:
         fresh, head = reads.freshness(exchange), pkt(f"# service={service}\n".encode()) + FLUSH_PKT
         if service == "git-receive-pack":
             self._service.writes.check(name)
-            pieces = advertise.receive_pack(await reads.to_push(self._service, exchange, name, fresh), head)
+            register = await reads.to_push(self._service, exchange, name, fresh)
+            pieces = advertise.receive_pack(register, head, exchange.headers.get(b"user-agent", b""))
         elif _protocol_version(exchange) == 2:
             register = await reads.for_capabilities(self._service, exchange, name, fresh)
             offered = bundles.offered(self._service, self._config, name, register)
-            pieces = iter((head + advertise.upload_pack_v2(bundles=offered),))
+            pieces = iter((head + advertise.upload_pack_v2(register, bundles=offered),))
         else:
             pieces = advertise.upload_pack_v0(await reads.to_fetch(self._service, exchange, name, fresh), head)
         await send_pieces(exchange, f"application/x-{service}-advertisement".encode(), pieces)

@@ -12,7 +12,7 @@ from api.git.advertise import ls_refs
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.fetch_answer import RESULT, FetchAnswer
-from api.git.fetch_request import BundleUri, FetchRequest, LsRefs, Nothing, Objects, read_request
+from api.git.fetch_request import BadFetchRequest, BundleUri, FetchRequest, LsRefs, Nothing, Objects, read_request
 from api.git.pkt import FLUSH_PKT
 from api.request_log import RequestLogEntry, RequestResult
 from node.config import Config
@@ -61,6 +61,10 @@ async def answer_fetch(
     if not isinstance(asked, Objects):
         exchange.log_entry.route = "refs"
     register = await read()
+    if isinstance(asked, LsRefs | Objects) and asked.object_format and asked.object_format is not register.object_format:
+        raise BadFetchRequest(
+            f"mismatched object format: server {register.object_format.value}; client {asked.object_format.value}"
+        )
     if isinstance(asked, Nothing):
         await exchange.answer(HTTPStatus.OK, RESULT, b"")
     elif isinstance(asked, BundleUri):

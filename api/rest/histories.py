@@ -57,7 +57,7 @@ def _submission(request: Request) -> Submission:
         at=at(request.at_ms),
         head=request.head,
         updates=[
-            Update(ref=update.ref, old=update.old, new=update.new, peeled=update.peeled)
+            Update(ref=update.ref, old=update.spelled[0], new=update.spelled[1], peeled=update.peeled)
             for update in request.updates[:UPDATES_PER_REQUEST_SHOWN]
         ],
         update_count=len(request.updates),

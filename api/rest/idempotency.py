@@ -13,6 +13,7 @@ from api.problems import problem
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName, RepoId
+from node.protocol.model.object_format import ObjectFormat
 
 KEYS_MAX = 4096
 
@@ -24,6 +25,7 @@ class Content:
     kind: ChangeKind
     repository: RepoId
     head: RefName | None = None
+    object_format: ObjectFormat = ObjectFormat.SHA1
 
 
 class KeyMemory:
@@ -52,5 +54,5 @@ def check_outcome(key: str | None, content: Content, outcome: Outcome) -> None:
     if not asked:
         return
     kind = ChangeKind.DELETE if outcome.change.kind is ChangeKind.LABEL else outcome.change.kind  # a move to the trash
-    if Content(kind, content.repository, asked[0].head) != content:
+    if Content(kind, content.repository, asked[0].head, asked[0].object_format or ObjectFormat.SHA1) != content:
         raise problem("key-reused")

@@ -17,6 +17,7 @@ from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN
 from api.rest.schemas.common import DIGEST, TXN
 from api.rest.schemas.outcomes import CommittedChange, NodeVote
 from api.rest.schemas.problems import ProblemDocument
+from node.protocol.model.object_format import ObjectFormat
 
 COMMON_PROBLEMS: tuple[str, ...] = ("bad-framing", "not-acceptable", "request-timeout", "target-too-long", "invalid-request")
 COMMON_PROBLEMS += ("wrong-host", "headers-too-large", "internal-error", "busy")
@@ -122,6 +123,11 @@ def create_body() -> dict[str, Any]:
             "head": {
                 "anyOf": [{"type": "string", "pattern": "^refs/heads/.", "maxLength": 1024}, {"type": "null"}],
                 "description": "The default branch. If omitted, it is refs/heads/main.",
+            },
+            "object_format": {
+                "anyOf": [{"type": "string", "enum": [each.value for each in ObjectFormat]}, {"type": "null"}],
+                "description": "The hash function that names its objects. If omitted, the first push decides. sha256 needs "
+                "cluster level 3.",
             },
             "from": {
                 "anyOf": [

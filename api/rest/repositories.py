@@ -60,6 +60,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import HIDDEN_PREFIX, RESTORE_KEY_PREFIX, RepositoryName, check_repo_id, check_writable_ref
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.service.read.incomplete import unfinished_command
@@ -206,14 +207,19 @@ class RepositoryRoutes:
         restoring = (key or "").startswith(RESTORE_KEY_PREFIX) and is_admin(self._service.access, request)
         name = RepositoryName.parse(asked.repo_id) if restoring else RepositoryName.new(asked.repo_id)
         head = None if asked.head is None else _branch(asked.head)
-        content = Content(ChangeKind.CREATE, name.key, head)
+        object_format = None if asked.object_format is None else _object_format(asked.object_format)
+        content = Content(ChangeKind.CREATE, name.key, head, object_format or ObjectFormat.SHA1)
         self._keys.check(_of(request, key), content)
         forked = None
         if asked.parent is None:
             try:
-                outcome = await self._service.names.create(name, by=by(request), head=head, key=key, home=asked.home or "")
+                outcome = await self._service.names.create(
+                    name, by=by(request), head=head, key=key, home=asked.home or "", object_format=object_format
+                )
             except RecordRefused as error:
                 raise problem("invalid-request", str(error)) from error
+        elif object_format is not None:
+            raise problem("invalid-request", "A fork has the object format of its parent: omit the object_format field.")
         elif asked.home is not None:
             raise problem("invalid-request", "A fork inherits the home region of its parent: omit the home field.")
         elif head is None:
@@ -363,6 +369,8 @@ class RepositoryRoutes:
             large_files_size=register.files.size_bytes,
             about=self._service.access.snapshot.repository(name.key).about,
             unfinished=unfinished_command(register),
+            object_format=register.object_format,
+            object_format_fixed=not register.takes_any_format,
             limits=PushLimits(
                 level=self._service.status.state().levels.active,
                 pack_bytes_max=self._config.pack_bytes_max,
@@ -454,6 +462,13 @@ class RepositoryRoutes:
 def _of(request: Request, key: str | None) -> str | None:
     """Scopes an idempotency key to its client, so that the keys of different clients never collide."""
     return key and f"{request.state.who.holder} {key}"
+
+
+def _object_format(name: str) -> ObjectFormat:
+    try:
+        return ObjectFormat.parse(name)
+    except ValueError as error:
+        raise problem("invalid-request", f"The repository was not created: {error}.") from error
 
 
 def _branch(text: str) -> RefName:

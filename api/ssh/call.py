@@ -22,6 +22,7 @@ from node.access.rules import Credential, Right, warning
 from node.config import Config
 from node.ports.errors import FetchRefused
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.service.routing import Elsewhere
 from node.services import Service
@@ -58,7 +59,7 @@ class Call:
         return freshness_of([], [], self.ssh_context.config)
 
     @asynccontextmanager
-    async def request(self, route: str, *, pack: bool = False, shows: bool = True) -> AsyncIterator[GitExchange]:
+    async def request(self, route: str, *, pack: ObjectFormat | None = None, shows: bool = True) -> AsyncIterator[GitExchange]:
         """Authorizes and logs each request separately (S2). Set ``shows`` to audit a response that reveals refs or objects.
 
         Raises:

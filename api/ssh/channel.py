@@ -6,7 +6,6 @@ import socket
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import aclosing, suppress
 from functools import partial
-from hashlib import sha1
 from time import monotonic
 
 from starlette.types import Message, Receive, Scope
@@ -19,10 +18,10 @@ from api.request_log import RequestLogEntry, log_entry_of
 from node.common.text.printable import printable_lines
 from node.config import Config
 from node.protocol.model.ids import TxnId
+from node.protocol.model.object_format import ObjectFormat
 from node.ssh import ipc
 
 READ_BYTES = 64 * 1024
-CHECKSUM_BYTES = 20
 DELIVERY_S = 3600.0
 
 _OPEN_ENDED = {b"transfer-encoding": b"chunked"}
@@ -152,17 +151,17 @@ class Channel:
         await self._has_gone.wait()
         return {"type": "http.disconnect"}
 
-    def _pack(self) -> Receive:
-        """Returns a ``receive`` that stops after the pack's SHA-1 trailer, as JGit and libgit2 keep their input open (S5)."""
-        before, last = sha1(usedforsecurity=False), b""
+    def _pack(self, object_format: ObjectFormat) -> Receive:
+        """Returns a ``receive`` that stops after the pack's checksum, as JGit and libgit2 keep their input open (S5)."""
+        before, last = object_format.hasher(), b""
 
         async def receive() -> Message:
             nonlocal last
             message = await self._receive()
             if "body" in message:
                 data = last + message["body"]
-                before.update(data[:-CHECKSUM_BYTES])
-                last = data[-CHECKSUM_BYTES:]
+                before.update(data[: -object_format.oid_bytes])
+                last = data[-object_format.oid_bytes :]
                 message["more_body"] = before.digest() != last
             return message
 
@@ -214,8 +213,10 @@ class Channel:
         state = {"log_entry": log_entry, "txn": self.txn}
         return {"method": "POST", "headers": headers, "client": (self.address, 0), "state": state}
 
-    def exchange(self, scope: Scope, *, pack: bool = False) -> GitExchange:
-        """Creates an exchange. Its request body is the client's pack if ``pack`` is set, and is empty otherwise."""
+    def exchange(self, scope: Scope, *, pack: ObjectFormat | None = None) -> GitExchange:
+        """Creates an exchange. Its request body is the client's pack if ``pack`` names its format, and is empty otherwise."""
         if pack:
             scope = {**scope, "headers": [*scope["headers"], *_OPEN_ENDED.items()]}
-        return GitExchange(scope, self._pack() if pack else self._gone, partial(self._send, log_entry_of(scope)), self._config)
+        return GitExchange(
+            scope, self._pack(pack) if pack else self._gone, partial(self._send, log_entry_of(scope)), self._config
+        )

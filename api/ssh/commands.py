@@ -43,8 +43,8 @@ async def execute(ssh_context: SshContext, command: Command, by: Credential, cha
     """Runs the command. Raises ``Failed`` on error. ``Elsewhere`` can be raised only before any input or output."""
     if found := _GIT.fullmatch(command.line):
         name = await _name(ssh_context, by, found[3])
-        await _git(ssh_context, channel, by, f"git-{found[1]}", name, command.protocol)
-        channel.exit(0, moved.notice(name, channel.ssh_url))  # only an authorized command gets this far
+        hint = await _git(ssh_context, channel, by, f"git-{found[1]}", name, command.protocol)
+        channel.exit(0, hint or moved.notice(name, channel.ssh_url))  # only an authorized command gets this far
     elif found := _LFS.fullmatch(command.line):
         name = await _name(ssh_context, by, found[2])
         await _ticket(Call(ssh_context, channel, by, "git-lfs-authenticate", RIGHTS[found[3]], name), found[3])
@@ -57,14 +57,16 @@ async def execute(ssh_context: SshContext, command: Command, by: Credential, cha
 
 async def _git(
     ssh_context: SshContext, channel: Channel, by: Credential, program: str, name: RepositoryName, protocol: str
-) -> None:
+) -> str:
+    """Runs a git program, and returns a hint for the user or an empty string."""
     if program == "git-receive-pack":
-        await push(Call(ssh_context, channel, by, program, Right.WRITE, name))
-    elif program == "git-upload-archive":
+        return await push(Call(ssh_context, channel, by, program, Right.WRITE, name))
+    if program == "git-upload-archive":
         await archive(Call(ssh_context, channel, by, program, Right.READ, name))
     else:
         fetch = fetch_v2 if "version=2" in protocol.split(":") else fetch_v0
         await fetch(Call(ssh_context, channel, by, program, Right.FETCH, name))
+    return ""
 
 
 async def _ticket(call: Call, direction: str) -> None:

@@ -22,8 +22,8 @@ async def fetch_v2(call: Call) -> None:
     """Serves a protocol v2 fetch, in which each request is independent."""
     ssh_context, channel, bytes_max = call.ssh_context, call.channel, call.ssh_context.config.fetch_request_bytes_max
     async with call.request("refs", shows=False) as exchange:
-        await reads.for_capabilities(ssh_context.service, exchange, call.name, call.fresh)
-        await channel.write([advertise.upload_pack_v2()])
+        register = await reads.for_capabilities(ssh_context.service, exchange, call.name, call.fresh)
+        await channel.write([advertise.upload_pack_v2(register)])
     while await channel.more(SILENT_S) and not channel.ends():
         with Share(ssh_context.budget, bytes_max) as share:
             async with call.request("clone") as exchange:

@@ -17,6 +17,7 @@ from api.git.upload_pack import parse_request
 from api.ssh.call import Call
 from node.ports.errors import TooSlow
 from node.ports.objects import Stored
+from node.protocol.model.object_format import OID_PATTERN
 from node.protocol.model.register import Register
 from node.service.read.shared_answer import Waiting
 from node.service.read.upload_pack import UploadPackRequest
@@ -28,7 +29,7 @@ haves per round, and running git every round would cost too much if a client has
 HAVES_MAX = 4096
 """Limits both the unchecked haves and the common haves. Additional haves are ignored, which only makes the pack larger."""
 
-_HAVE = re.compile(rb"have [0-9a-f]{40}")
+_HAVE = re.compile(f"have {OID_PATTERN}".encode())
 
 
 async def negotiate(call: Call, exchange: GitExchange, register: Register, share: Share) -> bytes:

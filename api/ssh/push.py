@@ -12,15 +12,26 @@ SILENT_S = 6 * 3600.0
 PACKING_S = 3600.0
 """How long to wait for the pack. Git sends its commands before it computes deltas."""
 
+OLD_GIT_HINT = (
+    'hint: if git reports "unexpected capabilities^{}", it is older than 2.41 and the clone uses SHA-256. Send this first push '
+    "over HTTP, or push to a new repository: gitquorum repo create --object-format sha256 OWNER/NAME"
+)
+"""Sent if the client hangs up after it has seen an empty repository. Over SSH, the node cannot learn git's version."""
 
-async def push(call: Call) -> None:
-    """Serves a push. An idle client holds no slot. Rejections go in the report, so the exit code is 0, as with git itself."""
+
+async def push(call: Call) -> str:
+    """Serves a push, and returns a hint for the user or an empty string.
+
+    An idle client holds no slot. Rejections go in the report, so the exit code is 0, as with git itself."""
     service, config, channel = call.ssh_context.service, call.ssh_context.config, call.channel
     async with call.request("refs") as exchange:
         service.writes.check(call.name)
-        await channel.write(advertise.receive_pack(await reads.to_push(service, exchange, call.name, call.fresh)))
+        register = await reads.to_push(service, exchange, call.name, call.fresh)
+        await channel.write(advertise.receive_pack(register))
+    hint = OLD_GIT_HINT if register.takes_any_format else ""
+    del register  # an idle client must not keep this version of the refs in memory
     if not await channel.more(SILENT_S):
-        return
+        return hint
     with Share(call.ssh_context.budget, config.push_commands_bytes_max) as share:
         async with (
             call.request("refs", shows=False),
@@ -29,11 +40,12 @@ async def push(call: Call) -> None:
             request, head = await read_commands(pieces, config.push_commands_bytes_max, share)
         channel.unread(head)
         if not request.commands:
-            return
+            return ""
         if request.sends_pack:
             await channel.more(PACKING_S)
         channel.when_gone = None  # don't cancel on disconnect: a truncated pack fails anyway, and a complete push must finish
-        async with call.request("push", pack=request.sends_pack) as exchange:
+        async with call.request("push", pack=request.object_format if request.sends_pack else None) as exchange:
             await reads.find(service, exchange, call.name)
             async with aclosing(exchange.body.pieces(config.pack_bytes_max, "the pack", USE_IMPORT)) as pack:
                 await answer_push(exchange, service, config, call.name, call.by, request, b"", pack)
+    return ""

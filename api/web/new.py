@@ -15,6 +15,7 @@ from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.object_format import FORMAT_LEVEL, ObjectFormat
 from node.service.read.reads import Consistency
 
 _KEY = re.compile(r"[0-9a-f]{32}")
@@ -58,6 +59,7 @@ def _form(req: PageRequest, typed: SubmittedForm) -> Page:
         owners=[*own, *others][: forms.ROWS_MAX],
         owner=req.query("owner") or next(iter(own), ""),
         anywhere=anywhere,
+        formats=[each.value for each in ObjectFormat] if req.service.status.state().levels.active >= FORMAT_LEVEL else [],
         key=key if _KEY.fullmatch(key) else secrets.token_hex(16),
     )
 
@@ -69,10 +71,16 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
         raise NotDone("Not done: the form was not complete. Send it again.")
     with forms.refusals(req, "branch"):
         head = forms.branch_in(fields)
+    try:
+        object_format = ObjectFormat.parse(fields["object_format"]) if fields.get("object_format") else None
+    except ValueError as error:
+        raise NotDone(f"Not done: {error}.", 422, "object_format") from error
     with forms.refusals(req, "name"):
         name = RepositoryName.new(f"{fields.get('owner', '').strip()}/{fields.get('name', '').strip()}")
-        outcome = await req.service.names.create(name, by=req.by, head=head, key=key)
-        if outcome.kind is OutcomeKind.REJECTED or (outcome.change and outcome.change.requests[0].head != head):
+        outcome = await req.service.names.create(name, by=req.by, head=head, key=key, object_format=object_format)
+        made = outcome.change
+        differs = made and (made.requests[0].head != head or made.chosen_format not in (None, object_format))
+        if outcome.kind is OutcomeKind.REJECTED or differs:
             del fields["key"]
             raise NotDone(f"Not done: {name} exists already (names are case-insensitive). Choose another name.", 409, "name")
         forms.check(req, outcome)

@@ -15,7 +15,7 @@ MENU_MAX = 30
 REF_DEPTH_MAX = 20
 
 _NAMESPACES = {"branch/": "refs/heads/", "tag/": "refs/tags/", "refs/heads/": "refs/heads/", "refs/tags/": "refs/tags/"}
-_SHORT = re.compile("[0-9a-fA-F]{7,39}")
+_SHORT = re.compile("[0-9a-fA-F]{7,63}")
 """An abbreviated id. Shorter ids could be guessed, which would expose commits that a force push has removed."""
 
 _menus = BoundedDict[tuple[RepoId, Position], list[str]](64)
@@ -31,7 +31,7 @@ class Rev:
 
 def rev_of(register: Register, word: str) -> Rev:
     """Resolves a revision in git's order: a full id (so that no ref can shadow a commit), a ref, then an abbreviated id."""
-    if FULL_ID.fullmatch(word):
+    if FULL_ID.fullmatch(word) and len(word) == register.object_format.oid_digits:
         return Rev(word, word.lower())
     if word == "HEAD":
         return _of_ref(register, register.head)
@@ -65,7 +65,7 @@ def guess(register: Register, text: str) -> tuple[Rev, str]:
 
 def qualified(register: Register, text: str) -> tuple[Rev, str] | None:
     """Resolves an address that names the kind of revision: ``tag/1.0/…``, ``refs/heads/main/…``, ``commit/9f3c2a1/…``."""
-    if found := re.fullmatch("commit/([0-9a-f]{7,40})(?:/(.*))?", text):
+    if found := re.fullmatch("commit/([0-9a-f]{7,64})(?:/(.*))?", text):
         return Rev(found[1], found[1]), (found[2] or "").strip("/")
     for prefix, namespace in _NAMESPACES.items():
         for name, path in _splits(text.removeprefix(prefix)) if text.startswith(prefix) else ():

@@ -133,7 +133,7 @@ class Delivery:
         body = (
             slack.message(slack.line(moved, shown, url))
             if hook.format == "slack"
-            else moved.body(repository, shown, url, len(register.refs))
+            else moved.body(repository, shown, url, len(register.refs), register.object_format)
         )
         return DeliveryResult(await self._send(name, hook, f"{register.name} {moved.start} {moved.end}", body), version)
 

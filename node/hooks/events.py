@@ -12,6 +12,7 @@ from node.ports.journal import Journal
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import Oid, RefName, RepoId
 from node.protocol.model.names import HIDDEN_PREFIX
+from node.protocol.model.object_format import ObjectFormat
 
 CHANGES_MAX, UPDATES_MAX = 1000, 100_000
 """How much history is read for one event."""
@@ -72,10 +73,11 @@ class Movement:
         elif event.action != "erased":
             self.exists, self.created, self.previous = True, True, self.previous or event.previous
 
-    def body(self, repository: RepoId, name: str, node_url: str, ref_count: int) -> bytes:
+    def body(self, repository: RepoId, name: str, node_url: str, ref_count: int, object_format: ObjectFormat) -> bytes:
         """Returns the event as JSON. If changes were left out, no refs are listed, because their final values are unknown.
         Nor are refs listed after a rename or an undelete, because all ``ref_count`` refs are then new under this name."""
         listed = [] if self.changes_left_out or self.previous else sorted(self.refs)[:NAMES_MAX]
+        spelled = object_format.spelled
         data = {
             "repository": name,
             "id": repository,
@@ -87,7 +89,7 @@ class Movement:
             "to": self.end,
             "pushes": self.pushes,
             "by": sorted(self.by)[:NAMES_MAX],
-            "refs": [{"ref": ref, "before": self.refs[ref][0], "after": self.refs[ref][1]} for ref in listed],
+            "refs": [{"ref": ref, "before": spelled(self.refs[ref][0]), "after": spelled(self.refs[ref][1])} for ref in listed],
             "refs_left_out": ref_count if self.previous else len(self.refs) - len(listed),
             "changes_left_out": self.changes_left_out,
         }

@@ -12,6 +12,7 @@ from node.access.records import RepositoryRecord
 from node.access.snapshot import Snapshot
 from node.config import Config
 from node.hooks.commits import Added, Commit
+from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 
 Json = dict[str, Any]
@@ -39,10 +40,11 @@ def headers_of(secret: str, hook: str, kind: str, event: str, body: bytes) -> di
 
 def push(repository: Json, sender: Json, ref: RefName, old: Oid, new: Oid, added: Added) -> Json:
     url = repository["html_url"]
+    before, after = RefUpdate(ref, old, new).spelled
     return {
         "ref": ref,
-        "before": old,
-        "after": new,
+        "before": before,
+        "after": after,
         "created": old == ZERO_OID,
         "deleted": new == ZERO_OID,
         "forced": added.forced,

@@ -7,7 +7,6 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
-from hashlib import sha1
 from typing import Any
 
 from node.access.packs import packed
@@ -22,6 +21,7 @@ from node.protocol.model.change import PACKS_PER_REQUEST_MAX, ChangeKind, RefUpd
 from node.protocol.model.ids import Oid
 from node.protocol.model.lfs import LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.replica.parts import Environment
 from node.replica.registry import Registry
@@ -40,7 +40,7 @@ FILES_AT_ONCE, FILES_PER_CHANGE = 4, 64
 
 Check = Callable[[Sequence[RefUpdate], Quarantine, Revalidation], Awaitable[ProtectionVerdict]]
 
-_HEADER_BYTES, _TRAILER_BYTES = 12, 20
+_HEADER_BYTES = 12
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,11 +108,14 @@ class Carrier:
 
         tips, known = await asyncio.to_thread(lacking)
         if not tips:
-            yield packed([push.receipt.content])[0] if push.receipt else EMPTY_PACK
+            yield packed([push.receipt.content], push.receipt.object_format)[0] if push.receipt else EMPTY_PACK
             return
         await self.write_out(source, target)
         pack = self._store.reader.pack_between(source.name, target.name, tips, known)
-        async with aclosing(pack), aclosing(with_blob(pack, push.receipt.content) if push.receipt else pack) as pieces:
+        async with (
+            aclosing(pack),
+            aclosing(with_blob(pack, push.receipt.content, source.object_format) if push.receipt else pack) as pieces,
+        ):
             async for piece in pieces:
                 yield piece
 
@@ -152,8 +155,8 @@ class Carrier:
             async with aclosing(self._files.read(file, 0)) as pieces:
                 await self._relays.on_quorum(target, file, self._env.entropy.txn_id(), pieces)
 
-    async def create(self, name: RepositoryName) -> None:
-        _require(await self._writes.make(name, SYSTEM, always))
+    async def create(self, name: RepositoryName, object_format: ObjectFormat | None) -> None:
+        _require(await self._writes.make(name, SYSTEM, always, object_format))
 
     async def change(self, kind: ChangeKind, target: Register, **parts: Any) -> None:
         """Commits a change that updates no refs, with this node as its author."""
@@ -168,17 +171,20 @@ def _require(outcome: Outcome) -> None:
         raise ReadUnavailable(outcome.reason)
 
 
-async def with_blob(pack: AsyncGenerator[bytes, None], content: bytes) -> AsyncGenerator[bytes, None]:
+async def with_blob(
+    pack: AsyncGenerator[bytes, None], content: bytes, object_format: ObjectFormat
+) -> AsyncGenerator[bytes, None]:
     """Yields the pack with one blob appended. See gitformat-pack(5)."""
-    checksum, held, counted = sha1(usedforsecurity=False), b"", False
+    trailer_bytes = object_format.oid_bytes
+    checksum, held, counted = object_format.hasher(), b"", False
     async for piece in pack:
         held += piece
         if not counted and len(held) >= _HEADER_BYTES:
             held, counted = held[:8] + (int.from_bytes(held[8:12]) + 1).to_bytes(4) + held[12:], True
-        if counted and len(held) > _TRAILER_BYTES:
-            piece, held = held[:-_TRAILER_BYTES], held[-_TRAILER_BYTES:]
+        if counted and len(held) > trailer_bytes:
+            piece, held = held[:-trailer_bytes], held[-trailer_bytes:]
             checksum.update(piece)
             yield piece
-    entry = packed([content])[0][_HEADER_BYTES:-_TRAILER_BYTES]
+    entry = packed([content], object_format)[0][_HEADER_BYTES:-trailer_bytes]
     checksum.update(entry)
     yield entry + checksum.digest()

@@ -14,13 +14,13 @@ ends has fenced all earlier jobs. A job writes such a receipt at its start (``cl
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
-from hashlib import sha1
 from typing import NamedTuple
 
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import (
     Policy,
     common_ref,
@@ -96,6 +96,8 @@ class Receipt:
     files_version: int = 0
     """All large files up to this version of the outpost have been copied to its home (H9)."""
     processed: tuple[Processed, ...] = ()
+    object_format: ObjectFormat = ObjectFormat.SHA1
+    """The format of the two repositories. It is not part of the content."""
 
     @property
     def content(self) -> bytes:
@@ -104,14 +106,13 @@ class Receipt:
 
     @property
     def oid(self) -> Oid:
-        content = self.content
-        return Oid(sha1(b"blob %d\0%b" % (len(content), content), usedforsecurity=False).hexdigest())
+        return self.object_format.oid_of(b"blob", self.content)
 
     @classmethod
-    def parse(cls, content: bytes) -> "Receipt":
+    def parse(cls, content: bytes, object_format: ObjectFormat) -> "Receipt":
         (number, job, files_version), *lines = (line.split(" ") for line in content.decode().split("\n"))
         processed = tuple(Processed(RefName(ref), Oid(oid), int(at_ms)) for ref, oid, at_ms in lines)
-        return cls(int(number), job, int(files_version), processed)
+        return cls(int(number), job, int(files_version), processed, object_format)
 
 
 class Push(NamedTuple):
@@ -193,7 +194,7 @@ class Ends:
         return []
 
     def _with_receipt(self, updates: Iterable[RefUpdate], receipt: Receipt) -> Push:
-        name = self.receipt_ref
+        name, receipt = self.receipt_ref, replace(receipt, object_format=self.home.object_format)
         # Name the receipt that this job has read, so that the push fails if a later job has replaced it (H5).
         return Push((*updates, RefUpdate(name, oid_of(self.home.refs, name), receipt.oid)), receipt)
 

@@ -163,7 +163,8 @@ class Reconciler:
         except RepositoryAbsent as absent:
             if absent.position is not None and absent.position.version:
                 raise
-            await self._carrier.create(self._name)
+            home = await reads.read(self._home, Consistency.LINEARIZABLE)
+            await self._carrier.create(self._name, home.chosen_format)
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
         if settings.state == "removing" and not outpost.labeled:
             label = Label(self._cluster.catalog.version, Event("erased", self._name.key, self._name.key).text)
@@ -204,7 +205,7 @@ class Reconciler:
 
     async def _receipts(self, home: Register, oids: Collection[Oid]) -> Mapping[Oid, Receipt]:
         blobs = await (await self._parts.registry.get(home.repository)).read_blobs(home, oids)
-        return {oid: Receipt.parse(blob) for oid, blob in blobs.items()}
+        return {oid: Receipt.parse(blob, home.object_format) for oid, blob in blobs.items()}
 
     # ------------------------------------------------------------ to home
 

@@ -16,11 +16,12 @@ from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, Needs, PackRef, RefUpdate
 from node.protocol.model.ids import Digest, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
 
-EMPTY_PACK = bytes.fromhex("5041434b0000000200000000029d08823bd8a8eab510ad6ac75c823cfd3ed31e")
-"""The pack that git sends if the server already has all objects. It also stands in for the pack of a delete-only push."""
+EMPTY_PACK = ObjectFormat.SHA1.empty_pack
+"""A pack without objects. A repository of any object format accepts it as the pack of a push that needs no objects."""
 
 
 WriteOut = Callable[[], Awaitable[None]]
@@ -135,6 +136,7 @@ class ObjectStore(Protocol):
         urgent: bool = False,
         write_out: WriteOut = already_on_disk,
         source_bytes: int = 0,
+        object_format: ObjectFormat = ObjectFormat.SHA1,
     ) -> Quarantine:
         """Runs git to index and check the pack of a push. ``head`` is all of a small pack, or the start of a large one whose
         ``rest`` streams in with bounded memory. An exception from ``rest`` is passed on. With ``urgent``, the remaining disk

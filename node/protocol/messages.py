@@ -19,6 +19,7 @@ from node.protocol.model.change import Change, ChangeKind, PackRef, Request
 from node.protocol.model.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.model.lfs import LargeFile, ListedFile, Lock
 from node.protocol.model.names import check_repo_id, check_txn_id
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Listed
 from node.protocol.move_reports import Progress
@@ -589,6 +590,7 @@ class Outline:
     marked: int = 0
     dropped: int = 0
     labeled: int | Unset = UNSET
+    chosen_format: ObjectFormat | Unset = UNSET
 
 
 @dataclass(frozen=True, slots=True)

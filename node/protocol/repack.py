@@ -10,11 +10,14 @@ from dataclasses import dataclass
 
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.model.change import REPLACED_MAX, PackRef
+from node.protocol.model.object_format import ObjectFormat
 
 FACTOR = 2
 OBJECTS_FACTOR = 4
 
-_INDEX_BYTES, _INDEX_BYTES_EACH = 1072, 28
+_INDEX_HEAD_BYTES = 1032
+_ENTRY_BYTES = 8
+"""An index has a CRC and an offset beside each object ID, and ends with two checksums."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +52,13 @@ def chosen(packs: Iterable[PackRef], thresholds: Thresholds, *, quiet: bool) -> 
 
 
 def _objects_in(pack: PackRef) -> int:
-    return max((pack.index_size_bytes - _INDEX_BYTES) // _INDEX_BYTES_EACH, 1)
+    oid_bytes = pack.object_format.oid_bytes
+    return max((pack.index_size_bytes - _INDEX_HEAD_BYTES - 2 * oid_bytes) // index_entry_bytes(pack.object_format), 1)
+
+
+def index_entry_bytes(object_format: ObjectFormat) -> int:
+    """Returns the size of one object's entry in a pack index."""
+    return object_format.oid_bytes + _ENTRY_BYTES
 
 
 def size_of(pack: PackRef) -> int:

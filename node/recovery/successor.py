@@ -20,6 +20,7 @@ from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
+from node.protocol.unset import UNSET
 from node.recovery.reports import RecoveryRefused
 from node.replica.parts import ClusterView, Environment
 from node.replica.registry import Registry
@@ -75,7 +76,7 @@ class Successors:
         replica = await self._registry.get(new_id)
         new = replica.register
         if not new.exists:
-            await submit(ChangeKind.CREATE, head=old.head if old.exists else None)
+            await submit(ChangeKind.CREATE, head=old.head if old.exists else None, object_format=old.chosen_format or UNSET)
         files = [each.file for name, each in old.files.items() if name not in new.files and each.file not in missing]
         for first in range(0, len(files), FILES_PER_REQUEST_MAX):
             await submit(ChangeKind.UPLOAD, lfs=LfsUpdate(adds=tuple(files[first : first + FILES_PER_REQUEST_MAX])))

@@ -210,6 +210,8 @@ class Applier:
             inline = store.inline(packs)
             if len(inline) < len(packs) or {change.kind for change in changes} - {ChangeKind.UPDATE}:
                 return False
+            if any(pack.object_format is not self.disk_register.object_format for pack in packs):
+                return False  # the first push has chosen the object format, so the configuration must be written first
             try:
                 if packs:
                     await store.write_small_packs(self.disk_register.name, list(zip(packs, inline, strict=True)))

@@ -5,10 +5,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Self
 
+from node.protocol.model.object_format import OID_PATTERN
 from node.workers.charsets import text_of
 
-NO_OID, NO_MODE = "0" * 40, "000000"
-_INDEX = re.compile(r"index ([0-9a-f]{40})\.\.([0-9a-f]{40})")
+NO_MODE = "000000"
+_INDEX = re.compile(rf"index ({OID_PATTERN})\.\.({OID_PATTERN})")
 
 
 @dataclass(slots=True)

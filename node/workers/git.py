@@ -13,9 +13,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from copy import copy
 from dataclasses import dataclass, replace
+from functools import cached_property
+from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Any
 
+from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.workers.charsets import decode, text_of, visible
 from node.workers.identities import identity_in
 from node.workers.jobs import BEYOND_GIT, GIT_S, Job
@@ -31,11 +34,10 @@ COMMIT_FIELDS = 6
 _UNPARSED_AUTHORS = ("", "%aN", "(unknown)")
 """The placeholders that git prints for an author line that lacks a name or an email."""
 
-EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
 FOLDER, SUBMODULE, LINK = "040000", "160000", "120000"
 Match = tuple[bytes, bytes, bytes]
 """The path, number and text of a line that ``git grep`` found."""
-_MATCH = re.compile(rb"[0-9a-f]{40}:([^\0]*)\0(\d+)\0([^\n]*)\n")
+_MATCH = re.compile(OID_PATTERN.encode() + rb":([^\0]*)\0(\d+)\0([^\n]*)\n")
 
 
 class Absent(Exception):
@@ -115,8 +117,17 @@ class Git:
         self.advice = "git log"
         self.exit_code = 0
         """The exit code of the last command."""
+        self._folder = folder
         self._environment = {**os.environ, "GIT_DIR": folder, "GIT_LITERAL_PATHSPECS": "1"}
         self._ends_at = time.monotonic() + GIT_S
+
+    @cached_property
+    def object_format(self) -> ObjectFormat:
+        """Raises ``Unreadable``."""
+        try:
+            return ObjectFormat.in_config(Path(self._folder, "config").read_bytes())
+        except OSError as error:
+            raise Unreadable(f"not a git repository: its configuration cannot be read: {error.strerror}") from error
 
     @property
     def left_s(self) -> float:

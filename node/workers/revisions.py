@@ -3,7 +3,9 @@
 import re
 from collections.abc import Container
 
-FULL_ID = re.compile("[0-9a-fA-F]{40}")
+from node.protocol.model.object_format import OID_PATTERN
+
+FULL_ID = re.compile(OID_PATTERN, re.IGNORECASE)
 
 _RULES = ("{}", "refs/{}", "refs/tags/{}", "refs/heads/{}", "refs/remotes/{}", "refs/remotes/{}/HEAD")
 

@@ -10,7 +10,7 @@ from api.rest.schemas.outcomes import TIMED_VOTE, TimedVote
 
 
 class Update(BaseModel):
-    """An update of one ref. Forty zeros stand for "no object"."""
+    """An update of one ref. An object ID of only zeros stands for "no object"."""
 
     model_config = example({"ref": "refs/heads/main", "old": "0" * 40, "new": SHA1, "peeled": None})
     ref: str

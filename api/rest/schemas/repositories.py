@@ -6,6 +6,7 @@ import msgspec
 from pydantic import BaseModel, Field
 
 from api.rest.schemas.common import DIGEST, SHA1, example
+from node.protocol.model.object_format import ObjectFormat
 
 
 class Listed(BaseModel):
@@ -54,6 +55,8 @@ class Repository(BaseModel):
             "large_files_size": 48000000,
             "about": "The shop",
             "unfinished": "",
+            "object_format": "sha1",
+            "object_format_fixed": True,
             "limits": _LIMITS,
         }
     )
@@ -68,6 +71,8 @@ class Repository(BaseModel):
     large_files_size: int = Field(description="The total size of the Git LFS files, in bytes.")
     about: str = Field(description="Its description, or empty.")
     unfinished: str = Field(default="", description="The restore or import command that has not finished writing it, or empty.")
+    object_format: ObjectFormat = Field(description="The hash function that names its objects.")
+    object_format_fixed: bool = Field(description="False if the first push is still to decide the object format.")
     limits: PushLimits
 
 
@@ -143,6 +148,7 @@ class CreateRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     head: str | None = None
     parent: str | None = msgspec.field(default=None, name="from")
     home: str | None = None
+    object_format: str | None = None
 
 
 class EditRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):

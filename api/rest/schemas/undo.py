@@ -5,6 +5,7 @@ from pydantic import BaseModel, Field
 
 from api.rest.schemas.common import SHA1, TXN, example
 from api.rest.schemas.outcomes import COMMITTED, CommittedChange
+from node.protocol.model.object_format import OID_PATTERN
 
 _TOPIC = "refs/heads/topic"
 _ENTRY = {
@@ -16,7 +17,7 @@ _ENTRY = {
     "at_ms": 1790000000000,
     "transaction_id": TXN,
 }
-_OID = "^[0-9a-f]{40}$"
+_OID = f"^{OID_PATTERN}$"
 
 RESTORE_BODY = {
     "title": "RestoreRef",

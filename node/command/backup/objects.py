@@ -9,6 +9,7 @@ from node.command.backup.folder import Folder, files_of
 from node.command.output import CommandError
 from node.command.repo.importing.local import LocalRepository
 from node.protocol.model.change import PackRef
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 
 
@@ -38,16 +39,16 @@ def objects_of(folder: Folder, register: Register) -> Iterator[Objects]:
     packs = [each.pack for each in register.packs.values()]
     for file in (file for pack in packs for file in files_of(pack)):
         folder.check(file)
-    with linked(folder, packs) as objects:
+    with linked(folder, packs, register.object_format) as objects:
         yield objects
 
 
 @contextmanager
-def linked(folder: Folder, packs: Iterable[PackRef]) -> Iterator[Objects]:
+def linked(folder: Folder, packs: Iterable[PackRef], object_format: ObjectFormat) -> Iterator[Objects]:
     """Makes a repository of these packs, without checking them."""
     with tempfile.TemporaryDirectory(prefix="gitquorum-restore-") as temporary:
         objects = Objects(Path(temporary))
-        objects.run("init", "--quiet", "--bare", "--template=")
+        objects.create(object_format)
         for pack in packs:
             for file in files_of(pack):
                 Path(temporary, "objects", "pack", pack.name + Path(file).suffix).symlink_to((folder.path / file).absolute())

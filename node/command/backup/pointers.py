@@ -25,7 +25,7 @@ def unlisted_pointers(folder: Folder, register: Register, packs: Collection[Pack
     found: dict[str, Digest] = {}
     if not packs:
         return found
-    with linked(folder, packs) as objects:
+    with linked(folder, packs, register.object_format) as objects:
         listing = map(str.split, objects.lines("cat-file", "--batch-all-objects", "--unordered", "--buffer", "--batch-check"))
         small = [oid for oid, kind, *size in listing if kind == "blob" and int(size[0]) in SIZES]
         for first in range(0, len(small), BLOBS_AT_ONCE):
@@ -40,6 +40,6 @@ def reached_files(folder: Folder, register: Register, pointers: dict[str, Digest
     tips = {ref.oid for ref in register.refs.values()}
     if not (pointers and tips):
         return {}
-    with linked(folder, register.needs(0).packs) as objects:
+    with linked(folder, register.needs(0).packs, register.object_format) as objects:
         reached = (line.partition(" ") for line in objects.lines("rev-list", "--objects", "--stdin", given=tips))
         return {pointers[oid]: os.fsencode(path).decode(errors="replace") for oid, _, path in reached if oid in pointers}

@@ -38,7 +38,7 @@ from node.command.options import BackupFolder, NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.pieces import Sender
 from node.command.repo.importing.report import listed
-from node.command.repo.repositories import counted, repository_name
+from node.command.repo.repositories import counted, format_field, repository_name
 from node.command.writes import settled
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import RepoId
@@ -285,6 +285,9 @@ class Run:
         return True
 
     def _create(self, wanted: Register, mark: str) -> None:
-        body, key = {"repo_id": wanted.name, "head": wanted.head}, mark + secrets.token_hex(8)
+        body, key = (
+            {"repo_id": wanted.name, "head": wanted.head, **format_field(wanted.chosen_format)},
+            mark + secrets.token_hex(8),
+        )
         settled(request(self._source.url, "POST", "/repos", body=body, headers={"Idempotency-Key": key}), "it was not created")
         self._begun.add(wanted.name.lower())

@@ -20,8 +20,9 @@ from node.command.repo.importing.local import LocalGitFailed, LocalRepository
 from node.command.repo.importing.pointers import pointers_in
 from node.command.repo.importing.source import Remote
 from node.command.repo.mirror_files import download_all, report
-from node.command.repo.repositories import clone_url, path_of, repository_name
+from node.command.repo.repositories import clone_url, format_in, path_of, repository_name
 from node.protocol.model.names import BadRepositoryName, RepositoryName
+from node.protocol.model.object_format import ObjectFormat
 
 
 def mirror(
@@ -55,6 +56,8 @@ def mirror(
     else:
         if not _is_mirror(url, copy, repository, local=local):
             raise CommandError(f"{target} exists and is not a mirror of {repository}: name another folder")
+        if (found := get(url, path_of(repository), local=local)).ok:
+            _follow_format(copy, format_in(found.body))
         source.fetch(copy.path, ["+refs/*:refs/*"])
     if not (found := get(url, path_of(repository), local=local)).ok:
         raise refuse(found, f"{target} may lack large files")
@@ -75,6 +78,18 @@ def _follow(copy: LocalRepository, url: str, repository: dict[str, Any]) -> None
     if (about := repository.get("about", "")) != copy.run("config", "--default=", "gitquorum.about"):
         (copy.path / "description").write_text(f"{about}\n", encoding="utf-8")
         copy.run("config", "--", "gitquorum.about", about)
+
+
+def _follow_format(copy: LocalRepository, object_format: ObjectFormat) -> None:
+    """Gives an empty mirror the object format that the repository's first push has chosen. Raises ``CommandError`` if the
+    mirror has objects of another format."""
+    if (present := copy.object_format()) is object_format:
+        return
+    if copy.packed_bytes() or any(copy.path.glob("objects/??/*")):
+        formats = f"{copy.path} has the object format {present.value}, and the repository now has {object_format.value}"
+        raise CommandError(f"{formats}: name another folder")
+    copy.run("config", "core.repositoryformatversion", "1")
+    copy.run("config", "extensions.objectformat", object_format.value)
 
 
 def _is_mirror(url: str, copy: LocalRepository, repository: RepositoryName, *, local: bool) -> bool:

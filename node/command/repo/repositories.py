@@ -1,6 +1,7 @@
 """``gitquorum repo create | fork | list | show | delete``: the REST API from the command line."""
 
 import re
+from collections.abc import Mapping
 from typing import Annotated, Any
 from urllib.parse import quote
 
@@ -12,6 +13,7 @@ from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, facts, table
 from node.command.writes import settled, write
 from node.protocol.model.names import BadRepositoryName, RepositoryName
+from node.protocol.model.object_format import ObjectFormat
 
 PAGE = 100
 LIST_MAX = 10_000
@@ -27,16 +29,29 @@ def create(
     home: Annotated[
         str | None, typer.Option(metavar="REGION", help="The region whose nodes vote on it. Default: the cluster's.")
     ] = None,
+    object_format: Annotated[
+        ObjectFormat | None, typer.Option(help="The hash function that names its objects. Default: that of the first push.")
+    ] = None,
 ) -> dict[str, Any]:
     """Create an empty repository on a quorum of nodes."""
     repository = repository_name(name)
-    asked = {"repo_id": str(repository)} | ({} if home is None else {"home": home})
+    asked = {"repo_id": str(repository)} | ({} if home is None else {"home": home}) | format_field(object_format)
     answer = write(url, "POST", "/repos", asked, check_with=f"gitquorum repo show {name}")
     if answer.status == 409:
         raise CommandError(f"{name} exists already")
     body = settled(answer, f"{name} was not created")
     output.result(body, f"created {name}: {_where(body)}\nclone it with: git clone {clone_url(url, name)}")
     return body
+
+
+def format_field(object_format: ObjectFormat | None) -> dict[str, str]:
+    """Returns the field that chooses a new repository's format. Nodes up to 0.3.0 refuse it, so it is sent only if needed."""
+    return {"object_format": object_format.value} if object_format else {}
+
+
+def format_in(repository: Mapping[str, Any]) -> ObjectFormat:
+    """Returns the object format in a node's description of a repository. Nodes up to 0.3.0 have only SHA-1 repositories."""
+    return ObjectFormat(repository.get("object_format", ObjectFormat.SHA1.value))
 
 
 def fork(

@@ -9,10 +9,9 @@ from node.ports.errors import NodeError
 from node.ports.objects import ObjectStore
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
+from node.protocol.repack import index_entry_bytes
 from node.replica.parts import Environment
 
-INDEX_BYTES_EACH = 28
-"""The size of one object's entry in a pack index."""
 UNCOVERED_MAX = 0.1
 """The maximum share of objects that may be newer than the bitmap."""
 AGAIN_S = 3600.0
@@ -37,7 +36,7 @@ class Bitmaps:
 
     async def due(self, register: Register) -> bool:
         """Whether the bitmap is missing, names a replaced pack, or covers too few objects. Raises ``NodeError``."""
-        least = self._env.config.bitmap_objects * INDEX_BYTES_EACH
+        least = self._env.config.bitmap_objects * index_entry_bytes(register.object_format)
         total = sum(each.pack.index_size_bytes for each in register.packs.values())
         if not (repacker := self._store.repacker) or not least or total < least or not register.refs:
             return False

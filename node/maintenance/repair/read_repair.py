@@ -30,6 +30,7 @@ from node.ports.errors import NodeError, PermissionDenied, ReadUnavailable
 from node.ports.object_checker import Suspicion
 from node.ports.system import Clock
 from node.protocol.model.ids import RepoId
+from node.protocol.model.object_format import OID_PATTERN
 from node.protocol.model.register import Register
 from node.replica.parts import Storage
 from node.replica.registry import Registry
@@ -60,7 +61,7 @@ CHECKS_MAX = 64
 REPOSITORIES_MAX = 4096
 """The maximum number of repositories whose last check is remembered."""
 
-_PACK = re.compile(r"pack-[0-9a-f]{40}")
+_PACK = re.compile(f"pack-{OID_PATTERN}")
 _DISK = re.compile(
     r"repository corruption|not a git repository|not appear to be a git repository|multi-pack-index|cannot be applied|"
     r"Input/output error|Stale file handle|Permission denied"
@@ -68,7 +69,7 @@ _DISK = re.compile(
 _ABSENT = re.compile(r"not receive expected object|unresolved delta|missing|not our ref|unable to|could not|bad object")
 """Git errors that a client can also cause, by asking for objects that never existed. Git's remaining errors concern the
 pack or the request."""
-_REPEATED = re.compile(r"'.*'|\b[0-9a-f]{40}: \w+: .*|\b(deepen|deepen-since|deepen-not|shallow line): .*", re.DOTALL)
+_REPEATED = re.compile(rf"'.*'|\b{OID_PATTERN}: \w+: .*|\b(deepen|deepen-since|deepen-not|shallow line): .*", re.DOTALL)
 """Text that git echoes from a request or a pushed object. This text is ignored, because the client controls it."""
 
 log = structlog.get_logger(__name__)

@@ -94,7 +94,9 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
         change_bytes += UPDATE_BYTES * len(asked.request.lfs.adds) if asked.request.lfs else 0
         inline_bytes += asked.inline_bytes
         full = len(requests) >= REQUESTS_PER_CHANGE_MAX or change_bytes > CHANGE_BYTES_MAX
-        if requests and (full or inline_bytes > INLINE_TOTAL_BYTES_MAX or asked.kind is not kind):
+        # Of two first pushes in different object formats, the later one waits for the next change, and is refused there.
+        rivals = register.takes_any_format and register.refuses_packs([p for r in (*requests, asked.request) for p in r.packs])
+        if requests and (full or inline_bytes > INLINE_TOTAL_BYTES_MAX or asked.kind is not kind or rivals):
             batch.left += queue[n:]
             break
         request = _fit(register, draft, pending, batch)
@@ -146,6 +148,9 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
         return None
     if asked.after not in (None, register.deleted_at_version):
         batch.rejected.append((pending, "the repository was deleted and created again meanwhile: push again"))
+        return None
+    if reason := register.refuses_packs(asked.request.packs):
+        batch.rejected.append((pending, reason))
         return None
     swept = asked.request.marked != register.marked or asked.request.dropped != register.dropped
     if swept and (asked.request.updates or asked.request.packs):

@@ -22,6 +22,7 @@ from node.protocol.model.names import (
     check_txn_id,
     check_writable_ref,
 )
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.unset import UNSET, Unset
 
@@ -87,13 +88,22 @@ class RefUpdate:
     def deletes(self) -> bool:
         return self.new == ZERO_OID
 
+    @property
+    def object_format(self) -> ObjectFormat:
+        return ObjectFormat.of(self.old if self.deletes else self.new)
+
+    @property
+    def spelled(self) -> tuple[Oid, Oid]:
+        """The old and the new value as git writes them."""
+        return self.object_format.spelled(self.old), self.object_format.spelled(self.new)
+
 
 @dataclass(frozen=True, slots=True)
 class PackRef:
     """A reference to one pack and its index (the claim check pattern). It is the same whichever node serves the download."""
 
     name: str
-    """``pack-<sha1>``, as git named it."""
+    """``pack-<checksum>``, as git named it."""
     sha256: Digest
     size_bytes: int
     index_sha256: Digest
@@ -107,6 +117,10 @@ class PackRef:
         check_digest(self.index_sha256)
         if self.size_bytes < 32 or self.index_size_bytes < 32:
             raise ValueError("the pack or its index is too small")
+
+    @property
+    def object_format(self) -> ObjectFormat:
+        return ObjectFormat.of(self.name.removeprefix("pack-"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,6 +168,8 @@ class Request:
     label: Label | Unset = UNSET
     access_version: int | Unset = UNSET
     """The version of the access records in which to look up ``actor``. From level 3 on, it is set for outpost pushes (H6)."""
+    object_format: ObjectFormat | Unset = UNSET
+    """The format that the creator of a repository chose. Only a creation sets it, from level 3 on."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -219,6 +235,8 @@ class Change(_Remembered):
             raise ValueError("the repository name does not match the change's repository ID")
         replacing, marks = self.kind in REPLACING, self.kind is ChangeKind.MARK
         for request in self.requests:
+            if request.object_format is not UNSET and not creates:
+                raise ValueError("only a creation may choose an object format")
             if replacing != bool(request.replaces) or ((replacing or marks) and len(self.requests) > 1):
                 raise ValueError(
                     "a repack or sweep must replace packs, and no other change may do so; "
@@ -241,6 +259,14 @@ class Change(_Remembered):
     @property
     def handover(self) -> Handover | None:
         return self.requests[0].handover or None
+
+    @property
+    def chosen_format(self) -> ObjectFormat | None:
+        """The format that this change gives to a repository that has none. SHA-1 packs choose no format, so that the values
+        of SHA-1 repositories stay the same as in earlier releases."""
+        if self.packs and self.packs[0].object_format is not ObjectFormat.SHA1:
+            return self.packs[0].object_format
+        return self.requests[0].object_format or None
 
     def voters_before(self, after: VoterSet) -> VoterSet:
         """Returns the voter set that decided this change. ``after`` is the voter set in force after the change (P12)."""
@@ -310,6 +336,8 @@ class Change(_Remembered):
                 lines.append(f"label {json.dumps([request.label.version, request.label.text])}")
             if request.access_version is not UNSET:
                 lines.append(f"access {request.access_version}")
+            if request.object_format is not UNSET:
+                lines.append(f"format {request.object_format.value}")
         if self.value:
             lines.append(f"value {self.value}")
         return digest_of(*lines)

@@ -21,7 +21,7 @@ TxnId = NewType("TxnId", str)
 """The ID of one client request for a change. It is never reused."""
 
 Oid = NewType("Oid", str)
-"""A Git object name, 40 hexadecimal digits."""
+"""A Git object name, in hexadecimal digits. Its length depends on the ``ObjectFormat``."""
 
 RefName = NewType("RefName", str)
 """A full ref name, for example ``refs/heads/main``."""
@@ -30,7 +30,7 @@ Digest = NewType("Digest", str)
 """SHA-256, 64 hexadecimal digits."""
 
 ZERO_OID = Oid("0" * 40)
-"""Git's value for "no object". It is the old value when a ref is created, and the new value when a ref is deleted."""
+"""Means "no object" in every object format. It is the old value of a new ref, and the new value of a deleted ref."""
 
 ROUNDS_PER_SET = 10**12
 """Voter set n starts at round ``n * ROUNDS_PER_SET``. Ballots thus identify their set, and grow from set to set (P11)."""

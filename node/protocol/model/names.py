@@ -14,6 +14,7 @@ from functools import lru_cache
 
 from node.protocol.levels import LOWEST, too_low
 from node.protocol.model.ids import Digest, NodeId, Oid, OwnerId, RefName, RepoId, TxnId
+from node.protocol.model.object_format import OID_PATTERN
 
 STANDARD_NAMESPACES = ("refs/heads/", "refs/tags/", "refs/notes/")
 """All other namespaces need cluster level 2."""
@@ -42,7 +43,7 @@ _REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")
 _NODE_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}~?")
 _TXN_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
-_OID = re.compile(r"[0-9a-f]{40}")
+_OID = re.compile(OID_PATTERN)
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _REF_FORBIDDEN = re.compile(r"[\x00-\x20\x7f~^:?*\[\\]|\.\.|@\{|//")
 _REF_PART = re.compile(r"/\.|\.lock(?:/|\Z)")
@@ -255,7 +256,7 @@ def looks_like_txn(text: str) -> bool:
 
 def check_oid(text: str) -> Oid:
     if not _OID.fullmatch(text):
-        raise BadIdentifier("invalid object name: must be 40 hexadecimal digits in lower case")
+        raise BadIdentifier("invalid object name: must be 40 hexadecimal digits in lower case, or 64 in a SHA-256 repository")
     return Oid(text)
 
 

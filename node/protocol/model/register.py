@@ -4,12 +4,13 @@
 so all voters at one base give the same answer. A change that a claim finds passes these checks on every voter or on none.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 from node.protocol.model.change import LFS, MAINTENANCE, REPLACED_MAX, Change, ChangeKind, Needs, PackRef, Request
 from node.protocol.model.ids import ORIGIN, Digest, NodeId, Position, RefName, RepoId, digest_of
 from node.protocol.model.lfs import LOCKS_MAX, NO_FILES, NO_LOCKS, FileTable, LfsUpdate, Lock
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY, Draft, Ref, RefTable, value_of
 from node.protocol.model.table import Table
@@ -62,6 +63,17 @@ class Register:
     """The Git LFS locks, by path."""
     labeled: int = 0
     """The ``Label.version`` of the last label. It survives a deletion (N5)."""
+    chosen_format: ObjectFormat | None = None
+    """The object format that the creation named, or that the first pack had if that was not SHA-1."""
+
+    @property
+    def object_format(self) -> ObjectFormat:
+        return self.chosen_format or ObjectFormat.SHA1
+
+    @property
+    def takes_any_format(self) -> bool:
+        """Whether the first push is still to decide the object format."""
+        return self.chosen_format is None and not (self.packs.count or self.refs.count)
 
     @property
     def value(self) -> Digest:
@@ -71,6 +83,8 @@ class Register:
             facts += f" lfs {self.files.sum:x} {self.dropped} {self.locks.sum:x}"
         if self.labeled:
             facts += f" labeled {self.labeled}"
+        if self.chosen_format:
+            facts += f" format {self.chosen_format.value}"
         return digest_of(
             "gitquorum-value-v1", self.repository, self.voters.digest, f"{facts} {self.marked}" if self.marked else facts
         )
@@ -114,9 +128,21 @@ class Register:
                 EMPTY,
                 self.deleted_at_version,
                 labeled=self.labeled,
+                chosen_format=change.chosen_format,
             )
         if change.kind is ChangeKind.DELETE:
-            return Register(self.repository, self.voters, at, False, self.name, self.head, EMPTY, version, labeled=self.labeled)
+            return Register(
+                self.repository,
+                self.voters,
+                at,
+                False,
+                self.name,
+                self.head,
+                EMPTY,
+                version,
+                labeled=self.labeled,
+                chosen_format=self.chosen_format,
+            )
         if handover := change.requests[0].handover:
             return replace(self, position=at, voters=handover.new)
         if label := change.requests[0].label:
@@ -137,7 +163,7 @@ class Register:
             for pack in request.packs:
                 packs[pack.name] = Listed(pack, version)
         table, listed = self.refs.changed(refs), self.packs.changed(packs)
-        rest = self.marked, self.files, self.dropped, self.locks, self.labeled
+        rest = self.marked, self.files, self.dropped, self.locks, self.labeled, self.chosen_format or change.chosen_format
         return Register(
             self.repository, self.voters, at, self.exists, self.name, head, table, self.deleted_at_version, listed, *rest
         )
@@ -160,6 +186,8 @@ class Register:
             return None if label.version > self.labeled else LABELED_ALREADY
         if not self.exists:
             return "repository does not exist"
+        if reason := self.refuses_packs(change.packs):
+            return reason
         if lfs := change.requests[0].lfs:
             return self._refuses_lfs(lfs)
         if change.kind in MAINTENANCE:
@@ -175,6 +203,14 @@ class Register:
             if reason := draft.refuses_head(request.head):
                 return reason
             draft.point_head(request.head)
+        return None
+
+    def refuses_packs(self, packs: Sequence[PackRef]) -> str | None:
+        """Returns why the packs cannot be added together, or ``None``. All packs of a repository have one object format."""
+        own = packs[0].object_format if packs and self.takes_any_format else self.object_format
+        for pack in packs:
+            if pack.object_format is not own:
+                return other_format(own, pack.object_format)
         return None
 
     def _refuses_lfs(self, update: LfsUpdate) -> str | None:
@@ -207,6 +243,14 @@ class Register:
 
     def __repr__(self) -> str:
         return f"<Register {self.repository} {self.position} {'exists' if self.exists else 'absent'} {len(self.refs)} refs>"
+
+
+def other_format(own: ObjectFormat, pushed: ObjectFormat) -> str:
+    """Returns the refusal of a push in another object format than the repository's."""
+    return (
+        f"the repository has the object format {own.value}, and this push has {pushed.value}; "
+        f"push to a new repository instead: gitquorum repo create --object-format {pushed.value} OWNER/NAME"
+    )
 
 
 def preferred(repository: RepoId, voters: VoterSet, alive: Iterable[NodeId]) -> NodeId | None:

@@ -54,6 +54,7 @@ class Snapshot:
             value.marked,
             value.dropped,
             value.labeled or UNSET,
+            value.chosen_format or UNSET,
         )
         rows = tuple((name, ref.oid, ref.peeled) for name, ref in refs)
         return SnapshotPage(value.position.version, None if number else outline, rows, tuple(listed), more, (), files, locks)
@@ -111,6 +112,7 @@ def proved(
         outline.dropped,
         Table({lock.path: lock for page in pages for lock in page.locks}),
         outline.labeled or 0,
+        outline.chosen_format or None,
     )
     if register.value != change.value:
         raise HistoryRefused(f"the snapshot is not the value that was committed at version {position.version}")

@@ -38,6 +38,7 @@ from node.ports.levels import LevelStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Ref
 from node.service.access.authorizer import Access
 from node.service.admin.lists import ListWriter
@@ -164,11 +165,18 @@ class AccessEdits:
         return NewToken(secret, f"{holder}/{wish.name}", made[0], outcome)
 
     async def create(
-        self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, parent: str = ""
+        self,
+        name: RepositoryName,
+        *,
+        by: Credential,
+        head: RefName | None,
+        key: str | None,
+        parent: str = "",
+        object_format: ObjectFormat | None = None,
     ) -> Outcome:
         """Create a repository in a cluster without lists. It inherits no settings from a deleted repository of that name."""
         await self._access.require(by, Right.ADMIN, name.owner_id)
-        create = partial(self._writes.create, name, by=by, head=head, key=key, parent=parent)
+        create = partial(self._writes.create, name, by=by, head=head, key=key, parent=parent, object_format=object_format)
         if self._access.open:
             return await create()
         if not await self._writes.deleted_at(name):  # skip the quorum read; the coordinator verifies that the name is new

@@ -20,6 +20,7 @@ from node.peers.nodes import Nodes
 from node.ports.errors import DiskFull, DiskRefused, NodeError
 from node.ports.objects import ObjectStore, Spool, Stored
 from node.protocol.model.ids import NodeId, Oid, RefName, RepoId
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.replica.parts import Environment
 from node.replica.registry import Registry
@@ -221,7 +222,10 @@ class BundleCache:
     async def _write(self, register: Register, bundle: SpooledBundle) -> None:
         """Write the bundle in the format of gitformat-bundle(5)."""
         await self._contents.folder(register)
-        lines = ["# v2 git bundle", *(f"{oid} {name}" for name, oid in bundle.refs.items()), "", ""]
+        signature = "# v2 git bundle"
+        if register.object_format is not ObjectFormat.SHA1:  # version 2 cannot name an object format
+            signature = f"# v3 git bundle\n@object-format={register.object_format.value}"
+        lines = [signature, *(f"{oid} {name}" for name, oid in bundle.refs.items()), "", ""]
         held = bytearray("\n".join(lines).encode())
         pack = self._store.reader.pack_between(register.name, register.name, list(bundle.refs.values()), ())
         async with aclosing(pack):

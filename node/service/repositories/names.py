@@ -22,6 +22,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment
 from node.service.access.authorizer import Access
@@ -71,18 +72,21 @@ class NameService:
         key: str | None,
         parent: Register | None = None,
         home: str = "",
+        object_format: ObjectFormat | None = None,
     ) -> Outcome:
         """Creates a repository, or returns REJECTED if it exists. If it was created with the same ``key``, returns the original
-        outcome again. Raises ``RecordRefused`` if ``home`` names no region."""
+        outcome again. Raises ``RecordRefused`` if ``home`` names no region, or if the cluster's level is too low for
+        ``object_format``. A repository without an ``object_format`` takes the format of its first push."""
         admit, source = partial(self.admit_name, by, name), parent.repository if parent else ""
         await self._access.require(by, Right.ADMIN, name.owner_id)
         if home:
             self._cluster.nodes.check_region(home)
+        object_format = parent.chosen_format if parent else self._writes.recordable(object_format)
         try:
             await self._writer.prepare()
             if not self._catalog.enabled:
                 with self._writer.unlisted():
-                    return await self._edits.create(name, by=by, head=head, key=key, parent=source)
+                    return await self._edits.create(name, by=by, head=head, key=key, parent=source, object_format=object_format)
             actor = (await admit()).name
             if done := await self._done_before(ChangeKind.CREATE, name, key):
                 return done
@@ -94,7 +98,7 @@ class NameService:
         found = self._catalog.lists.resolve(name)
         if parent is None:
             await require_local(found.key)
-        outcome = await self._writes.create(found, by=by, head=head, key=key, parent=source)
+        outcome = await self._writes.create(found, by=by, head=head, key=key, parent=source, object_format=object_format)
         return replace(outcome, reason=f"{found} exists") if outcome.reason.endswith(" exists") else outcome
 
     async def _reservation(self, name: RepositoryName, parent: Register | None, home: str) -> Callable[[Snapshot], Tags]:

@@ -30,11 +30,13 @@ from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, Node
 from node.ports.objects import EMPTY_PACK, Quarantine
 from node.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.levels import too_low
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Digest, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
-from node.protocol.model.register import MARKED_MEANWHILE, Register
+from node.protocol.model.object_format import FORMAT_LEVEL, ObjectFormat
+from node.protocol.model.register import MARKED_MEANWHILE, Register, other_format
 from node.protocol.repack import size_of
 from node.protocol.unset import UNSET, Unset
 from node.replica.host import ReplicaHost
@@ -94,6 +96,7 @@ class _Push:
     """The commands that no step has refused."""
     refusals: Refusals
     watch: Stopwatch
+    object_format: ObjectFormat
     forwarded: bool = False
     """Whether the push was forwarded. The forwarding node may report ``txn`` to the client, so a resubmission keeps that ID."""
     head: RefName | None = None
@@ -193,7 +196,12 @@ class Pushes:
 
         replica = await self._admit(request.name)
         revalidation = Revalidation(self._reads, self._read_repair, request.name, replica.applied_register)
-        push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0), forwarded)
+        object_format = updates[0].object_format if updates else ObjectFormat.of(request.stores or "")
+        push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0), object_format, forwarded)
+        if await self._refuses_format(push):
+            await revalidation.moved()  # this node may still have an earlier repository of the same name
+            if reason := await self._refuses_format(push):
+                return replace(_rejected(txn, refusals | {update.ref: reason for update in updates}), reason=reason)
         try:
             quarantine = await self._receive(push)
         except PackRefused:
@@ -217,6 +225,18 @@ class Pushes:
         if self._disk.refuses(name.key, ChangeKind.UPDATE):
             raise DiskRefused("disk full: this node accepts no pushes until there is free space")
         return replica
+
+    async def _refuses_format(self, push: _Push) -> str:
+        """Returns why the repository cannot take a push in this object format, or an empty string. Clients cannot choose the
+        format of a repository with an outpost, because the two ends could choose differently."""
+        name, level = push.request.name, self._storage.journal.levels.current.active
+        register = (await self._registry.get(name.key)).register
+        if push.object_format is register.object_format:
+            return ""
+        has_outpost = isinstance(name, Resolved) and (name.has_outposts or name.outpost is not None)
+        if (register.exists and not register.takes_any_format) or (has_outpost and push.request.by is not None):
+            return other_format(register.object_format, push.object_format)
+        return too_low("a SHA-256 repository", FORMAT_LEVEL, level) if level < FORMAT_LEVEL else ""
 
     async def _receive(self, push: _Push) -> Quarantine:
         """Receives the pack. Keeps a small pack so that git can recheck it. Catches up before reading a large pack."""
@@ -251,6 +271,7 @@ class Pushes:
             urgent=name == REGISTER,
             write_out=partial(self._write_out, push),
             source_bytes=push.request.source_bytes,
+            object_format=push.object_format,
         )
 
     async def _write_out(self, push: _Push) -> None:

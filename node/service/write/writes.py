@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 
+from node.access.records import RecordRefused
 from node.access.rules import Credential, Right, Who, client_of
 from node.catalog.repositories import folder_of
 from node.common.batcher import Batcher
@@ -18,10 +19,13 @@ from node.protocol.consensus.batch import Pending, form
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.consensus.proposal import refusal
 from node.protocol.events import Submitted
+from node.protocol.levels import too_low
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName, check_name_level
+from node.protocol.model.object_format import FORMAT_LEVEL, ObjectFormat
 from node.protocol.model.register import LABELED_MEANWHILE
+from node.protocol.unset import UNSET
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 from node.replica.transactions.lookup import Records
@@ -85,6 +89,7 @@ class Writes:
         key: str | None,
         after: int | None = None,
         parent: str = "",
+        object_format: ObjectFormat | None = None,
     ) -> Outcome:
         """Creates a repository, or returns REJECTED if it exists. For the meaning of ``after``, see ``Submitted``."""
 
@@ -92,7 +97,7 @@ class Writes:
             await self._access.require(by, Right.ADMIN, name.owner_id)
             return await self._access.require(by, Right.ADMIN, name.key)
 
-        return await self._alone(ChangeKind.CREATE, name, (await admit()).name, admit, key, head, after, parent)
+        return await self._alone(ChangeKind.CREATE, name, (await admit()).name, admit, key, head, after, parent, object_format)
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
@@ -128,13 +133,21 @@ class Writes:
         except NodeError as error:
             return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=str(error), sent=False)
 
+    def recordable(self, object_format: ObjectFormat | None) -> ObjectFormat | None:
+        """Returns the format that a creation records. Raises ``RecordRefused`` if the cluster's level is too low for it."""
+        if (level := self._storage.journal.levels.current.active) >= FORMAT_LEVEL:
+            return object_format
+        if object_format not in (None, ObjectFormat.SHA1):
+            raise RecordRefused(too_low("a SHA-256 repository", FORMAT_LEVEL, level))
+        return None
+
     async def deleted_at(self, name: RepositoryName) -> int:
         """Returns the version of the last deletion known to this node, or 0."""
         return (await self._registry.get(name.key)).register.deleted_at_version
 
-    async def make(self, name: RepositoryName, actor: str, admit: Admit) -> Outcome:
+    async def make(self, name: RepositoryName, actor: str, admit: Admit, object_format: ObjectFormat | None = None) -> Outcome:
         """Creates a repository for gitquorum's own use."""
-        return await self._alone(ChangeKind.CREATE, name, actor, admit)
+        return await self._alone(ChangeKind.CREATE, name, actor, admit, object_format=object_format)
 
     async def _alone(
         self,
@@ -146,13 +159,23 @@ class Writes:
         head: RefName | None = None,
         after: int | None = None,
         parent: str = "",
+        object_format: ObjectFormat | None = None,
     ) -> Outcome:
         txn = self._env.entropy.txn_id()
         try:
             self._registry.check()
             if key is not None and (done := await self.done_before(kind, name, key)) is not None:
                 return done
-            request = Request(txn, actor, self._env.config.me, self._env.clock.wall_ms(), head=head, key=key, parent=parent)
+            request = Request(
+                txn,
+                actor,
+                self._env.config.me,
+                self._env.clock.wall_ms(),
+                head=head,
+                key=key,
+                parent=parent,
+                object_format=object_format or UNSET,
+            )
             outcome = await self.submit(kind, name, request, admit, after=after)
             if key is not None and outcome.kind is OutcomeKind.REJECTED:
                 return await self.done_before(kind, name, key) or outcome

@@ -5,13 +5,12 @@ import shutil
 import stat
 from pathlib import Path
 
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.files import rewrite_all
 from node.storage.git.refs import Touched
 from node.storage.git.stat_cache import FOREIGN
 
-CONFIG = b"""\
-[core]
-\trepositoryformatversion = 0
+_SETTINGS = b"""\
 \tfilemode = true
 \tbare = true
 \tlogallrefupdates = false
@@ -28,18 +27,23 @@ CONFIG = b"""\
 """The last two settings must stay in this order: disabling ``allowAnySHA1InWant`` also disables the other setting."""
 
 
-def is_complete(folder: Path) -> bool:
+def config_of(object_format: ObjectFormat) -> bytes:
+    return object_format.config_section + _SETTINGS
+
+
+def is_complete(folder: Path, object_format: ObjectFormat) -> bool:
+    """The size of the configuration also shows whether a first push has changed the object format."""
     try:
-        return os.stat(f"{folder}/config").st_size > 0 and os.path.isdir(f"{folder}/objects/pack")
+        return os.stat(f"{folder}/config").st_size == len(config_of(object_format)) and os.path.isdir(f"{folder}/objects/pack")
     except FileNotFoundError:
         return False
 
 
-def complete(folder: Path) -> None:
+def complete(folder: Path, object_format: ObjectFormat) -> None:
     """Creates everything that git needs except HEAD and refs, which are written from the register."""
     for part in ("objects/pack", "refs/heads"):
         (folder / part).mkdir(parents=True, exist_ok=True)
-    rewrite_all(folder / "config", folder / "config.lock", CONFIG)
+    rewrite_all(folder / "config", folder / "config.lock", config_of(object_format))
 
 
 def usable(folder: Path) -> bool:

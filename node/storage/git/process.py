@@ -31,6 +31,7 @@ from typing import IO, ParamSpec
 
 from node.common.counts import Histogram
 from node.ports.errors import ShortOfMemory, UnsupportedEnvironment
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.memory import MemoryWatch, machine_bytes
 from node.storage.threads import Threads, wait_shielded
 
@@ -98,7 +99,7 @@ class Git:
         self.seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         """The run times of git processes, by command."""
         self.home = home
-        """The empty HOME of every git process. It doubles as an empty git directory for commands that only need objects."""
+        """The HOME of every git process. It contains only the folders of ``empty_git_dir``."""
         self._running: dict[object, Path] = {}
         """The folder of each process that may read objects. Entries are added before the spawn, and removed at exit."""
         self._binary = found
@@ -120,6 +121,10 @@ class Git:
             "GIT_SHALLOW_FILE": "",
             "GIT_GRAFT_FILE": "",
         }
+
+    def empty_git_dir(self, object_format: ObjectFormat) -> str:
+        """Returns a git directory without refs, for a process that needs only objects."""
+        return f"{self.home}/{object_format.value}"
 
     def environment(self, settings: Mapping[str, str], extra: Mapping[str, str]) -> dict[str, str]:
         """The whole environment of a process. ``settings`` are git configuration that no file on disk can override."""

@@ -22,7 +22,6 @@ from pathlib import Path
 from node.common.bounded_dict import BoundedDict
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, ChangeKind, PackRef
-from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.storage.git.layout import complete, is_complete, remove_foreign, remove_obstacles, touch_all
@@ -56,7 +55,7 @@ class Repositories:
             if changes[0].kind is ChangeKind.DELETE:
                 self._remove(after.name)
                 return
-            folder = self._ensure(after.name, after.head)
+            folder = self._ensure(after)
             touched = self.writes.touched_of(after.name)
             packs = [pack for change in changes for pack in change.packs]
             early = self.writes.early.pop(after.name, set())
@@ -79,7 +78,7 @@ class Repositories:
     def write_objects(self, register: Register, packs: Sequence[PackRef], sources: Sources) -> None:
         """Writes these packs again."""
         with self.writes.writing(register.name):
-            folder = self._ensure(register.name, register.head)
+            folder = self._ensure(register)
             for pack in packs:
                 add_pack(folder, pack, sources, self.writes.touched_of(register.name))
             self._packs[register.name] = self._packs.get(register.name, 0) + len(packs)
@@ -138,8 +137,8 @@ class Repositories:
                 self._remove(register.name)
                 return
             touched = self.writes.touched_of(register.name)
-            folder = self._ensure(register.name, register.head)
-            complete(folder)
+            folder = self._ensure(register)
+            complete(folder, register.object_format)
             touch_all(folder, touched)
             self._show(folder, register, touched)
 
@@ -159,11 +158,11 @@ class Repositories:
             folder, touched = self.locations.path(register.name), self.writes.touched_of(register.name)
             if folder.is_dir() and not folder.is_symlink():
                 remove_obstacles(folder)
-                complete(folder)
+                complete(folder, register.object_format)
                 touched.file(folder / "config")
                 remove_foreign(folder, touched)
                 touched.paths |= {here for here, _, _ in os.walk(folder)}
-            self._show(self._ensure(register.name, register.head), register, touched)
+            self._show(self._ensure(register), register, touched)
 
     def restore_pack(self, name: str, pack: PackRef, stage: Path) -> None:
         """Replaces the pack's files with the staged ones. The caller calls ``sync``."""
@@ -181,32 +180,33 @@ class Repositories:
             for pack, _ in packs:
                 add_pack(folder, pack, sources, self.writes.touched_of(name))
 
-    def _ensure(self, name: str, head: RefName) -> Path:
+    def _ensure(self, register: Register) -> Path:
         """Returns the repository's folder, after creating it if needed or adding any parts lost in a power cut."""
+        name = register.name
         found = self.locations.find(name)
         touched = self.writes.touched_of(name)
         self.locations.spelling[RepositoryName.parse(name).key] = name
         if found is not None:
-            if not is_complete(found):
-                complete(found)
+            if not is_complete(found, register.object_format):
+                complete(found, register.object_format)
                 touch_all(found, touched)
             return found
         path = self.locations.path(name)
         if not path.parent.is_dir():
             path.parent.mkdir(exist_ok=True)
             touched.entry(path.parent)
-        made = self._make(head)
+        made = self._make(register)
         made.rename(path)
         touched.entry(path)
         touch_all(path, touched)
         return path
 
-    def _make(self, head: RefName) -> Path:
+    def _make(self, register: Register) -> Path:
         folder = self._data_dir / QUARANTINE / f".create-{secrets.token_hex(8)}"
         folder.parent.mkdir(exist_ok=True)
         folder.mkdir()
-        (folder / "HEAD").write_text(f"ref: {head}\n")
-        complete(folder)
+        (folder / "HEAD").write_text(f"ref: {register.head}\n")
+        complete(folder, register.object_format)
         return folder
 
     def _remove(self, name: str) -> None:

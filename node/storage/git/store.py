@@ -25,6 +25,7 @@ from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, ChangeKind, Needs, PackRef
 from node.protocol.model.ids import Oid, TxnId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.storage.git.locations import HOME, QUARANTINE, RESCUED, STAGE, TRASH
 from node.storage.git.packs.multi_pack_index import NEW_PACKS
@@ -110,8 +111,9 @@ class DiskObjects:
         urgent: bool = False,
         write_out: WriteOut = already_on_disk,
         source_bytes: int = 0,
+        object_format: ObjectFormat = ObjectFormat.SHA1,
     ) -> ReceivedObjects:
-        intake = Intake(self._shared, self.path(str(repository)), txn, shallow, write_out, source_bytes)
+        intake = Intake(self._shared, self.path(str(repository)), object_format, txn, shallow, write_out, source_bytes)
         return await intake.receive(head, rest, urgent=urgent)
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:

@@ -13,6 +13,7 @@ from node.protocol.consensus.acceptor import Accepted
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Position
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.recovery.epochs import JournalEpoch
 
@@ -25,6 +26,8 @@ class VoterExtras(msgspec.Struct, frozen=True, omit_defaults=True):
     labeled: int = 0
     departed_at: Position | None = None
     """See ``departures.py``."""
+    chosen_format: ObjectFormat | None = None
+    """This field is set only from level 3 on."""
 
 
 def to_text(value: Accepted | Certificate | Change | TransactionRecord | VoterSet) -> str:

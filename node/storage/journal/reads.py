@@ -247,6 +247,7 @@ def register_of(
     """Builds the register of a repository that was created at least once, and therefore has its own voters."""
     position = Position(row.version, Digest(row.digest))
     assert row.voters is not None
+    extras = read_extras(row.voters)
     return Register(
         RepoId(row.repository),
         read_voters(row.voters),
@@ -261,7 +262,8 @@ def register_of(
         files,
         row.dropped,
         locks,
-        read_extras(row.voters).labeled,
+        extras.labeled,
+        extras.chosen_format,
     )
 
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from markupsafe import Markup
 
+from node.protocol.model.object_format import OID_PATTERN
 from node.workers.charsets import decode, is_binary, visible, wide_charset
 from node.workers.git import Absent, Commit, Git, TooMuch, seconds
 from node.workers.html.files import TEXT_BYTES_MAX, facts_of, is_too_long
@@ -16,7 +17,7 @@ from node.workers.html.rendering import render
 RESERVE_S = 0.7
 """The part of the page's time reserved for rendering. Lines that git has not traced by then are shown without a commit."""
 
-_HEAD = re.compile(rb"([0-9a-f]{40}) \d+ (\d+) (\d+)")
+_HEAD = re.compile(rf"({OID_PATTERN}) \d+ (\d+) (\d+)".encode())
 
 
 class Run(NamedTuple):

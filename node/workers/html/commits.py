@@ -3,7 +3,7 @@
 import shlex
 
 from node.workers.charsets import decode, text_of, visible
-from node.workers.git import EMPTY_TREE, SUBMODULE, Absent, Git, TooMuch, is_plain
+from node.workers.git import SUBMODULE, Absent, Git, TooMuch, is_plain
 from node.workers.html import diffs, files, tags
 from node.workers.html.file_history import History, history_of
 from node.workers.html.job import PageJob, PageResult
@@ -56,7 +56,7 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
     (commit,) = git.commits("-n1", oid)
     part = "%B" if len(commit.subject) >= LONG_SUBJECT else "%b"
     body, whole = git.limited_output("log", "-n1", f"--format={part}", oid, bytes_max=MESSAGE_BYTES_MAX)
-    diff = diffs.between(git, job, next(iter(commit.parents), EMPTY_TREE), commit.oid)
+    diff = diffs.between(git, job, next(iter(commit.parents), git.object_format.empty_tree), commit.oid)
     words = ("for-each-ref", "--format=%(refname)", f"--contains={commit.oid}", "refs/heads", "refs/tags")
     try:
         refs, complete = git.limited_output(*words[:2], "--sort=creatordate", *words[2:], for_s=CONTAINS_S)

@@ -9,8 +9,9 @@ from typing import Literal, NamedTuple
 
 from markupsafe import Markup
 
+from node.protocol.model.object_format import ObjectFormat, is_zero
 from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary, text_of
-from node.workers.diffs import NO_MODE, NO_OID, ChangedFile, patches_of
+from node.workers.diffs import NO_MODE, ChangedFile, patches_of
 from node.workers.git import SUBMODULE, Absent, Git, TooMuch
 from node.workers.html.job import PageJob
 from node.workers.html.word_diff import marked
@@ -124,9 +125,9 @@ def _decode_rows(file: File) -> None:
 def _compare_as_text(git: Git, job: PageJob, file: File, rows_max: int) -> None:
     """Compares UTF-8 copies of a UTF-16 file, which git treats as binary. Large files and other binary files are left alone."""
     oids = file.old_oid, file.oid
-    if any(is_binary(git.blob(oid, SNIFF_BYTES)) for oid in oids if oid != NO_OID):
+    if any(is_binary(git.blob(oid, SNIFF_BYTES)) for oid in oids if not is_zero(oid)):
         return
-    sides = [b"" if oid == NO_OID else git.blob(oid, BYTES_MAX) for oid in oids]
+    sides = [b"" if is_zero(oid) else git.blob(oid, BYTES_MAX) for oid in oids]
     if max(map(len, sides)) >= BYTES_MAX:
         return
     with TemporaryDirectory() as folder:
@@ -142,8 +143,9 @@ def _compare_as_text(git: Git, job: PageJob, file: File, rows_max: int) -> None:
 
 
 def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:
+    zero = ObjectFormat.of(file.oid).zero
     changes_kind = file.old_mode[:2] != file.mode[:2]
-    return hunks.get((file.old_oid, NO_OID), []) + hunks.get((NO_OID, file.oid), []) if changes_kind else []
+    return hunks.get((file.old_oid, zero), []) + hunks.get((zero, file.oid), []) if changes_kind else []
 
 
 def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:

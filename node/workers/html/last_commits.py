@@ -12,6 +12,7 @@ from collections.abc import Collection
 from functools import lru_cache
 
 from node.common.bounded_dict import BoundedDict
+from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.workers.charsets import text_of
 from node.workers.git import Commit, Git, ObjectReader, Unreadable
 from node.workers.html.job import PageJob
@@ -20,8 +21,8 @@ WALK_S = 3.5
 RESERVE_S = 0.6
 """The part of the page's time limit that the history walk must leave for the remaining work."""
 
-_ENTRY = re.compile(rb"[^\0]+\0.{20}", re.DOTALL)
-_PARENT = re.compile(rb"\nparent ([0-9a-f]{40})")
+_ENTRIES = {each: re.compile(rb"[^\0]+\0.{%d}" % each.oid_bytes, re.DOTALL) for each in ObjectFormat}
+_PARENT = re.compile(f"\nparent ({OID_PATTERN})".encode())
 _TIME = re.compile(rb"\ncommitter [^>\n]*> (\d{1,19})")
 
 _FOLDER = b""
@@ -36,7 +37,9 @@ def last_commits(git: Git, job: PageJob, start: str, names: Collection[str]) -> 
     ends_at = time.monotonic() + min(WALK_S, git.left_s - RESERVE_S)
     with git.reader() as reader:
         walk = _Walk(reader, job, start)
-        entries = {entry: name for entry in _ENTRY.findall(walk.tree) if (name := _name(entry)) in names}
+        entries = {
+            entry: name for entry in _ENTRIES[ObjectFormat.of(start)].findall(walk.tree) if (name := _name(entry)) in names
+        }
         entries[_FOLDER] = ""
         oids = walk.run(list(entries), ends_at)
     if not job.path:  # the root folder shows the tip commit, even if it changed no file
@@ -79,7 +82,7 @@ class _Walk:
             if not entries:
                 break
             older = self._load(parent)[2]
-            changed = set() if older == tree else _absent_from(older, entries)
+            changed = set() if older == tree else _absent_from(older, entries, ObjectFormat.of(oid))
             self._move([entry for entry in entries if entry not in changed] if changed else entries, parent)
             entries = list(changed)
         return entries
@@ -105,8 +108,8 @@ def _name(entry: bytes) -> str:
     return text_of(entry.partition(b" ")[2].partition(b"\0")[0])
 
 
-def _absent_from(tree: bytes, entries: list[bytes]) -> set[bytes]:
+def _absent_from(tree: bytes, entries: list[bytes], object_format: ObjectFormat) -> set[bytes]:
     """Returns the entries that ``tree`` lacks. Parsing a tree costs about as much as searching its bytes for 20 entries."""
     if len(entries) > 20:
-        return set(entries).difference(_ENTRY.findall(tree))
+        return set(entries).difference(_ENTRIES[object_format].findall(tree))
     return {entry for entry in entries if entry == _FOLDER or entry not in tree}

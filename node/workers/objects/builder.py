@@ -6,11 +6,12 @@ from datetime import UTC, datetime, timedelta
 from io import BytesIO
 from stat import S_IFDIR, S_ISDIR
 
-from dulwich.object_format import DEFAULT_OBJECT_FORMAT
+from dulwich.object_format import get_object_format
 from dulwich.objects import Blob, Commit, ObjectID, ShaFile, Tree
 from dulwich.pack import write_pack_objects
 
-from node.workers.git import ObjectReader
+from node.protocol.model.object_format import ObjectFormat
+from node.workers.git import Git, ObjectReader
 from node.workers.objects.calls import Authored, Person, Refused
 from node.workers.objects.lookup import Parsed, content_of
 
@@ -23,28 +24,34 @@ Leaf = tuple[int, str]
 class Builder:
     """Collects new objects, and packs them. ``login`` is the default author."""
 
-    def __init__(self, login: str) -> None:
+    def __init__(self, git: Git, login: str) -> None:
+        self._format = git.object_format
+        self.dulwich_format = get_object_format(self._format.value)
         self._default = Person(login, f"{login}@gitquorum.invalid")
         self._now = datetime.now(UTC)
-        self._objects: dict[bytes, ShaFile] = {}
+        self._objects: dict[str, ShaFile] = {}
 
     def add(self, made: ShaFile) -> str:
-        self._objects[made.id] = made
-        return made.id.decode()
+        oid = self._format.oid_of(made.type_name, made.as_raw_string())
+        self._objects[oid] = made
+        return oid
+
+    def refer_to(self, oid: str) -> str:
+        """Returns ``oid``. The empty tree is added to the pack, because git reports it as present even if it is not stored."""
+        return self.add(Tree()) if oid == self._format.empty_tree else oid
 
     def blob(self, content: bytes) -> str:
         return self.add(Blob.from_string(content))
 
     def commit(self, tree: str, parents: list[str], asked: Authored, signature: str | None = None) -> Parsed:
         made = Commit()
-        made.tree, made.parents = object_id(tree), [object_id(parent) for parent in parents]
+        made.object_format = self.dulwich_format  # the format decides the name of the signature's header
+        made.tree, made.parents = object_id(self.refer_to(tree)), [object_id(parent) for parent in parents]
         made.author, made.author_time, made.author_timezone = self.identity(asked.author or asked.committer)
         made.committer, made.commit_time, made.commit_timezone = self.identity(asked.committer or asked.author)
         made.message = asked.message.encode()
         if signature:
             made.gpgsig = signature.encode()
-        if made.tree == Tree().id:  # git reports the empty tree as present even if it is not stored
-            self.add(Tree())
         return Parsed.of(self.add(made), made.as_raw_string())
 
     def identity(self, person: Person | None) -> tuple[bytes, int, int]:
@@ -58,7 +65,7 @@ class Builder:
 
     def pack(self) -> bytes:
         pack = BytesIO()
-        write_pack_objects(pack, list(self._objects.values()), DEFAULT_OBJECT_FORMAT, deltify=False)
+        write_pack_objects(pack, list(self._objects.values()), self.dulwich_format, deltify=False)
         return pack.getvalue()
 
 
@@ -71,7 +78,8 @@ class _Folder:
 class TreeEditor:
     """Edits the tree of ``base``, or an empty tree. It reads only the folders on the edited paths. Raises ``Refused``."""
 
-    def __init__(self, reader: ObjectReader, base: str) -> None:
+    def __init__(self, git: Git, reader: ObjectReader, base: str) -> None:
+        self._format = git.object_format
         self._reader = reader
         self._root = self._load(f"{base}^{{tree}}") if base else _Folder(Tree())
 
@@ -83,6 +91,8 @@ class TreeEditor:
         return mode, oid.decode()
 
     def put(self, path: str, mode: int, oid: str) -> None:
+        if ObjectFormat.of(oid) is not self._format:  # nothing else checks the ID of a submodule's commit
+            raise Refused(f"{oid} is not a {self._format.value} object ID, as this repository requires.")
         folder, name = self._parent(path)
         if name in folder.tree and S_ISDIR(folder.tree[name][0]) != S_ISDIR(mode):
             raise Refused(f"{path} is a file, not a folder." if S_ISDIR(mode) else f"{path} is a folder, not a file.")
@@ -112,7 +122,7 @@ class TreeEditor:
         folder = self._root
         for depth, name in enumerate(parents, 1):
             if name not in folder.tree:
-                folder.tree[name], folder.opened[name] = (S_IFDIR, Tree().id), _Folder(Tree())
+                folder.tree[name], folder.opened[name] = (S_IFDIR, object_id(self._format.empty_tree)), _Folder(Tree())
             elif name not in folder.opened:
                 mode, oid = folder.tree[name]
                 if not S_ISDIR(mode):
@@ -123,6 +133,7 @@ class TreeEditor:
 
     def _load(self, name: str) -> _Folder:
         tree = Tree()
+        tree.object_format = get_object_format(self._format.value)
         tree.set_raw_string(content_of(self._reader, name))
         return _Folder(tree)
 

@@ -7,13 +7,14 @@ from typing import Annotated, ClassVar, Literal, TypeVar
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from node.protocol.model.object_format import OID_PATTERN
 from node.workers.jobs import PARTIAL_CACHE_S, Job, Result
 
 TOO_LARGE = "This request exceeds the limits on time or size. Use git instead."
 FILES_MAX = 10_000
 """The maximum number of files in one commit or tree request."""
 
-Sha = Annotated[str, Meta(pattern=r"^[0-9a-f]{40}\Z")]
+Sha = Annotated[str, Meta(pattern=rf"^{OID_PATTERN}\Z")]
 Message = Annotated[str, Meta(max_length=256 * 1024, pattern=r"^[^\x00]*\Z")]
 Encoding = Literal["utf-8", "utf8", "UTF-8", "base64"]
 Body = TypeVar("Body")

@@ -2,7 +2,7 @@
 
 from node.common.bounded_dict import BoundedDict
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
-from node.workers.git import EMPTY_TREE, Absent, Git, is_plain
+from node.workers.git import Absent, Git, is_plain
 from node.workers.objects import shapes
 from node.workers.objects.calls import Call, CallResult
 from node.workers.objects.lookup import merge_base, parse, valid
@@ -44,7 +44,7 @@ def commit(git: Git, call: Call) -> CallResult:
     if call.media == "sha":
         return result_of(oid.encode())
     (found,) = parse(git, [oid])
-    parent = found.one("parent") or EMPTY_TREE
+    parent = found.one("parent") or git.object_format.empty_tree
     if call.media == "diff":
         return result_of(git.output(*_DIFF, "-p", parent, oid))
     files, shown = _diff(git, call, parent, oid, slice((call.page - 1) * call.per_page, call.page * call.per_page))

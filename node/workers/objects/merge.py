@@ -16,7 +16,7 @@ CONFLICTS_SHOWN = 10
 
 def merge(git: Git, call: Call) -> CallResult:
     """Merges ``call.rev`` into ``call.base``. Like GitHub, it never fast-forwards."""
-    asked, builder = decoded(call.body, NewMerge), Builder(call.login)
+    asked, builder = decoded(call.body, NewMerge), Builder(git, call.login)
     base, head = call.base_oid, git.commit_id(call.oid, call.rev)
     fork = merge_base(git, base, head)
     if fork == head:
@@ -43,7 +43,7 @@ def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str
         if git.exit_code:  # some conflicts between renamed folders list no file
             raise Refused(f"Merge conflict: {', '.join(conflicts[:CONFLICTS_SHOWN])}".removesuffix(": "), "conflict")
         for path in Path(folder).glob("??/*"):
-            builder.add(ShaFile.from_path(str(path)))
+            builder.add(ShaFile.from_path(str(path), object_format=builder.dulwich_format))
     return tree
 
 

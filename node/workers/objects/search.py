@@ -3,7 +3,7 @@
 import msgspec
 
 from node.workers.charsets import decode
-from node.workers.git import EMPTY_TREE, Absent, Git, Unreadable
+from node.workers.git import Absent, Git, Unreadable
 from node.workers.jobs import PARTIAL_CACHE_S
 from node.workers.objects.calls import CallResult, Search
 from node.workers.objects.lookup import valid
@@ -19,7 +19,7 @@ def run(git: Git, job: Search) -> CallResult:
         return CallResult(problem="no-such-path", detail=str(absent), cache_s=0)
     if job.regex:
         try:
-            git.grep(job.query, EMPTY_TREE, "", CHECK_S, regex=True, ignore_case=job.ignore_case)
+            git.grep(job.query, git.object_format.empty_tree, "", CHECK_S, regex=True, ignore_case=job.ignore_case)
         except Unreadable as error:  # here the error means an invalid pattern, not damage
             reason = str(error).rpartition(": ")[2]
             return CallResult(problem="invalid-request", detail=f"The regular expression is not valid: {reason}.")

@@ -20,10 +20,10 @@ from node.workers.objects.shapes import Json, result_of
 
 
 def put_file(git: Git, call: Call) -> CallResult:
-    asked, builder = decoded(call.body, calls.PutFile), Builder(call.login)
+    asked, builder = decoded(call.body, calls.PutFile), Builder(git, call.login)
     content = _bytes(asked.content, "base64", call.path)
     with git.reader() as reader:
-        editor = TreeEditor(reader, call.oid)
+        editor = TreeEditor(git, reader, call.oid)
         old = editor.get(call.path)
         _check_file(call.path, old, asked.sha)
         mode, oid = _mode(old), builder.blob(content)
@@ -35,16 +35,16 @@ def put_file(git: Git, call: Call) -> CallResult:
 def delete_file(git: Git, call: Call) -> CallResult:
     asked = decoded(call.body, calls.DeleteFile)
     with git.reader() as reader:
-        editor = TreeEditor(reader, call.oid)
+        editor = TreeEditor(git, reader, call.oid)
         if not (old := editor.get(call.path)):
             raise Absent(f"There is no {call.path} in {call.rev}.")
         _check_file(call.path, old, asked.sha)
         editor.delete(call.path)
-    return _file_commit(call, asked, Builder(call.login), editor, None, 200)
+    return _file_commit(call, asked, Builder(git, call.login), editor, None, 200)
 
 
 def commit_files(git: Git, call: Call) -> CallResult:
-    builder = Builder(call.login)
+    builder = Builder(git, call.login)
     parent = git.commit_id(call.base_oid, call.base) if call.base else call.oid
     return _native(_commit_files(git, call, builder, parent), builder.pack())
 
@@ -52,32 +52,32 @@ def commit_files(git: Git, call: Call) -> CallResult:
 def repeat_commit(git: Git, call: Call) -> CallResult:
     """Answers a retry of the request that created the commit ``call.oid``. The retry must have the same tree and message."""
     (first,) = parse(git, [git.commit_id(call.oid, call.rev)])
-    again = _commit_files(git, call, Builder(call.login), first.one("parent"))
+    again = _commit_files(git, call, Builder(git, call.login), first.one("parent"))
     if (again.one("tree"), again.message) != (first.one("tree"), first.message):
         raise Refused("This idempotency key was already used with different files or a different message.", "key-reused")
     return _native(first, b"")
 
 
 def create_blob(git: Git, call: Call) -> CallResult:
-    asked, builder = decoded(call.body, calls.NewBlob), Builder(call.login)
+    asked, builder = decoded(call.body, calls.NewBlob), Builder(git, call.login)
     oid = builder.blob(_bytes(asked.content, asked.encoding, "the blob"))
     return result_of(shapes.pointer(call, "blob", oid), oid=oid, pack=builder.pack())
 
 
 def create_tree(git: Git, call: Call) -> CallResult:
-    entries, builder = decoded(call.body, calls.NewTree).tree, Builder(call.login)
+    entries, builder = decoded(call.body, calls.NewTree).tree, Builder(git, call.login)
     if call.rev and not {"tree", "commit"} & set(types_of(git, [call.oid]).values()):
         raise Refused(f"base_tree {call.rev} is not a tree or a commit of this repository.")
     named = [(entry.sha, shapes.type_of(entry.mode.zfill(6))) for entry in entries if isinstance(entry.sha, str)]
     _require(git, [(oid, kind) for oid, kind in named if kind != "commit"])
     with git.reader() as reader:
-        editor = TreeEditor(reader, call.oid)
+        editor = TreeEditor(git, reader, call.oid)
         for entry in entries:
             mode = int(entry.mode, 8)
             if entry.content is None and entry.sha is None:
                 editor.delete(entry.path)
             elif entry.content is None and isinstance(entry.sha, str):
-                editor.put(entry.path, mode, builder.add(Tree()) if entry.sha.encode() == Tree().id else entry.sha)
+                editor.put(entry.path, mode, builder.refer_to(entry.sha))
             elif entry.content is not None and not isinstance(entry.sha, str) and (S_ISREG(mode) or S_ISLNK(mode)):
                 editor.put(entry.path, mode, builder.blob(entry.content.encode()))
             else:
@@ -86,21 +86,20 @@ def create_tree(git: Git, call: Call) -> CallResult:
 
 
 def create_commit(git: Git, call: Call) -> CallResult:
-    asked, builder = decoded(call.body, calls.NewCommit), Builder(call.login)
+    asked, builder = decoded(call.body, calls.NewCommit), Builder(git, call.login)
     _require(git, [(asked.tree, "tree"), *((parent, "commit") for parent in asked.parents)])
     made = builder.commit(asked.tree, asked.parents, asked, asked.signature)
     return result_of(shapes.git_commit(call, made), oid=made.oid, pack=builder.pack())
 
 
 def create_tag(git: Git, call: Call) -> CallResult:
-    asked, builder, made = decoded(call.body, calls.NewTag), Builder(call.login), Tag()
+    asked, builder, made = decoded(call.body, calls.NewTag), Builder(git, call.login), Tag()
     try:
         check_ref_format(f"refs/tags/{asked.tag}")
     except BadRefName as error:
         raise Refused(f"The tag's name is not valid: {error}.") from error
     _require(git, [(asked.object, asked.type)])
-    if object_id(asked.object) == Tree().id:  # see ``Builder.commit``
-        builder.add(Tree())
+    builder.refer_to(asked.object)
     made.name, made.message = asked.tag.encode(), asked.message.encode()
     made.object = {"commit": Commit, "tree": Tree, "blob": Blob, "tag": Tag}[asked.type], object_id(asked.object)
     made.tagger, made.tag_time, made.tag_timezone = builder.identity(asked.tagger)
@@ -126,7 +125,7 @@ def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed
         if count > 1:
             raise Refused(f"{path} is written twice in this request.")
     with git.reader() as reader:
-        editor = TreeEditor(reader, parent)
+        editor = TreeEditor(git, reader, parent)
         for file in asked.files:
             if file.content is None:
                 editor.delete(file.path)

@@ -12,9 +12,10 @@ import pytest
 
 from node.ports.errors import JournalDamaged, JournalRefused
 from node.protocol.consensus.set_aside import Cause, SetAside
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
-from node.storage.git.layout import CONFIG
+from node.storage.git.layout import config_of
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal
@@ -66,7 +67,7 @@ async def test_rows_are_preserved_and_values_match_history(data):
 
 
 async def test_the_scrub_replaces_an_old_git_config_without_reporting_damage(data):
-    assert (data / "Alice/Busy.git/config").read_bytes() != CONFIG
+    assert (data / "Alice/Busy.git/config").read_bytes() != config_of(ObjectFormat.SHA1)
     async with opened(data) as journal:
         register = (await journal.load("alice/busy", VOTERS)).register
     store = DiskObjects(data, GitLimits())
@@ -74,7 +75,7 @@ async def test_the_scrub_replaces_an_old_git_config_without_reporting_damage(dat
         assert not await store.checker.verify_refs(register)
     finally:
         await store.close()
-    assert (data / "Alice/Busy.git/config").read_bytes() == CONFIG
+    assert (data / "Alice/Busy.git/config").read_bytes() == config_of(ObjectFormat.SHA1)
 
 
 async def test_a_node_that_was_killed_during_shutdown_keeps_its_journal(data, tmp_path):

@@ -53,6 +53,7 @@ from node.protocol.model.change import Change, ChangeKind, Needs, PackRef, RefUp
 from node.protocol.model.ids import Digest, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.model.lfs_pointers import file_named_by
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
 from node.protocol.reads.staleness import Instant
@@ -451,6 +452,7 @@ class FakeObjects:
         urgent: bool = False,
         write_out: WriteOut = already_on_disk,
         source_bytes: int = 0,
+        object_format: ObjectFormat = ObjectFormat.SHA1,
     ) -> FakeQuarantine:
         await write_out()
         self.check("receive")

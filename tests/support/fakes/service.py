@@ -31,6 +31,7 @@ from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Ballot, NodeId, Position, RefName, RepoId, TxnId, digest_of
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.recovery.reports import RecoveryRefused, Stored, StoredPage
@@ -186,7 +187,14 @@ class FakeService:
         return NewToken("gqt_secret", f"{wish.holder}/{wish.name}", token, outcome or self._outcome(self.fate))
 
     async def create(
-        self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, home: str = ""
+        self,
+        name: RepositoryName,
+        *,
+        by: Credential,
+        head: RefName | None,
+        key: str | None,
+        home: str = "",
+        object_format: ObjectFormat | None = None,
     ) -> Outcome:
         register = self._register(name.key)
         if register.exists:

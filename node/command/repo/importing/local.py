@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import IO
 
 from node.command.output import CommandError
+from node.protocol.model.object_format import ObjectFormat
 
 NO_GIT = "git is not installed; run: apt-get install git"
 ERROR_BYTES_MAX = 2000
@@ -38,6 +39,13 @@ class LocalRepository:
         except LocalGitFailed:
             return False
         return True
+
+    def create(self, object_format: ObjectFormat) -> None:
+        """Creates an empty bare repository. git's default format depends on its version."""
+        self.run("init", "--quiet", "--bare", "--template=", f"--object-format={object_format.value}")
+
+    def object_format(self) -> ObjectFormat:
+        return ObjectFormat(self.run("rev-parse", "--show-object-format"))
 
     def packed_bytes(self) -> int:
         return sum(path.stat().st_size for path in self.path.glob("objects/pack/*.pack"))

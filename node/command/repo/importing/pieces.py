@@ -12,12 +12,13 @@ from urllib.parse import quote
 from node.command.client import get, refuse
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.local import LocalRepository
-from node.command.repo.importing.push import MEGABYTE, ZERO
+from node.command.repo.importing.push import MEGABYTE
 from node.command.repo.importing.ref_batches import may_be_split, portions, written
 from node.command.repo.importing.splitter import Splitter
 from node.command.repo.repositories import counted, path_of, repository_name
 from node.protocol.levels import LOWEST
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, PIECES_PREFIXES, TEMPORARY_PREFIXES
+from node.protocol.model.object_format import ObjectFormat, is_zero
 
 REFS_PAGE = 1000
 PACK_BYTES_MAX = 2 * 1024**3
@@ -79,7 +80,7 @@ class Sender:
             self._output.warning(f"{self._name} is not marked as incomplete, so clients can clone a part of it: {error}")
 
     def delete(self, refs: Iterable[str]) -> None:
-        self._push(dict.fromkeys(refs, ZERO), None)
+        self._push({ref: ObjectFormat.of(self.refs[ref]).zero for ref in refs}, None)
 
     def finish(self) -> None:
         """Deletes the temporary refs, including those of an earlier run. The repository is then complete."""
@@ -108,7 +109,7 @@ class Sender:
             ):
                 self.changes, pack = self.changes + 1, None
             for ref, oid in portion.items():
-                if oid == ZERO:
+                if is_zero(oid):
                     del self.refs[ref]
                 else:
                     self.refs[ref] = oid

@@ -17,10 +17,9 @@ from api.git.report_status import ATOMIC_FAILED
 from node.command.client import NodeSilent, authorization
 from node.command.output import CommandError, Exit, Output
 from node.command.transfers import Connection
-from node.ports.objects import EMPTY_PACK
+from node.protocol.model.object_format import ObjectFormat, is_zero
 
-ZERO = "0" * 40
-CAPABILITIES = "report-status side-band-64k atomic object-format=sha1 agent=gitquorum-import"
+CAPABILITIES = "report-status side-band-64k atomic agent=gitquorum-import"
 SILENCE_S = 60.0
 """A node that is processing a push sends a keepalive every five seconds."""
 PIECE_BYTES = 256 * 1024
@@ -40,15 +39,16 @@ def push(
 ) -> None:
     """Returns once a quorum has stored everything. ``pack`` is ``None`` if the repository already has all objects.
 
-    ``old`` has the present values of the refs that exist. The new value ``ZERO`` deletes a ref. ``missing_files`` acts like
+    ``old`` has the present values of the refs that exist. A new value of zeros deletes a ref. ``missing_files`` acts like
     ``git push -o missing-files``.
 
     Raises:
         CommandError: UNKNOWN if the refs may still be written. Any other code means that they certainly will not be.
     """
     connection = Connection(url, SILENCE_S)
-    head = _commands(refs, old or {}, missing_files=missing_files)
-    head += b"" if pack or set(refs.values()) == {ZERO} else EMPTY_PACK
+    object_format = ObjectFormat.of(next(iter(refs.values())))
+    head = _commands(refs, old or {}, object_format, missing_files=missing_files)
+    head += b"" if pack or all(map(is_zero, refs.values())) else object_format.empty_pack
     size = len(head) + (pack.stat().st_size if pack else 0)
     headers = {
         "Content-Type": "application/x-git-receive-pack-request",
@@ -99,9 +99,10 @@ class _Body:
                     self._output.progress(f"sent {self.sent // MEGABYTE} of {total // MEGABYTE} MB")
 
 
-def _commands(refs: Mapping[str, str], old: Mapping[str, str], *, missing_files: bool) -> bytes:
-    lines = [f"{old.get(ref, ZERO)} {oid} {ref}".encode() for ref, oid in refs.items()]
-    lines[0] += f"\0{CAPABILITIES}{' push-options' * missing_files}".encode()
+def _commands(refs: Mapping[str, str], old: Mapping[str, str], object_format: ObjectFormat, *, missing_files: bool) -> bytes:
+    zero = object_format.zero
+    lines = [f"{old.get(ref, zero)} {oid} {ref}".encode() for ref, oid in refs.items()]
+    lines[0] += f"\0{CAPABILITIES} object-format={object_format.value}{' push-options' * missing_files}".encode()
     return b"".join(map(pkt, lines)) + FLUSH_PKT + (pkt(b"missing-files") + FLUSH_PKT) * missing_files
 
 

@@ -15,8 +15,8 @@ from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 
 COMMANDS_BYTES_MAX = 3 * 1024**2
 """Must be less than ``Config.push_commands_bytes_max``."""
-REF_BYTES = 100
-"""The size of a push command, excluding its ref name."""
+REF_BYTES = 20
+"""An allowance for the framing of a push command, which also has a ref name and two object IDs."""
 SPLIT_MIN = 1000
 """A batch with at most this many refs is never split, because such a small batch cannot be the cause of a timeout."""
 TRIES = 5
@@ -35,7 +35,7 @@ def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, st
     for ref in sorted(
         refs, key=lambda ref: (not ref.startswith(TEMPORARY_PREFIXES), ref.startswith("refs/heads/"), ref != head)
     ):
-        size += len(ref.encode()) + REF_BYTES
+        size += len(ref.encode()) + 2 * len(refs[ref]) + REF_BYTES
         if len(portion) == UPDATES_PER_REQUEST_MAX or size > COMMANDS_BYTES_MAX:
             yield portion
             portion, size = {}, 0

@@ -36,11 +36,12 @@ from node.command.repo.importing.resumption import check_resumable, is_half
 from node.command.repo.importing.selection import Selection, select
 from node.command.repo.importing.source import Remote, Settings, branch_in, download, shown
 from node.command.repo.importing.workspace import Workspace, workspace
-from node.command.repo.repositories import clone_url, counted, path_of, repository_name
+from node.command.repo.repositories import clone_url, counted, format_field, format_in, path_of, repository_name
 from node.command.writes import settled, write
 from node.protocol.levels import LOWEST
 from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 from node.protocol.model.names import CONFLICTS_PREFIX
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
 
 QUICK_S, QUICK_BYTES = 5.0, 16 * 1024**2
@@ -103,28 +104,36 @@ class _Import:
         self._changes = 0
         """The number of changes that this run has committed by marking the repository as incomplete and by uploading files."""
         self._limits: Mapping[str, int] = {}
+        self._format = ObjectFormat.SHA1
         self._sender: Sender | None = None
 
     def run(self) -> Report:
         was_kept, self._folder.keep = self._folder.keep, True  # an earlier run's download must survive an unreachable source
         listing = self._source.listing()
-        selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs).refs  # refuses before anything is created
-        head = next((ref for ref in (self._job.head, branch_in(listing)) if ref in selected), None)
+        selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs)  # refuses before anything is created
+        head = next((ref for ref in (self._job.head, branch_in(listing)) if ref in selected.refs), None)
         if not (self._job.update and get(self._url, self._path).ok):
-            self._create(head)
+            self._create(head, selected.object_format)
         if not (found := get(self._url, self._path)).ok:
             raise refuse(found, self._name)
         if (present := found.body.get("repo_id", self._name)).lower() != self._repository.key:
             raise CommandError(f"{self._name} was renamed to {present}; use that name", Exit.NOT_FOUND)
         self._limits = found.body.get("limits", {})
         selection = select(listing, self._limits.get("level", LOWEST), skip_invalid=self._job.skip_invalid_refs)
+        self._format = selection.object_format or format_in(found.body)
+        if self._format is not format_in(found.body) and found.body.get("object_format_fixed", True):
+            formats = (
+                f"{self._name} has the object format {format_in(found.body).value}, and the source has {self._format.value}"
+            )
+            raise CommandError(f"{formats}; import into a new name")
         here = {} if self._created_version is not None else self._existing_refs(selection, head)
         self._folder.keep = was_kept
         with self._cleaning_up(was_empty=not here):
             return self._transfer(selection, head, here)
 
-    def _create(self, head: str | None) -> None:
+    def _create(self, head: str | None, object_format: ObjectFormat | None) -> None:
         body = {"repo_id": str(self._repository), **({"head": head} if head else {})}
+        body |= format_field(None if object_format is ObjectFormat.SHA1 else object_format)
         if (answer := write(self._url, "POST", "/repos", body, check_with=self._check_with)).status != 409:
             self._created_version = settled(answer, f"{self._name} was not created")["version"]
 
@@ -207,7 +216,7 @@ class _Import:
         """Marks the repository as incomplete. If that is refused, for example by a hook, it stays empty until refs arrive."""
         empty = LocalRepository(self._folder.path / "mark.git")
         with suppress(CommandError, NodeSilent):
-            empty.run("init", "--quiet", "--bare", "--template=")
+            empty.create(self._format)
             sender = Sender(self._url, self._name, empty.path, _Silent(), purpose="import")
             sender.mark()
             self._changes += sender.changes

@@ -7,6 +7,7 @@ from node.command.output import CommandError
 from node.command.repo.repositories import counted
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES
 from node.protocol.model.names import STANDARD_NAMESPACES, NameRefused, check_ref_level, check_writable_ref
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import recovered_ref
 from node.storage.git.refs import COMPONENT_BYTES_MAX, storable
 
@@ -22,6 +23,11 @@ class Selection:
     exclusions: list[str] = field(default_factory=list)
     """Refspecs that keep a fetch from writing the refs with invalid names."""
     left_out: list[str] = field(default_factory=list)
+
+    @property
+    def object_format(self) -> ObjectFormat | None:
+        """The source's object format, which is unknown if no ref is selected."""
+        return next(map(ObjectFormat.of, self.refs.values()), None)
 
     def accepts(self, ref: str) -> bool:
         """Whether to import a ref. This also works for a ref that was created after the listing."""
@@ -45,8 +51,6 @@ def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
         if value.startswith("ref: "):
             if not reason:
                 selection.left_out.append(f"{ref}: now an ordinary ref that no longer follows {value.removeprefix('ref: ')}")
-        elif len(value) != 40:
-            raise CommandError("the source uses SHA-256 object names, and gitquorum stores only SHA-1 repositories")
         elif not reason:
             selection.refs[ref] = value
         elif ref.startswith(STANDARD_NAMESPACES):

@@ -11,10 +11,11 @@ import os
 import re
 import struct
 from collections.abc import Set as AbstractSet
-from hashlib import sha1
 from pathlib import Path
+from typing import IO
 
 from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
+from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.storage.git.process import Git
 
 ERROR_CHARS_MAX = 500
@@ -22,9 +23,11 @@ NEW_PACKS = 32
 """The number of new packs after which the index is rewritten."""
 NAMES_BYTES_MAX = 64 * 1024**2
 READ_BYTES = 1024**2
-TRAILER_BYTES = 20
+NAME_BYTES_MAX = 96
+"""Enough for the file name of a pack's index in any object format."""
 
-_PACK = re.compile(rb"pack-[0-9a-f]{40}")
+_PACK = re.compile(f"pack-{OID_PATTERN}".encode())
+_HASH_VERSION_AT, _SHA256_VERSION = 5, b"\2"
 
 
 def write_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()) -> str:
@@ -68,7 +71,7 @@ def bitmap_of(folder: Path) -> Path | None:
     """Returns the path of the current index's bitmap, if it has one."""
     try:
         with (folder / INDEX_OVER_PACKS).open("rb") as file:
-            file.seek(max(os.fstat(file.fileno()).st_size - TRAILER_BYTES, 0))
+            file.seek(max(os.fstat(file.fileno()).st_size - _format_in_header(file).oid_bytes, 0))
             path = folder / f"{INDEX_OVER_PACKS}-{file.read().hex()}.bitmap"
     except FileNotFoundError:
         return None
@@ -76,14 +79,22 @@ def bitmap_of(folder: Path) -> Path | None:
 
 
 def has_valid_trailer(path: Path) -> bool:
-    """Whether a file ends in the SHA-1 of everything before it."""
-    body, tail = sha1(usedforsecurity=False), b""
+    """Whether a file ends in the checksum of everything before it."""
     with path.open("rb", buffering=0) as file:
+        checksum = path.stem.removeprefix(PART_INDEX).removeprefix("-")  # a bitmap is named after the checksum of its index
+        object_format = ObjectFormat.of(checksum) if checksum else _format_in_header(file)
+        body, tail = object_format.hasher(), b""
         while piece := file.read(READ_BYTES):
             held = tail + piece
-            body.update(held[:-TRAILER_BYTES])
-            tail = held[-TRAILER_BYTES:]
+            body.update(held[: -object_format.oid_bytes])
+            tail = held[-object_format.oid_bytes :]
     return body.digest() == tail
+
+
+def _format_in_header(index: IO[bytes]) -> ObjectFormat:
+    """Returns the object format of a multi-pack index, without moving the file position."""
+    is_sha256 = os.pread(index.fileno(), 1, _HASH_VERSION_AT) == _SHA256_VERSION
+    return ObjectFormat.SHA256 if is_sha256 else ObjectFormat.SHA1
 
 
 def named_in_index(folder: Path) -> set[str]:
@@ -91,7 +102,7 @@ def named_in_index(folder: Path) -> set[str]:
     try:
         with (folder / INDEX_OVER_PACKS).open("rb") as file:
             (count,) = struct.unpack(">8xL", file.read(12))
-            return {name.decode() for name in _PACK.findall(file.read(min(1024 + 64 * count, NAMES_BYTES_MAX)))}
+            return {name.decode() for name in _PACK.findall(file.read(min(1024 + NAME_BYTES_MAX * count, NAMES_BYTES_MAX)))}
     except (FileNotFoundError, struct.error):
         return set()
 

@@ -18,7 +18,7 @@ import zlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import IntEnum
-from hashlib import sha1, sha256
+from hashlib import sha256
 from pathlib import Path
 
 from dulwich.errors import ApplyDeltaError
@@ -28,6 +28,7 @@ from node.ports.errors import PackRefused
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Oid
+from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 
 EXPANSION_MAX = 16
 """The maximum ratio of a delta's target size to its source size."""
@@ -39,17 +40,16 @@ COMMITS_MAX = 64
 
 Parents = Mapping[Oid, tuple[Oid, ...]]
 """Maps each commit to its parents. Only the first eight parents are kept."""
-_PARENTS = re.compile(rb"tree [0-9a-f]{40}\n((?:parent [0-9a-f]{40}\n){0,8})")
+_PARENTS = re.compile(f"tree {OID_PATTERN}\n((?:parent {OID_PATTERN}\n){{0,8}})".encode())
 
 _HEADER = struct.Struct(">4sLL")
 _WORD = struct.Struct(">L")
 _LONG = struct.Struct(">Q")
 _INDEX_MAGIC = b"\xfftOc\x00\x00\x00\x02"
-_HASH_BYTES = 20
 _CHUNK_BYTES = 1024**2
 _DELTA_HEADER_BYTES_MAX = 20
 """Enough for two 64-bit sizes. Decoding a longer number would take quadratic time."""
-_ENTRY_BYTES_MAX = 32
+_ENTRY_BYTES_MAX = 12 + max(each.oid_bytes for each in ObjectFormat)
 """The maximum size of an entry's header, which contains its type, its size and the position of its delta source."""
 _PIECE_BYTES = 4096
 _NAMES_AT = 8 + 256 * 4
@@ -83,7 +83,7 @@ class PackEntry:
     """The offset or name of a delta's source."""
 
 
-def entry_at(data: bytes, offset: int) -> PackEntry:
+def entry_at(data: bytes, offset: int, object_format: ObjectFormat) -> PackEntry:
     """Raises ``MalformedPack``."""
     try:
         byte = data[offset]
@@ -98,7 +98,8 @@ def entry_at(data: bytes, offset: int) -> PackEntry:
             distance, at = _distance(data, at)
             return PackEntry(EntryKind.OFS_DELTA, size, at, offset - distance)
         if kind == EntryKind.REF_DELTA:
-            return PackEntry(EntryKind.REF_DELTA, size, at + _HASH_BYTES, Oid(data[at : at + _HASH_BYTES].hex()))
+            end = at + object_format.oid_bytes
+            return PackEntry(EntryKind.REF_DELTA, size, end, Oid(data[at:end].hex()))
         return PackEntry(EntryKind(kind), size, at, None)
     except (IndexError, ValueError) as error:
         raise MalformedPack("bad entry") from error
@@ -136,7 +137,7 @@ def delta_sizes(head: bytes) -> tuple[int, int]:
 # ---------------------------------------------------------------- before git gets the pack
 
 
-def scan(pack: bytes, inflated_bytes_max: int) -> Parents | None:
+def scan(pack: bytes, object_format: ObjectFormat, inflated_bytes_max: int) -> Parents | None:
     """Walks a small, complete pack. Returns the parents of its undeltified commits, which are valid only once git has accepted
     the pack. Returns ``None`` if the pack cannot be read to its end; git will report the reason.
 
@@ -144,21 +145,21 @@ def scan(pack: bytes, inflated_bytes_max: int) -> Parents | None:
         PackRefused: the pack is well-formed so far, but too large when inflated.
     """
     try:
-        end, parents = _scan(pack, inflated_bytes_max)
+        end, parents = _scan(pack, object_format, inflated_bytes_max)
     except (MalformedPack, zlib.error, struct.error):
         return None
-    if end + _HASH_BYTES < len(pack):
+    if end + object_format.oid_bytes < len(pack):
         raise PackRefused("pack has junk at the end")
-    return parents if end + _HASH_BYTES == len(pack) else None
+    return parents if end + object_format.oid_bytes == len(pack) else None
 
 
-def _scan(pack: bytes, inflated_bytes_max: int) -> tuple[int, Parents]:
+def _scan(pack: bytes, object_format: ObjectFormat, inflated_bytes_max: int) -> tuple[int, Parents]:
     magic, _version, count = _HEADER.unpack_from(pack)
     if magic != b"PACK":
         raise MalformedPack("no pack")
     total, at, parents = 0, _HEADER.size, dict[Oid, tuple[Oid, ...]]()
     for _ in range(count):
-        entry = entry_at(pack, at)
+        entry = entry_at(pack, at, object_format)
         total += entry.size
         _bound(total, inflated_bytes_max)
         head, at = _inflate(pack, entry)
@@ -169,13 +170,13 @@ def _scan(pack: bytes, inflated_bytes_max: int) -> tuple[int, Parents]:
             total += target
             _bound(total, inflated_bytes_max)
         elif entry.kind is EntryKind.COMMIT and len(head) == entry.size and len(parents) < COMMITS_MAX:
-            parents |= _parents(head)
+            parents |= _parents(head, object_format)
     return at, parents
 
 
-def _parents(commit: bytes) -> Parents:
+def _parents(commit: bytes, object_format: ObjectFormat) -> Parents:
     """Parses a commit's parents. Like git, it reads only the parent lines that directly follow the tree line."""
-    oid, found = Oid(sha1(b"commit %d\0%b" % (len(commit), commit)).hexdigest()), _PARENTS.match(commit)
+    oid, found = object_format.oid_of(b"commit", commit), _PARENTS.match(commit)
     return {oid: tuple(map(Oid, found[1].decode().split()[1::2]))} if found else {}
 
 
@@ -224,37 +225,38 @@ def verify_small(ref: PackRef, inline: InlinePack) -> None:
     """Raises ``PackRefused``."""
     if inline.sha256 != ref.sha256:
         raise PackRefused(f"{ref.name}: the received pack is not the expected pack")
-    _verify(ref, _sums([inline.pack]), _sums([inline.index]))
+    _verify(ref, [inline.pack], [inline.index])
 
 
 def verify_files(ref: PackRef, pack: Path, index: Path) -> None:
     """Verifies the checksums, reading each file once. Raises ``PackRefused``."""
-    _verify(ref, _sums(_pieces(pack)), _sums(_pieces(index)))
+    _verify(ref, _pieces(pack), _pieces(index))
 
 
 @dataclass(frozen=True, slots=True)
 class _Sums:
-    """The checksums used to verify a pack or an index. Each of these files ends with the SHA-1 of its preceding bytes."""
+    """The checksums used to verify a pack or an index. Each of these files ends with the checksum of its preceding bytes."""
 
     size: int
     sha256: str
     head: bytes
     body: bytes
-    """SHA-1 of all but the last 20 bytes."""
+    """The checksum of everything before the trailer."""
     tail: bytes
-    """The last 40 bytes."""
+    """The trailer, and as many bytes before it. In an index, those bytes are the pack's trailer."""
 
 
-def _sums(pieces: Iterable[bytes]) -> _Sums:
-    whole, body, size, head, tail = sha256(), sha1(), 0, b"", b""
+def _sums(pieces: Iterable[bytes], object_format: ObjectFormat) -> _Sums:
+    hash_bytes = object_format.oid_bytes
+    whole, body, size, head, tail = sha256(), object_format.hasher(), 0, b"", b""
     for piece in pieces:
         whole.update(piece)
         size += len(piece)
         head = head or piece[:8]
         held = tail + piece
-        body.update(held[: -2 * _HASH_BYTES])
-        tail = held[-2 * _HASH_BYTES :]
-    body.update(tail[:-_HASH_BYTES])
+        body.update(held[: -2 * hash_bytes])
+        tail = held[-2 * hash_bytes :]
+    body.update(tail[:-hash_bytes])
     return _Sums(size, whole.hexdigest(), head, body.digest(), tail)
 
 
@@ -264,21 +266,23 @@ def _pieces(path: Path) -> Iterator[bytes]:
             yield piece
 
 
-def _verify(ref: PackRef, pack: _Sums, index: _Sums) -> None:
+def _verify(ref: PackRef, pack_pieces: Iterable[bytes], index_pieces: Iterable[bytes]) -> None:
+    pack, index = _sums(pack_pieces, ref.object_format), _sums(index_pieces, ref.object_format)
+    hash_bytes = ref.object_format.oid_bytes
     for what, found, wanted in (
         ("pack", pack, (ref.size_bytes, ref.sha256)),
         ("index", index, (ref.index_size_bytes, ref.index_sha256)),
     ):
         if (found.size, found.sha256) != wanted:
             raise PackRefused(f"{ref.name}: checksum of the {what} does not match")
-    trailer = pack.tail[-_HASH_BYTES:]
+    trailer = pack.tail[-hash_bytes:]
     if trailer != pack.body or trailer.hex() != ref.name.removeprefix("pack-"):
         raise PackRefused(f"{ref.name}: the pack's own checksum does not match")
     if index.head != _INDEX_MAGIC:
         raise PackRefused(f"{ref.name}: not a version 2 index")
-    if index.body != index.tail[-_HASH_BYTES:]:
+    if index.body != index.tail[-hash_bytes:]:
         raise PackRefused(f"{ref.name}: the index's own checksum does not match")
-    if index.tail[:_HASH_BYTES] != trailer:
+    if index.tail[:hash_bytes] != trailer:
         raise PackRefused(f"{ref.name}: the index belongs to another pack")
 
 
@@ -289,9 +293,10 @@ class Pack:
     """A context manager for one pack and its index. It reads the files instead of mapping them, because truncating a mapped
     file would kill this process with SIGBUS. Every method raises ``MalformedPack`` for damaged data."""
 
-    def __init__(self, base: str | Path) -> None:
+    def __init__(self, base: str | Path, object_format: ObjectFormat) -> None:
         """``base`` is the path without ``.pack`` or ``.idx``."""
         self._base = base
+        self._format, self._oid_bytes = object_format, object_format.oid_bytes
         self._pack: int | None = None
         self._index = _open(base, ".idx")
         try:
@@ -313,7 +318,7 @@ class Pack:
         low, high = self._before[wanted[0]], self._before[wanted[0] + 1]
         while low < high:
             middle = (low + high) // 2
-            name = _exactly(self._index, _NAMES_AT + middle * _HASH_BYTES, _HASH_BYTES)
+            name = _exactly(self._index, _NAMES_AT + middle * self._oid_bytes, self._oid_bytes)
             if name == wanted:
                 return self._offset(middle)
             low, high = (middle + 1, high) if name < wanted else (low, middle)
@@ -322,10 +327,10 @@ class Pack:
     def names(self, first: int, end: int) -> bytes:
         """Returns the concatenated object names whose first byte is in ``range(first, end)``."""
         low, high = self._before[first], self._before[min(end, 256)]
-        return _exactly(self._index, _NAMES_AT + low * _HASH_BYTES, (high - low) * _HASH_BYTES)
+        return _exactly(self._index, _NAMES_AT + low * self._oid_bytes, (high - low) * self._oid_bytes)
 
     def _offset(self, number: int) -> int:
-        offsets = _NAMES_AT + len(self) * (_HASH_BYTES + _WORD.size)
+        offsets = _NAMES_AT + len(self) * (self._oid_bytes + _WORD.size)
         offset = int(_WORD.unpack(_exactly(self._index, offsets + number * _WORD.size, _WORD.size))[0])
         if offset & 1 << 31:
             at = offsets + len(self) * _WORD.size + (offset ^ 1 << 31) * _LONG.size
@@ -345,7 +350,7 @@ class Pack:
     def tag_target(self, oid: Oid) -> Oid:
         """The target of a tag object in this pack. Also raises ``MalformedPack`` for an absurdly large tag."""
         line = self._text(self.offset(oid)).partition(b"\n")[0]
-        if not line.startswith(b"object ") or len(line) != 47:
+        if not line.startswith(b"object ") or len(line) != len(b"object ") + self._format.oid_digits:
             raise MalformedPack("no tag")
         return Oid(line[7:].decode("ascii"))
 
@@ -381,7 +386,7 @@ class Pack:
         return text
 
     def _entry(self, at: int) -> PackEntry:
-        entry = entry_at(os.pread(self._data, _ENTRY_BYTES_MAX, at), 0)
+        entry = entry_at(os.pread(self._data, _ENTRY_BYTES_MAX, at), 0, self._format)
         if not isinstance(entry.base, int):
             return replace(entry, data_at=at + entry.data_at)
         if not 0 < at + entry.base < at:

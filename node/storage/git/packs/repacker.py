@@ -17,6 +17,7 @@ from typing import TypeVar
 from node.ports.errors import PackRefused
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Oid
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.storage.git.packs.bitmap import make_bitmap
 from node.storage.git.packs.multi_pack_index import bitmap_of, named_in_index
@@ -55,7 +56,9 @@ class DiskRepacker:
         return await self._make(name, packs, "--revs", roots)
 
     async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
-        await self._check(joined, lambda _, base: _difference(base, _bases(self._repositories.locations.need(name), replaced)))
+        await self._check(
+            joined, lambda scratch, base: _difference(scratch, base, _bases(self._repositories.locations.need(name), replaced))
+        )
 
     async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
         await self._check(swept, lambda scratch, base: _surplus(scratch, base, roots))
@@ -68,7 +71,8 @@ class DiskRepacker:
                 verify_files(pack, *(Path(f"{base}{suffix}") for suffix in _SUFFIXES))
             return set(pointers.in_scratch_packs(scratch).values())
 
-        return await self._in_turn(search)
+        every = (*packs, *staged)
+        return await self._in_turn(every[0].object_format, search) if every else set()
 
     async def named_in(self, name: str, packs: Sequence[PackRef]) -> set[Digest]:
         named, larger = set[Digest](), list[Path]()
@@ -77,7 +81,7 @@ class DiskRepacker:
             for pack in packs:
                 base = pack_base(self._repositories.locations.need(name), pack)
                 tiny = pack.size_bytes <= small_pack.BYTES_MAX
-                if tiny and (found := pointers.in_tiny(Path(f"{base}.pack").read_bytes())) is not None:
+                if tiny and (found := pointers.in_tiny(Path(f"{base}.pack").read_bytes(), pack.object_format)) is not None:
                     named.update(found.values())
                 else:
                     larger.append(Path(base))
@@ -89,15 +93,15 @@ class DiskRepacker:
 
         await self._git.threads.run(read_tiny)
         if larger:
-            await in_scratch(self._git, self._quarantine, REPORT_NICE, search)
+            await in_scratch(self._git, self._quarantine, packs[0].object_format, REPORT_NICE, search)
         return named
 
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
         def measure(scratch: ScratchRepository) -> int:
             scratch.borrow(self._repositories.locations.need(name))
-            return int(scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots)) if roots else 0
+            return int(scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots))
 
-        return await self._in_turn(measure)
+        return await self._in_turn(ObjectFormat.of(next(iter(roots))), measure) if roots else 0
 
     async def in_bitmap(self, name: str) -> AbstractSet[str]:
         def named() -> set[str]:
@@ -113,12 +117,12 @@ class DiskRepacker:
             files = make_bitmap(scratch, folder, packs, {ref.oid for ref in register.refs.values()})
             self._repositories.indexes.adopt_index(register.name, files, packs)
 
-        await in_scratch(self._git, self._quarantine, NICE, make)
+        await in_scratch(self._git, self._quarantine, register.object_format, NICE, make)
 
-    async def _in_turn(self, work: Callable[[ScratchRepository], T]) -> T:
+    async def _in_turn(self, object_format: ObjectFormat, work: Callable[[ScratchRepository], T]) -> T:
         """Runs one job at a time, at the lowest priority, so that pushes do not wait for maintenance (K8)."""
         async with self._turn:
-            return await in_scratch(self._git, self._quarantine, NICE, work)
+            return await in_scratch(self._git, self._quarantine, object_format, NICE, work)
 
     async def _make(self, name: str, packs: Sequence[PackRef], mode: str, lines: Iterable[str]) -> PackRef:
         staged: list[PackRef] = []
@@ -139,7 +143,7 @@ class DiskRepacker:
             return made
 
         try:
-            made = await self._in_turn(make)
+            made = await self._in_turn(packs[0].object_format, make)
         finally:
             for pack in staged:  # this also runs if the job was interrupted just before it finished
                 self._stage.keep(pack.sha256, UNPROPOSED_S)
@@ -166,7 +170,7 @@ class DiskRepacker:
                 raise PackRefused(f"cannot verify {staged.name}: {error}") from error
 
         try:
-            await self._in_turn(check)
+            await self._in_turn(staged.object_format, check)
         finally:
             self._stage.keep(staged.sha256, UNPROPOSED_S)
 
@@ -184,20 +188,21 @@ def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
 def _surplus(scratch: ScratchRepository, swept: str, roots: Collection[Oid]) -> str:
     """Reports unreachable objects, which may have dangling links. git sees only this pack, so it fails on a missing object."""
     reached = int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
-    with Pack(swept) as pack:
+    with Pack(swept, scratch.object_format) as pack:
         return "" if len(pack) == reached else f"has {len(pack)} objects, but refs reach {reached}"
 
 
-def _difference(joined: str, replaced: Sequence[str]) -> str:
+def _difference(scratch: ScratchRepository, joined: str, replaced: Sequence[str]) -> str:
     """Reports a missing or extra object. An extra object may have dangling links, and a later push could build on it."""
-    with Pack(joined) as new:
+    layout = f"{scratch.object_format.oid_bytes}s"
+    with Pack(joined, scratch.object_format) as new:
         step = max(1, 256 * NAMES_AT_ONCE // max(len(new), 1))
         for first in range(0, 256, step):
             before: set[tuple[bytes]] = set()
             for base in replaced:
-                with Pack(base) as old:
-                    before.update(struct.iter_unpack("20s", old.names(first, first + step)))
-            after = set(struct.iter_unpack("20s", new.names(first, first + step)))
+                with Pack(base, scratch.object_format) as old:
+                    before.update(struct.iter_unpack(layout, old.names(first, first + step)))
+            after = set(struct.iter_unpack(layout, new.names(first, first + step)))
             if lacking := before - after:
                 return f"lacks object {min(lacking)[0].hex()}"
             if surplus := after - before:

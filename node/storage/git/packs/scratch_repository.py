@@ -10,6 +10,7 @@ from typing import IO, TypeVar, cast
 
 from node.ports.errors import DiskFull, DiskRefused, PackRefused
 from node.protocol.messages import InlinePack
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.process import Git, Spawned, error_line, pack_bytes_in
 from node.storage.git.receive.index_pack import name_alternate, remove
 
@@ -18,9 +19,11 @@ T = TypeVar("T")
 _SETTINGS = {"pack.threads": "1", "core.fsync": "none", "pack.indexVersion": "2", "pack.writeReverseIndex": "false"}
 
 
-async def in_scratch(git: Git, quarantine: Path, nice: int, work: Callable[["ScratchRepository"], T]) -> T:
+async def in_scratch(
+    git: Git, quarantine: Path, object_format: ObjectFormat, nice: int, work: Callable[["ScratchRepository"], T]
+) -> T:
     """Runs ``work`` in a thread. Cancelling the call terminates git."""
-    scratch = ScratchRepository(git, quarantine / f".bench-{secrets.token_hex(8)}", nice)
+    scratch = ScratchRepository(git, quarantine / f".bench-{secrets.token_hex(8)}", object_format, nice)
     job = git.threads.finish(scratch.do, work)
     job.hurry = scratch.interrupt
     return await job
@@ -29,7 +32,8 @@ async def in_scratch(git: Git, quarantine: Path, nice: int, work: Callable[["Scr
 class ScratchRepository:
     """One job's folder and git process. All methods but ``interrupt`` run in a worker thread."""
 
-    def __init__(self, git: Git, folder: Path, nice: int) -> None:
+    def __init__(self, git: Git, folder: Path, object_format: ObjectFormat, nice: int) -> None:
+        self.object_format = object_format
         self.folder = folder
         self._nice = nice
         self._repository: Path | None = None
@@ -90,7 +94,9 @@ class ScratchRepository:
 
     def _run(self, arguments: Sequence[str], talk: Callable[["Popen[bytes]"], T]) -> T:
         git = self._git
-        environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": str(self.folder)})
+        environment = git.environment(
+            _SETTINGS, {"GIT_DIR": git.empty_git_dir(self.object_format), "GIT_OBJECT_DIRECTORY": str(self.folder)}
+        )
         self._spawned = spawned = git.spawn(
             arguments, environment, self.folder, nice=self._nice, stored_bytes=self._stored_bytes()
         )

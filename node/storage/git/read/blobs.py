@@ -4,9 +4,8 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from dulwich.objects import Blob
-
 from node.protocol.model.ids import Oid
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import MalformedPack, Pack
 from node.storage.git.process import Git
 
@@ -16,7 +15,7 @@ def read_blobs(git: Git, folder: Path, oids: Collection[Oid], newest: str = "") 
 
     Avoids starting git if all blobs are in the pack ``newest``. Speed matters: a revocation applies only once it is read."""
     if newest:
-        with suppress(MalformedPack, OSError), Pack(newest) as pack:
+        with suppress(MalformedPack, OSError), Pack(newest, ObjectFormat.of(newest.rpartition("pack-")[2])) as pack:
             found = {oid: pack.content(oid) for oid in oids}
             if all(_is(oid, content) for oid, content in found.items()):
                 return found
@@ -24,7 +23,7 @@ def read_blobs(git: Git, folder: Path, oids: Collection[Oid], newest: str = "") 
 
 
 def _is(oid: str, content: bytes) -> bool:
-    return Blob.from_string(content).id == oid.encode()
+    return ObjectFormat.of(oid).oid_of(b"blob", content) == oid
 
 
 def _by_git(git: Git, folder: Path, oids: Collection[Oid]) -> Mapping[Oid, bytes]:

@@ -6,6 +6,7 @@ from typing import IO
 from node.ports.errors import PackRefused
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.lfs_pointers import SIZES, file_named_by
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import EntryKind, MalformedPack
 from node.storage.git.packs.scratch_repository import ScratchRepository
 from node.storage.git.receive.small_pack import SmallPack
@@ -13,10 +14,10 @@ from node.storage.git.receive.small_pack import SmallPack
 BLOBS_AT_ONCE = 10_000
 
 
-def in_tiny(pack: bytes) -> dict[Oid, Digest] | None:
+def in_tiny(pack: bytes, object_format: ObjectFormat) -> dict[Oid, Digest] | None:
     """Finds the pointers without starting git. Returns ``None`` if the pack is too large for that."""
     try:
-        objects = SmallPack(pack).objects
+        objects = SmallPack(pack, object_format).objects
     except MalformedPack:
         return None
     blobs = ((name, found.content) for name, found in objects.items() if found.kind is EntryKind.BLOB)

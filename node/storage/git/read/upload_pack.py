@@ -16,6 +16,7 @@ from pathlib import Path
 from node.ports.errors import FetchFailed, FetchRefused
 from node.ports.object_reader import Export, Log, RemoteArchive
 from node.protocol.model.ids import ZERO_OID, Oid
+from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, error_line, pack_bytes_in
 from node.storage.git.receive.index_pack import objects_of
 
@@ -49,7 +50,7 @@ SETTINGS = {
 SNAPSHOT_SETTINGS = {"pack.window": "0"}
 """Settings for ``clone --depth 1`` of one branch. On Flask, Starlette and git, searching for new deltas among the files of one
 commit took two fifths of the CPU time, and saved 0 to 4% of the bytes."""
-_WANT = re.compile(rb"want ([0-9a-f]{40})")
+_WANT = re.compile(f"want ({OID_PATTERN})".encode())
 _DEPTH_1 = re.compile(rb"000cdeepen 1|000ddeepen 1\n")
 
 
@@ -108,7 +109,8 @@ async def pack_between(
 
     def spawn() -> Spawned:
         folder = find(source)
-        extra = {"GIT_DIR": str(git.home), **objects_of(find(target), str(folder / "objects"))}
+        git_dir = git.empty_git_dir(ObjectFormat.of(next(iter(tips))))
+        extra = {"GIT_DIR": git_dir, **objects_of(find(target), str(folder / "objects"))}
         arguments = ["pack-objects", "--revs", "--stdout", "--delta-base-offset", "--quiet"]
         environment = git.environment({"pack.threads": "1"}, extra)
         spawned = git.spawn(arguments, environment, folder, nice=NICE, stored_bytes=pack_bytes_in(folder / "objects"))

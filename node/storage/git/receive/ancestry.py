@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from node.protocol.model.ids import Oid
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import Parents
 from node.storage.git.process import Git, Spawned
 from node.storage.git.receive.index_pack import objects_of
@@ -24,7 +25,9 @@ async def descends(git: Git, repository: Path, quarantine: str | None, old: Oid,
     """Runs git to check whether ``new`` descends from ``old``. Returns ``None`` if git fails, e.g. if a commit is missing."""
 
     def spawn() -> Spawned:
-        environment = git.environment({}, {"GIT_DIR": str(git.home), **objects_of(repository, quarantine)})
+        environment = git.environment(
+            {}, {"GIT_DIR": git.empty_git_dir(ObjectFormat.of(new)), **objects_of(repository, quarantine)}
+        )
         return git.spawn(["merge-base", "--is-ancestor", old, new], environment, git.home)
 
     async with await git.start(spawn) as process:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from node.ports.errors import PreReceiveFailed
 from node.protocol.model.change import RefUpdate
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.process import Git, GitProcess, Spawned
 from node.storage.git.receive.index_pack import objects_of
 
@@ -35,7 +36,10 @@ async def run_pre_receive(
 
     def spawn() -> Spawned:
         objects = objects_of(repository, quarantine)
-        where = {"GIT_DIR": str(repository), "GIT_QUARANTINE_PATH": objects["GIT_OBJECT_DIRECTORY"], **objects}
+        git_dir = str(repository)
+        if updates and ObjectFormat.in_config((repository / "config").read_bytes()) is not updates[0].object_format:
+            git_dir = git.empty_git_dir(updates[0].object_format)  # this first push is about to choose the object format
+        where = {"GIT_DIR": git_dir, "GIT_QUARANTINE_PATH": objects["GIT_OBJECT_DIRECTORY"], **objects}
         whole = git.environment({}, {**where, **environment})
         return git.spawn(["-c", _SHELL, str(program)], whole, repository, binary="/bin/sh")
 
@@ -43,7 +47,7 @@ async def run_pre_receive(
         raise PreReceiveFailed("this node cannot run its pre-receive hook; contact the operator")
     try:
         async with asyncio.timeout(HOOK_S), await git.start(spawn) as process:
-            lines = "".join(f"{update.old} {update.new} {update.ref}\n" for update in updates)
+            lines = "".join(f"{' '.join(update.spelled)} {update.ref}\n" for update in updates)
             said = await _answer(process, lines.encode())
             process.release()
             code, _ = await git.threads.finish(process.spawned.wait)

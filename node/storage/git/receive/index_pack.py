@@ -23,6 +23,7 @@ from typing import IO
 from node.ports.errors import DiskFull, DiskRefused, PackRefused
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import PackRef
+from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.storage.git.packs.packfile import MalformedPack, Pack, Parents, describe, describe_small
 from node.storage.git.process import Git, Spawned, error_line
 
@@ -55,14 +56,16 @@ WHOLE_FILES = "if a large file was changed, send it whole: git -c core.bigFileTh
 _STAND_IN = "base"
 """The placeholder repository that a prestarted process uses as its alternate. ``point`` links the real packs into it."""
 
-_RESULT = re.compile(rb"^pack\t([0-9a-f]{40})$", re.MULTILINE)
+_RESULT = re.compile(f"^pack\t({OID_PATTERN})$".encode(), re.MULTILINE)
 
-_SKELETON = {
-    "HEAD": b"ref: refs/heads/none\n",
-    "config": b"[core]\n\trepositoryformatversion = 0\n\tbare = true\n",
+_HOME_FOLDERS = [f"{each.value}/{name}" for each in ObjectFormat for name in ("refs", "objects")]
+_HOME_FILES = {
+    f"{each.value}/{name}": content
+    for each in ObjectFormat
+    for name, content in (("HEAD", b"ref: refs/heads/none\n"), ("config", each.config_section + b"\tbare = true\n"))
 }
 
-HOME_PARTS = ("refs", "objects", *_SKELETON)
+HOME_PARTS = (*_HOME_FOLDERS, *_HOME_FILES)
 
 _SETTINGS = {
     # Small packs live in the journal; large ones are synced when they are promoted.
@@ -93,10 +96,11 @@ class OutOfMemory(PackRefused):
 class IndexPack:
     """One process and its output folder. It validates exactly one pack, for one repository (G1)."""
 
-    def __init__(self, git: Git, folder: str, threads: int = 1, source_bytes: int = 0) -> None:
+    def __init__(self, git: Git, folder: str, object_format: ObjectFormat, threads: int = 1, source_bytes: int = 0) -> None:
         """Each of git's ``threads`` holds a file, its delta base and the delta in memory. ``ObjectStore.receive`` describes
         ``source_bytes``."""
         self.folder = folder
+        self.object_format = object_format
         self._threads = threads
         self._interrupted = False
         self._source_bytes = source_bytes
@@ -129,7 +133,9 @@ class IndexPack:
         size_max = 0 if self._source_bytes else git.limits.pack_bytes_max  # for git, 0 means no limit
         limits = f"--max-input-size={size_max}", f"--threads={self._threads}"
         arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, *limits]
-        environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": self.folder})
+        environment = git.environment(
+            _SETTINGS, {"GIT_DIR": git.empty_git_dir(self.object_format), "GIT_OBJECT_DIRECTORY": self.folder}
+        )
         self._spawned = git.spawn(arguments, environment, git.home, stored_bytes=self._source_bytes)
         self._spawned.reads_in(repository or Path(self.folder))
         if repository is None:
@@ -213,7 +219,7 @@ def written(folder: str, name: str) -> Indexed:
     """Describes the pack that git wrote to this object directory. Raises ``ValueError`` or ``MalformedPack`` if it is gone."""
     base = f"{folder}/pack/{name}"
     pack, index = f"{base}.pack", f"{base}.idx"
-    Pack(base).close()  # raises if the pack has no index
+    Pack(base, ObjectFormat.of(name.removeprefix("pack-"))).close()  # raises if the pack has no index
     if os.path.getsize(pack) + os.path.getsize(index) > INLINE_PACK_BYTES_MAX:
         return Indexed(folder, describe(name, Path(pack), Path(index)), None)
     with open(pack, "rb", buffering=0) as first, open(index, "rb", buffering=0) as second:
@@ -231,10 +237,12 @@ def _unwritten(pipe: int, data: bytes) -> bytes:
 
 
 def make_home(home: Path) -> None:
-    """Creates the git directory that index-pack runs in, which is also the empty HOME of every git process."""
-    for folder in (home, home / "refs", home / "objects"):
-        folder.mkdir(exist_ok=True)
-    for name, content in _SKELETON.items():
+    """Creates the HOME of every git process, and in it an empty git directory for each object format."""
+    home.mkdir(exist_ok=True)
+    for name in _HOME_FOLDERS:
+        (home / name).parent.mkdir(exist_ok=True)
+        (home / name).mkdir(exist_ok=True)
+    for name, content in _HOME_FILES.items():
         if not (home / name).is_file() or (home / name).read_bytes() != content:
             (home / name).write_bytes(content)
 

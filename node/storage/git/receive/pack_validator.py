@@ -16,6 +16,7 @@ import structlog
 from node.common.tasks import Tasks
 from node.ports.errors import DiskRefused, PackRefused
 from node.protocol.model.ids import TxnId
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import scan
 from node.storage.git.process import Git
 from node.storage.git.receive.index_pack import Indexed, IndexPack, name_alternate
@@ -41,22 +42,22 @@ class PackValidator:
         self._tasks = Tasks()
         self._closed = False
 
-    async def validate(self, pack: bytes, repository: Path, txn: TxnId) -> Indexed:
+    async def validate(self, pack: bytes, repository: Path, object_format: ObjectFormat, txn: TxnId) -> Indexed:
         """Validates the pack. The caller removes the result's folder. On failure, cleans up and raises as ``verdict`` does."""
         indexed = None
-        if self._warm:
-            waiting, timer = self._warm.popitem()  # use the newest process, so that surplus processes expire
-            timer.cancel()
+        waiting = next((each for each in reversed(self._warm) if each.object_format is object_format), None)
+        if waiting is not None:  # use the newest process, so that surplus processes expire
+            self._warm.pop(waiting).cancel()
             indexed = await self._by(waiting, pack, repository)
-        indexed = indexed or await self._by(IndexPack(self._git, f"{self._quarantine}/{txn}"), pack, repository)
+        indexed = indexed or await self._by(IndexPack(self._git, f"{self._quarantine}/{txn}", object_format), pack, repository)
         assert indexed is not None
         return indexed
 
-    def replenish(self) -> None:
+    def replenish(self, object_format: ObjectFormat) -> None:
         """Prestarts a process for the next push. Call it after a push has ended, so that it does not delay the vote."""
         if not self._closed and len(self._warm) + self._coming < self._git.limits.warm_max:
             self._coming += 1
-            self._tasks.spawn(self._warm_up())
+            self._tasks.spawn(self._warm_up(object_format))
 
     async def close(self) -> None:
         """Discards the prestarted processes. They are gone once the worker threads have finished."""
@@ -78,7 +79,7 @@ class PackValidator:
 
     def _job(self, process: IndexPack, pack: bytes, repository: Path) -> Indexed | None:
         """Runs in a thread. Returns ``None`` if a prestarted process gave no reliable result, so the caller must retry (G2)."""
-        parents = scan(pack, self._git.limits.inflated_bytes_max)
+        parents = scan(pack, process.object_format, self._git.limits.inflated_bytes_max)
         waited = process.started
         if waited and not process.ready:
             return None
@@ -98,8 +99,8 @@ class PackValidator:
             raise PackRefused("pack cannot be read")
         return replace(indexed, parents=parents)
 
-    async def _warm_up(self) -> None:
-        process = IndexPack(self._git, f"{self._quarantine}/.warm-{os.urandom(8).hex()}")
+    async def _warm_up(self, object_format: ObjectFormat) -> None:
+        process = IndexPack(self._git, f"{self._quarantine}/.warm-{os.urandom(8).hex()}", object_format)
         try:
             await asyncio.sleep(PREPARE_AFTER_S)
             if not self._closed:

@@ -12,7 +12,6 @@ import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
-from hashlib import sha1
 from pathlib import Path
 from types import TracebackType
 from typing import IO
@@ -23,8 +22,8 @@ from node.ports.objects import EMPTY_PACK, WriteOut
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef, RefUpdate
 from node.protocol.model.ids import Digest, Oid, RefName, TxnId
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import RefTable
-from node.storage.git.packs.multi_pack_index import TRAILER_BYTES
 from node.storage.git.packs.pack_files import pack_base
 from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
 from node.storage.git.packs.stage import DiskStage
@@ -105,10 +104,18 @@ class Intake:
     """Receives one pack for the repository at ``repository``, which need not exist."""
 
     def __init__(
-        self, shared: IntakeTurns, repository: Path, txn: TxnId, shallow: Sequence[Oid], write_out: WriteOut, source_bytes: int
+        self,
+        shared: IntakeTurns,
+        repository: Path,
+        object_format: ObjectFormat,
+        txn: TxnId,
+        shallow: Sequence[Oid],
+        write_out: WriteOut,
+        source_bytes: int,
     ) -> None:
         self.shared = shared
         self.repository = repository
+        self.object_format = object_format
         self.write_out = write_out
         self.small = False
         """Whether the pack was received in one piece. Only such a pack can use a prestarted process."""
@@ -127,7 +134,7 @@ class Intake:
         """Implements ``ports.ObjectStore.receive``."""
         if not urgent and self.shared.spare_bytes() <= 0:
             raise DiskFull("disk full")
-        if rest is None and head == EMPTY_PACK:
+        if rest is None and head in (EMPTY_PACK, self.object_format.empty_pack):
             return ReceivedObjects(self, None)
         return ReceivedObjects(self, await self._by_git(head, rest))
 
@@ -137,7 +144,7 @@ class Intake:
             async with self.shared.turn(small=rest is None):
                 if rest is None:
                     self.small = True
-                    return await self.shared.validator.validate(head, self.repository, self._txn)
+                    return await self.shared.validator.validate(head, self.repository, self.object_format, self._txn)
                 return await self._streamed(head, rest)
         except PackRefused as refused:
             lacks = self._shallow and "did not receive expected object" in str(refused)
@@ -148,19 +155,20 @@ class Intake:
     async def _streamed(self, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
         """Indexes a large pack. If git runs out of memory with several threads, retries with a single thread to save memory."""
         threads, folder = self.shared.threads, f"{self.shared.quarantine}/{self._txn}"
-        index_pack = IndexPack(self.shared.git, folder, INDEX_THREADS, self._source_bytes)
+        index_pack = IndexPack(self.shared.git, folder, self.object_format, INDEX_THREADS, self._source_bytes)
         try:
             try:
                 return await self._index(index_pack, head, rest)
             except (OutOfMemory, ShortOfMemory):
-                size_bytes = self._fed_bytes - TRAILER_BYTES  # git writes the checksum last, after the bases of a thin pack
+                # git writes the checksum last, after the bases of a thin pack
+                size_bytes = self._fed_bytes - self.object_format.oid_bytes
                 again = INDEX_THREADS > 1 and size_bytes > 0
                 if not (again and (received := await threads.finish(index_pack.received, size_bytes))):
                     raise
             with received:
                 await threads.finish(index_pack.discard)
-                index_pack = IndexPack(self.shared.git, f"{folder}-again", 1, self._source_bytes)
-                return await self._index(index_pack, b"", _sealed(received, size_bytes, threads))
+                index_pack = IndexPack(self.shared.git, f"{folder}-again", self.object_format, 1, self._source_bytes)
+                return await self._index(index_pack, b"", _sealed(received, size_bytes, self.object_format, threads))
         except BaseException:
             await threads.finish(index_pack.discard)
             raise
@@ -193,7 +201,7 @@ class Intake:
         process.end_input()
 
     def _has_all(self, oids: Sequence[Oid]) -> bool:
-        with ObjectLookup([self.repository / "objects" / "pack"]) as here:
+        with ObjectLookup(self.object_format, [self.repository / "objects" / "pack"]) as here:
             return all(here.kind(oid) is not None for oid in oids)
 
 
@@ -205,6 +213,7 @@ class ReceivedObjects:
         self._intake = intake
         self._shared = intake.shared
         self._repository = intake.repository
+        self._format = intake.object_format
         self._staged = False
         self._set_indexed(indexed)
 
@@ -223,7 +232,7 @@ class ReceivedObjects:
     def _examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
         own = [Path(self._folder, "pack")] if self._folder else []
         staged = [self._shared.stage.base(pack) for pack in self.packs] if self._staged else []
-        with ObjectLookup([*own, self._repository / "objects" / "pack"], staged) as objects:
+        with ObjectLookup(self._format, [*own, self._repository / "objects" / "pack"], staged) as objects:
             return objects.examine(updates)
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
@@ -250,7 +259,9 @@ class ReceivedObjects:
         shared, source = self._shared, self._source
         if source is None:
             return {}
-        if isinstance(source, InlinePack) and (found := pointers.in_tiny(source.pack)) is not None:  # the work is bounded (G3)
+        if (
+            isinstance(source, InlinePack) and (found := pointers.in_tiny(source.pack, self._format)) is not None
+        ):  # the work is bounded (G3)
             return found
         if not with_git:
             return {}
@@ -260,11 +271,11 @@ class ReceivedObjects:
             return pointers.in_scratch_packs(scratch)
 
         async with shared.turn(small=isinstance(source, InlinePack)):
-            return await in_scratch(shared.git, shared.quarantine, 0, search)
+            return await in_scratch(shared.git, shared.quarantine, self._format, 0, search)
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
         def find() -> set[Oid]:
-            with ObjectLookup([], [Path(pack_base(self._repository, pack)) for pack in packs]) as objects:
+            with ObjectLookup(self._format, [], [Path(pack_base(self._repository, pack)) for pack in packs]) as objects:
                 return {oid for oid in oids if objects.kind(oid)}
 
         await self._intake.write_out()
@@ -279,7 +290,7 @@ class ReceivedObjects:
         try:
             async with shared.turn(small=not isinstance(source, Path)):
                 work = partial(completed, source, self._repository, tips, refs, folder)
-                indexed = await in_scratch(shared.git, shared.quarantine, 0, work) if tips else None
+                indexed = await in_scratch(shared.git, shared.quarantine, self._format, 0, work) if tips else None
         finally:
             if before is not None:
                 shared.threads.submit(remove, before)
@@ -318,7 +329,7 @@ class ReceivedObjects:
         if folder is not None:
             self._shared.threads.submit(remove, folder)
         if self._intake.small:
-            self._shared.validator.replenish()
+            self._shared.validator.replenish(self._format)
 
     def __repr__(self) -> str:
         where = "staged" if self._staged else "in quarantine" if self._folder else "empty"
@@ -337,9 +348,9 @@ async def _output(process: GitProcess, index_pack: IndexPack) -> bytes:
     return output
 
 
-async def _sealed(received: IO[bytes], size_bytes: int, threads: Threads) -> AsyncIterator[bytes]:
+async def _sealed(received: IO[bytes], size_bytes: int, object_format: ObjectFormat, threads: Threads) -> AsyncIterator[bytes]:
     """Yields the received pack again, followed by its checksum."""
-    checksum = sha1(usedforsecurity=False)
+    checksum = object_format.hasher()
     while piece := await threads.finish(received.read, min(READ_BYTES, size_bytes)):
         size_bytes -= len(piece)
         checksum.update(piece)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import EntryKind, MalformedPack, Pack
 from node.storage.git.refs import storable
 
@@ -21,7 +22,8 @@ NAMES = {EntryKind.COMMIT: "commit", EntryKind.TREE: "tree", EntryKind.BLOB: "bl
 class ObjectLookup:
     """Looks up objects in pack folders, in the given order. Opens packs as needed, and closes them all at the end."""
 
-    def __init__(self, folders: Sequence[Path], bases: Sequence[Path] = ()) -> None:
+    def __init__(self, object_format: ObjectFormat, folders: Sequence[Path], bases: Sequence[Path] = ()) -> None:
+        self._format = object_format
         self._unopened = _bases(folders, bases)
         self._packs: list[Pack] = []
 
@@ -77,7 +79,7 @@ class ObjectLookup:
                 return pack
         for base in self._unopened:
             try:
-                pack = Pack(base)
+                pack = Pack(base, self._format)
             except MalformedPack:
                 if Path(f"{base}.idx").exists():
                     raise

@@ -5,9 +5,9 @@ Its work is bounded, because it runs on the event loop (G3). If this module cann
 
 import zlib
 from collections.abc import Iterator
-from hashlib import sha1
 from typing import NamedTuple
 
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import EntryKind, MalformedPack, PackEntry, delta_sizes, entry_at
 
 OBJECTS_MAX = 64
@@ -32,18 +32,23 @@ class SmallPack:
         MalformedPack: the data is not a pack, is too large, contains an object twice, or has a delta before its source.
     """
 
-    def __init__(self, pack: bytes) -> None:
+    def __init__(self, pack: bytes, object_format: ObjectFormat) -> None:
+        self._format = object_format
         self.objects: dict[bytes, Object] = {}
-        self._body = body = pack[:-20]
+        self._body = body = pack[: -object_format.oid_bytes]
         self._left = BYTES_MAX
         self._names: dict[int, bytes] = {}
         """Object names by offset."""
         count = int.from_bytes(body[8:12], "big")
-        if not body.startswith(_BEGINNING) or not 0 < count <= OBJECTS_MAX or sha1(body).digest() != pack[-20:]:
+        if (
+            not body.startswith(_BEGINNING)
+            or not 0 < count <= OBJECTS_MAX
+            or object_format.hasher(body).digest() != pack[len(body) :]
+        ):
             raise MalformedPack("not a valid small pack")
         at, deltas = 12, []
         for _ in range(count):
-            entry = entry_at(body, at)
+            entry = entry_at(body, at, object_format)
             content, end = self._inflate(entry)
             if entry.base is None:
                 self._add(at, Object(entry.kind, content))
@@ -80,7 +85,7 @@ class SmallPack:
         return source
 
     def _add(self, at: int, found: Object) -> None:
-        name = sha1(b"%b %d\0%b" % (_WORDS[found.kind], len(found.content), found.content)).digest()
+        name = bytes.fromhex(self._format.oid_of(_WORDS[found.kind], found.content))
         if name in self.objects:
             raise MalformedPack("an object appears twice")
         self.objects[name], self._names[at] = found, name

@@ -20,11 +20,12 @@ from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX, Finding
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
 from node.storage.errors import is_environmental, mentions_environment
 from node.storage.files import fsync
-from node.storage.git.layout import CONFIG, usable
+from node.storage.git.layout import config_of, usable
 from node.storage.git.locations import Locations
 from node.storage.git.packs.multi_pack_index import beside_index, has_valid_trailer
 from node.storage.git.packs.pack_files import holds, pack_base
@@ -36,9 +37,9 @@ SHOWN_MAX = 3
 FATAL = 128
 """git's exit code after a fatal error. A lower code means that fsck finished and reported its findings."""
 PACKED_HEADER = b"# pack-refs with: peeled fully-peeled sorted "
-_OID = re.compile(rb"[0-9a-f]{40}")
+_OID = re.compile(OID_PATTERN.encode())
 _ANY, _REACHABLE = b"\tallowAnySHA1InWant = false\n", b"\tallowReachableSHA1InWant = true\n"
-_OLD_CONFIG = CONFIG.replace(_ANY + _REACHABLE, _REACHABLE + _ANY)
+_OLD_CONFIG = config_of(ObjectFormat.SHA1).replace(_ANY + _REACHABLE, _REACHABLE + _ANY)
 """The configuration that release c5eb477 wrote. It is replaced without being reported as damage."""
 
 
@@ -65,10 +66,10 @@ def verify_refs(locations: Locations, register: Register) -> list[Finding]:
 def _head_and_config(folder: Path, register: Register) -> Iterator[Finding]:
     if _content(folder / "HEAD") != f"ref: {register.head}\n".encode():
         yield Finding("HEAD", f"it does not point to {register.head}")
-    config = _content(folder / "config")
-    if config == _OLD_CONFIG:
-        _replace_config(folder)
-    elif config != CONFIG:
+    config, wanted = _content(folder / "config"), config_of(register.object_format)
+    if config == _OLD_CONFIG and register.object_format is ObjectFormat.SHA1:
+        _replace_config(folder, wanted)
+    elif config != wanted:
         yield Finding("config", "it was modified")
     for name in FOREIGN:
         if os.path.lexists(folder / name):
@@ -78,10 +79,10 @@ def _head_and_config(folder: Path, register: Register) -> Iterator[Finding]:
             yield Finding("repository", f"its folder {name} is missing or not accessible")
 
 
-def _replace_config(folder: Path) -> None:
+def _replace_config(folder: Path, config: bytes) -> None:
     temporary = folder / "config.lock"
     with suppress(OSError):  # the old file still works, and the next scrub tries again
-        temporary.write_bytes(CONFIG)
+        temporary.write_bytes(config)
         fsync(temporary)
         temporary.replace(folder / "config")
 
@@ -101,7 +102,7 @@ def _readable(path: Path) -> bool:
 
 def _refs(folder: Path, register: Register) -> Iterator[Finding]:
     loose: dict[RefName, Oid | None] = dict(_loose(folder))  # read first, because parsing packed-refs can take seconds
-    packed = _packed(folder)
+    packed = _packed(folder, register.object_format)
     if packed is None:
         yield Finding("refs", "packed-refs is corrupt")
         packed = {}
@@ -116,7 +117,7 @@ def _refs(folder: Path, register: Register) -> Iterator[Finding]:
         yield Finding("refs", f"the journal disagrees about {shown}{more}")
 
 
-def _packed(folder: Path) -> dict[RefName, Ref] | None:
+def _packed(folder: Path, object_format: ObjectFormat) -> dict[RefName, Ref] | None:
     """Parses ``packed-refs``. Returns ``None`` if this program would not have written such a file."""
     content = _content(folder / "packed-refs")
     if content is None:
@@ -133,7 +134,7 @@ def _packed(folder: Path) -> dict[RefName, Ref] | None:
             found[last] = Ref(found[last].oid, Oid(line[1:].decode()))
             continue
         oid, space, name = line.partition(b" ")
-        if not space or not _OID.fullmatch(oid):
+        if not space or not _OID.fullmatch(oid) or len(oid) != object_format.oid_digits:
             return None
         ref = RefName(name.decode("utf-8", "surrogateescape"))
         if last is not None and name <= last.encode("utf-8", "surrogateescape"):
@@ -149,7 +150,7 @@ def _loose(folder: Path) -> Iterator[tuple[RefName, Oid | None]]:
             if name.endswith(".lock"):
                 continue  # a temporary file, which was left by a crash or is still being written
             content = _content(path) or b""
-            whole = len(content) == 41 and content.endswith(b"\n") and _OID.fullmatch(content[:-1])
+            whole = content.endswith(b"\n") and _OID.fullmatch(content[:-1])
             yield RefName(str(path.relative_to(folder))), Oid(content[:-1].decode()) if whole else None
 
 

@@ -114,6 +114,8 @@ def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, seque
         return row._replace(sequence=sequence, marked=row.version)
     if change.kind in LFS:
         return _store_lfs(db, row._replace(sequence=sequence), change)
+    if change.chosen_format and not read_extras(row.voters).chosen_format:
+        row = row._replace(voters=_voters_after(row, change))
     head = row.head
     refs: dict[str, Columns | None] = {}
     packs: dict[str, Columns | None] = {}
@@ -132,7 +134,10 @@ def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, seque
 def _voters_after(row: RegisterRow, change: Change) -> str:
     (request, *_), before = change.requests, row.voters or ""
     voters = request.handover.new if request.handover else change.voters or read_voters(before)
-    return voters_to_text(voters, VoterExtras(request.label.version if request.label else read_extras(before).labeled))
+    extras = read_extras(before)
+    kept_format = None if change.kind is ChangeKind.CREATE else extras.chosen_format
+    labeled = request.label.version if request.label else extras.labeled
+    return voters_to_text(voters, VoterExtras(labeled, chosen_format=kept_format or change.chosen_format))
 
 
 def _store_lfs(db: sqlite3.Connection, row: RegisterRow, change: Change) -> RegisterRow:
@@ -154,7 +159,7 @@ def store_value(db: sqlite3.Connection, row: RegisterRow, value: Register) -> Re
         present=int(value.exists),
         name=value.name,
         head=value.head if created else "",
-        voters=voters_to_text(value.voters, VoterExtras(value.labeled)) if created else None,
+        voters=voters_to_text(value.voters, VoterExtras(value.labeled, chosen_format=value.chosen_format)) if created else None,
         floor=value.deleted_at_version,
         marked=value.marked,
         refs_sum=_REFS.replace(db, row.repository, {name: (ref.oid, ref.peeled) for name, ref in value.refs.items()}),

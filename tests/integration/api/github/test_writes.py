@@ -9,11 +9,11 @@ from node.command.audit import audit
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.object_format import ObjectFormat
 from node.replica import applier
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 from node.storage.git.packs import repacker
-from node.workers.git import EMPTY_TREE
 from tests.support.github import NATIVE, WEB, Api, file, files
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR, A, B, C
@@ -216,5 +216,7 @@ async def test_unreferenced_objects_survive_sweeps_until_they_expire(tmp_path, m
 async def test_a_tag_of_the_empty_tree_stores_that_tree(tmp_path):
     async with site(tmp_path, access="open") as here:
         await here.create(WEB)
-        await Api(here).create("tags", tag="empty", message="m", type="tree", object=EMPTY_TREE)
-        await Api(here).create("refs", ref="refs/tags/tree", sha=EMPTY_TREE)  # refused unless a pack contains the tree
+        await Api(here).create("tags", tag="empty", message="m", type="tree", object=ObjectFormat.SHA1.empty_tree)
+        await Api(here).create(
+            "refs", ref="refs/tags/tree", sha=ObjectFormat.SHA1.empty_tree
+        )  # refused unless a pack contains the tree

@@ -272,14 +272,11 @@ def test_an_invalid_ref_name_is_either_skipped_or_refused_before_the_download(no
     assert set(node.refs(f"team/{name}")) == {"refs/heads/main", "refs/tags/v1"}
 
 
-def test_shallow_and_sha256_sources_are_refused_with_a_specific_reason(node):
+def test_a_shallow_source_is_refused_with_a_specific_reason(node):
     node.git("clone", "--depth=1", node.work("deep").as_uri(), "shallow")
-    node.git("init", "--object-format=sha256", "sha256")
-    node.commit(node.folder / "sha256", "one")
-    for name, reason in (("shallow", "git fetch --unshallow"), ("sha256", "SHA-256")):
-        with pytest.raises(CommandError, match=reason):
-            import_(address(node), str(node.folder / name), f"team/{name}", Recorder())
-        assert get(address(node), f"/repos/team/{name}").status == 404
+    with pytest.raises(CommandError, match="git fetch --unshallow"):
+        import_(address(node), str(node.folder / "shallow"), "team/shallow", Recorder())
+    assert get(address(node), "/repos/team/shallow").status == 404
 
 
 def test_a_repository_can_be_imported_from_a_static_web_server(node):

@@ -12,6 +12,7 @@ import pytest
 
 from node.ports.object_checker import INDEX_OVER_PACKS
 from node.ports.object_reader import Export
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.storage.git.packs import obsolete_packs
 from node.storage.git.packs.multi_pack_index import NEW_PACKS, named_in_index
@@ -194,7 +195,7 @@ async def test_no_pack_is_removed_while_fsck_runs(joined: Joined, monkeypatch: p
 
 async def test_a_push_finds_an_object_even_if_a_pack_is_hidden_during_the_lookup(joined: Joined) -> None:
     packs = joined.folder / "objects" / "pack"
-    with ref_targets.ObjectLookup([packs], [packs / joined.first.name]) as lookup:
+    with ref_targets.ObjectLookup(ObjectFormat.SHA1, [packs], [packs / joined.first.name]) as lookup:
         await joined.hide()
         assert lookup.kind(joined.after.refs[MAIN].oid) is EntryKind.COMMIT
 

@@ -7,6 +7,7 @@ import pytest
 
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import EntryKind, MalformedPack, Pack, delta_sizes
 from node.storage.git.receive.ref_targets import ObjectLookup
 from tests.support.cluster.harness import git
@@ -30,7 +31,7 @@ def test_types_and_tag_targets_match_git(base: Path) -> None:
     said = git("cat-file", "--batch-all-objects", "--batch-check=%(objectname) %(objecttype) %(deltabase)", cwd=base.parent)
     objects = [line.split() for line in said.out.splitlines()]
     assert sum(kind == "tag" and delta != "0" * 40 for _, kind, delta in objects) >= 2
-    with Pack(base) as pack:
+    with Pack(base, ObjectFormat.SHA1) as pack:
         assert len(pack) == len(objects)
         assert [pack.kind(Oid(oid)) for oid, _, _ in objects] == [EntryKind[kind.upper()] for _, kind, _ in objects]
         assert pack.kind(Oid("f" * 40)) is None
@@ -40,7 +41,7 @@ def test_types_and_tag_targets_match_git(base: Path) -> None:
 
 @pytest.mark.parametrize("suffix", [".idx", ".pack"])
 def test_a_file_emptied_during_a_read_is_reported_as_damaged_without_a_crash(base: Path, suffix: str) -> None:
-    with Pack(base) as pack:
+    with Pack(base, ObjectFormat.SHA1) as pack:
         oid = Oid(git("rev-parse", "--tags", cwd=base.parent).out.split()[0])
         assert pack.kind(oid) is EntryKind.TAG
         path = base.with_name(base.name + suffix)
@@ -58,7 +59,7 @@ def test_objects_in_a_damaged_pack_count_as_missing_for_a_push(base: Path, suffi
     path = base.with_name(base.name + suffix)
     path.chmod(0o644)
     os.truncate(path, 0)
-    with ObjectLookup([base.parent]) as objects:
+    with ObjectLookup(ObjectFormat.SHA1, [base.parent]) as objects:
         update = RefUpdate(RefName("refs/tags/again"), ZERO_OID, tip)
         assert objects.examine([update]) == ((), {update.ref: "missing necessary objects"})
 

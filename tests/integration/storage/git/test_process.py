@@ -196,7 +196,7 @@ async def test_a_running_node_recreates_its_own_folders(
     for name in (".stage", ".quarantine", ".git-home", ".trash"):
         shutil.rmtree(data / name)
     objects.free_bytes()
-    while not (data / ".git-home" / "config").is_file():  # noqa: ASYNC110
+    while not (data / ".git-home" / "sha256" / "config").is_file():  # noqa: ASYNC110
         await asyncio.sleep(0.01)
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
     data.rename(tmp_path / "aside")

@@ -13,6 +13,7 @@ from node.ports.errors import PackRefused
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.locations import QUARANTINE, STAGE
 from node.storage.git.packs import repacker
 from node.storage.git.packs.packfile import Pack
@@ -54,7 +55,7 @@ async def test_a_joined_pack_has_the_objects_of_the_chosen_packs_and_no_others(o
     chosen = register.needs(3).packs  # the commits' parents and the tag's target are in packs that are not repacked
     joined = await objects.repacker.join(REPOSITORY, chosen)
     await objects.repacker.check(REPOSITORY, joined, chosen)
-    with Pack(tmp_path / "data" / STAGE / joined.sha256) as pack:
+    with Pack(tmp_path / "data" / STAGE / joined.sha256, ObjectFormat.SHA1) as pack:
         assert pack.names(0, 256) == b"".join(sorted(thing.raw for thing in (*things[6:], loose, named)))
     assert pack_files(objects.path(REPOSITORY)) == files_of(register)
     assert not [name for name in os.listdir(tmp_path / "data" / QUARANTINE) if name.startswith(".join-")]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import MalformedPack
 from node.storage.git.receive.small_pack import SmallPack
 from tests.support.values.git import blob, pack_of, ref_delta, varint
@@ -15,7 +16,7 @@ def repeated(count):
 
 
 def test_objects_and_deltas_are_read():
-    objects = SmallPack(pack_of(SOURCE, extra=[repeated(3)])).objects
+    objects = SmallPack(pack_of(SOURCE, extra=[repeated(3)]), ObjectFormat.SHA1).objects
     assert {name: each.content for name, each in objects.items()} == {SOURCE.raw: SOURCE.content, blob(b"000").raw: b"000"}
 
 
@@ -24,11 +25,11 @@ def test_a_decompression_bomb_is_not_inflated():
     bomb = ref_delta(source, varint(65_536) + varint(65_536 * 20_000) + b"\x80" * 20_000)
     for pack in (pack_of(blob(bytes(10**6))), pack_of(source, extra=[bomb])):
         with pytest.raises(MalformedPack, match="too large"):
-            SmallPack(pack)
+            SmallPack(pack, ObjectFormat.SHA1)
 
 
 def test_delta_instructions_are_bounded_for_the_whole_pack():
     deltas = [repeated(count) for count in (449, 450, 451)]
-    assert len(SmallPack(pack_of(SOURCE, extra=deltas[:2])).objects) == 3
+    assert len(SmallPack(pack_of(SOURCE, extra=deltas[:2]), ObjectFormat.SHA1).objects) == 3
     with pytest.raises(MalformedPack, match="bad delta"):
-        SmallPack(pack_of(SOURCE, extra=deltas))
+        SmallPack(pack_of(SOURCE, extra=deltas), ObjectFormat.SHA1)

@@ -157,6 +157,8 @@ async def test_a_repository_is_shown_with_version_digest_and_size(service: FakeS
         "limits": {"level": 3, "pack_bytes_max": 2 * 1024**3, "lfs_file_bytes_max": 4 * 1024**3},
         "path": str(tmp_path / "alice/project.git"),
         "unfinished": "",
+        "object_format": "sha1",
+        "object_format_fixed": False,
         "repo_id": "alice/project",
         "exists": True,
         "head": "refs/heads/main",
