@@ -2,8 +2,8 @@
 
 python -m bench.large_move [--mib 3072] [--commit-mib 32] [--refs 100000] [--pack-bytes-max N]
 
-One repository has many bytes, and the other has many refs. Each step runs twice: undisturbed for its time, and then killed
-after half of that time and repeated. A sweep is interrupted by killing the nodes. TMPDIR needs twelve times --mib.
+One repository has many bytes, and the other has many refs. The import runs undisturbed for its time. Then each step is killed
+partway through, and repeated. A sweep is interrupted by killing the nodes. TMPDIR needs twelve times --mib.
 """
 
 import argparse
@@ -21,6 +21,7 @@ from pathlib import Path
 
 from node.command.client import request
 from node.command.local import processes
+from node.protocol.repack import PIECE_BYTES
 from tests.support.cluster.harness import Work, git, git_environment, run
 from tests.support.cluster.lab import Lab, lab, machine, peak_mib, tell
 from tests.support.waiting import wait
@@ -32,15 +33,17 @@ NODE_MIB_MAX, IMPORT_RATIO_MAX = 250, 2.0
 
 
 def many_bytes(path: Path, mib: int, commit_mib: int) -> Path:
+    """The files are random, so git is told not to compress them or to look for deltas."""
     work = Work.init(path)
     work.git("config", "core.compression", "0")
     work.git("config", "core.bigFileThreshold", "512k")
-    for number, at in enumerate(range(0, mib, commit_mib)):
-        for part in range(min(commit_mib, mib - at)):
-            (path / f"part-{part}").write_bytes(os.urandom(MIB))
-        work.git("add", ".")
-        work.git("commit", "--quiet", "-m", f"Commit {number}")
-    git("repack", "-adq", cwd=path, timeout_s=TIMEOUT_S)
+    with subprocess.Popen(["git", "fast-import", "--quiet"], cwd=path, env=git_environment(), stdin=subprocess.PIPE) as process:
+        assert process.stdin is not None
+        for at in range(0, mib, commit_mib):
+            process.stdin.write(b"commit refs/heads/main\ncommitter Ada <ada@example.org> %d +0000\ndata 0\n" % at)
+            for part in range(min(commit_mib, mib - at)):
+                process.stdin.write(b"M 644 inline part-%d\ndata %d\n%s\n" % (part, MIB, os.urandom(MIB)))
+    assert process.returncode == 0
     return path
 
 
@@ -86,20 +89,23 @@ class Move:
     def run(self) -> dict[str, object]:
         name, backups, clone = self._name, self._folder / "backups", self._folder / "clone.git"
         stock_s = stock_git_s(self._source, self._folder)
-        self._step("import", self._gitquorum("repo", "import", str(self._source), name), self._erase)
-        self._sweep()
-        self._step("backup", self._gitquorum("backup", str(backups)), lambda: shutil.rmtree(backups))
+        importing = self._gitquorum("repo", "import", str(self._source), name)
+        import_s = self._time(importing)
         self._erase()
-        self._step("restore", self._gitquorum("restore", str(backups), "--only", name), self._erase)
+        self._step("import", importing, import_s / 2)
+        self._sweep()
+        self._step("backup", self._gitquorum("backup", str(backups)), stock_s / 8)
+        self._erase()
+        self._step("restore", self._gitquorum("restore", str(backups), "--only", name), import_s / 2)
         cloning = ["git", "clone", "--quiet", "--mirror", f"{self._url}/{name}.git", str(clone)]
-        self._step("clone", cloning, lambda: shutil.rmtree(clone, ignore_errors=True), resumes=False)
+        self._step("clone", cloning, stock_s / 8, lambda: shutil.rmtree(clone, ignore_errors=True))
         equal = fingerprint(clone) == fingerprint(self._source)
         self._note_memory()
         self._erase()
         for path in (backups, clone, self._source):
             shutil.rmtree(path)
-        ratio = round(self._steps["import"]["s"] / stock_s, 2)
-        return {"equal": equal, "node_mib": self._node_mib, "stock_git_s": round(stock_s, 1), "ratio": ratio, **self._steps}
+        times = {"stock_git_s": round(stock_s, 1), "import_s": import_s, "ratio": round(import_s / stock_s, 2)}
+        return {"equal": equal, "node_mib": self._node_mib, **times, **self._steps}
 
     def _gitquorum(self, *arguments: str) -> list[str]:
         return [sys.executable, "-P", "-m", "node", *arguments, "--node", self._url]
@@ -107,36 +113,43 @@ class Move:
     def _time(self, command: list[str]) -> float:
         return round(run(command, self._environment, self._folder, TIMEOUT_S).seconds, 2)
 
-    def _step(self, step: str, command: list[str], undo: Callable[[], None], *, resumes: bool = True) -> None:
+    def _step(self, step: str, command: list[str], kill_s: float, clean_up: Callable[[], None] = lambda: None) -> None:
         """``killed`` is false in the result if the command ended before the kill."""
-        took_s = self._time(command)
-        undo()
         with subprocess.Popen(
             command, env=self._environment, cwd=self._folder, stdout=subprocess.DEVNULL, process_group=0
         ) as process:
             try:
                 with suppress(subprocess.TimeoutExpired):
-                    process.wait(took_s / 2)
+                    process.wait(kill_s)
             finally:
                 if killed := process.poll() is None:
                     os.killpg(process.pid, signal.SIGKILL)
-        if not resumes:
-            undo()
-        self._steps[step] = {"s": took_s, "killed": killed, "again_s": self._time(command)}
+        clean_up()
+        self._record(step, killed, kill_s, self._time(command))
+
+    def _record(self, step: str, killed: bool, kill_s: float, again_s: float) -> None:
+        self._note_memory()
+        self._steps[step] = {"killed": killed, "killed_after_s": round(kill_s, 2), "again_s": round(again_s, 2)}
+        print(f"{self._name}: {step} {self._steps[step]}, {self._node_mib} MiB so far", file=sys.stderr, flush=True)
 
     def _sweep(self) -> None:
-        cluster, path = self._cluster, f"/repos/{self._name}/sweep"
-        took_s = self._time(self._gitquorum("repo", "sweep", self._name, "--wait", str(TIMEOUT_S)))
+        """Kills the nodes when the sweep has stored its first piece. A small repository has no pieces, and is killed at once."""
+        cluster, path, marked_at = self._cluster, f"/repos/{self._name}/sweep", time.monotonic()
         assert request(self._url, "POST", path, body={"now": False}).ok
-        time.sleep(took_s / 2)
-        killed = request(self._url, "GET", path).body["running"]
+
+        def has_begun() -> bool:
+            state = request(self._url, "GET", path).body
+            return bool(state["done_bytes"] or not state["running"] or state["size"] <= PIECE_BYTES)
+
+        wait(has_begun, TIMEOUT_S, "the sweep has stored a piece", 0.2)
+        killed, kill_s = request(self._url, "GET", path).body["running"], time.monotonic() - marked_at
         self._note_memory()
         for number in NODES:
             cluster.kill(number)
         began_at = min([cluster.start(number) for number in NODES])
         cluster.wait_well()
         wait(lambda: cluster.local(1, path).get("running") is False, TIMEOUT_S, "the sweep has ended", 1)
-        self._steps["sweep"] = {"s": took_s, "killed": killed, "again_s": round(time.monotonic() - began_at, 2)}
+        self._record("sweep", killed, kill_s, time.monotonic() - began_at)
 
     def _erase(self) -> None:
         self._time(self._gitquorum("repo", "delete", self._name, "--permanent", "--yes"))
