@@ -14,6 +14,10 @@ from node.protocol.model.object_format import ObjectFormat
 
 FACTOR = 2
 OBJECTS_FACTOR = 4
+CROWDED_PACKS = REPLACED_MAX // 2
+"""With this many packs, a repack is due whatever their sizes. A mark, a fork and a snapshot need at most twice as many."""
+PIECE_BYTES = 512 * 1024**2
+"""A larger sweep or backlog of an outpost is stored in pieces of about this size. An interruption loses at most one piece."""
 
 _INDEX_HEAD_BYTES = 1032
 _ENTRY_BYTES = 8
@@ -46,9 +50,28 @@ def chosen(packs: Iterable[PackRef], thresholds: Thresholds, *, quiet: bool) -> 
             count = within
         total += size
         objects += _objects_in(pack)
+    if len(ordered) >= CROWDED_PACKS and within > 1:
+        return tuple(ordered[: count if count > 1 else within])
     due = within >= thresholds.packs or small_bytes >= thresholds.small_bytes
     due = due or (quiet and len(ordered) > thresholds.quiet_packs)
     return tuple(ordered[:count]) if due and count > 1 else ()
+
+
+def in_groups(packs: Iterable[PackRef]) -> list[list[PackRef]]:
+    """Splits the packs, in their order, into groups of at most ``PIECE_BYTES``. A larger pack is a group of its own."""
+    groups, total = list[list[PackRef]](), 0
+    for pack in packs:
+        total += size_of(pack)
+        if not groups or total > PIECE_BYTES:
+            groups.append([])
+            total = size_of(pack)
+        groups[-1].append(pack)
+    return groups
+
+
+def is_empty(pack: PackRef) -> bool:
+    """Whether the pack has only a header of 12 bytes and a checksum, which is also the hexadecimal part of its name."""
+    return pack.size_bytes == 12 + len(pack.name.removeprefix("pack-")) // 2
 
 
 def _objects_in(pack: PackRef) -> int:

@@ -3,9 +3,9 @@
 from dataclasses import replace
 from random import Random
 
-from node.protocol.model.change import REPLACED_MAX, PackRef
+from node.protocol.model.change import PACKS_PER_REQUEST_MAX, REPLACED_MAX, PackRef
 from node.protocol.model.ids import Digest
-from node.protocol.repack import Thresholds, chosen, size_of
+from node.protocol.repack import CROWDED_PACKS, Thresholds, chosen, size_of
 
 MIB = 1024**2
 USUAL = Thresholds(packs=128, small_bytes=4 * MIB, quiet_packs=20, bytes_max=2048 * MIB)
@@ -61,3 +61,10 @@ def test_repacking_stays_efficient_over_ten_thousand_pushes() -> None:
             held, written = [*set(held) - set(some), *packs(joined, first=2 * number + 1)], written + joined
     assert len(held) - len(chosen(held, USUAL, quiet=True)) <= 20
     assert written < 8 * pushed
+
+
+def test_a_busy_repository_with_large_packs_is_repacked_before_it_has_too_many_to_fork() -> None:
+    assert sizes(*[100 * MIB] * (CROWDED_PACKS - 1)) == []
+    assert sizes(*[100 * MIB] * CROWDED_PACKS) == [100 * MIB] * 20
+    assert sizes(100 * MIB, 900 * MIB, *[1500 * MIB] * CROWDED_PACKS) == [100 * MIB, 900 * MIB]
+    assert min(REPLACED_MAX, PACKS_PER_REQUEST_MAX) > CROWDED_PACKS
