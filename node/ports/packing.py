@@ -13,6 +13,17 @@ GIT_VERSION_MIN = (2, 34)
 """Older git versions cannot write a multi-pack index for a subset of the packs."""
 
 
+@dataclass(frozen=True, slots=True)
+class NextPiece:
+    """The next step in sending a large history to another repository."""
+
+    commit: Oid | None
+    """The commit to send with its history, or ``None`` if all that is left can be sent at once."""
+    held: set[Oid]
+    """Commits that the other repository already has, for example from an interrupted transfer."""
+    left_bytes: int
+
+
 class Repacker(Protocol):
     """Runs at most one job and one bitmap build at a time, at lowest priority (K8). Raises ``PackRefused``/``StorageError``."""
 
@@ -24,12 +35,29 @@ class Repacker(Protocol):
         """Checks that the staged pack yields the expected index, and holds exactly the objects of the replaced packs (K2)."""
         ...
 
-    async def sweep(self, name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
-        """Like ``join``, but keeps only the objects reachable from ``roots``."""
+    async def sweep(
+        self, name: str, packs: Sequence[PackRef], roots: Collection[Oid], without: Collection[PackRef] = ()
+    ) -> PackRef:
+        """Like ``join``, but keeps only the objects that are reachable from ``roots`` and in none of the packs ``without``."""
         ...
 
     async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
         """Checks that the staged pack yields the expected index, and has exactly the objects reachable from ``roots`` (K3)."""
+        ...
+
+    async def check_piece(self, name: str, piece: PackRef, beside: Sequence[PackRef], roots: Collection[Oid]) -> None:
+        """Like ``check_swept``, but the packs ``beside`` may supply the reachable objects that the staged pack lacks (K3)."""
+        ...
+
+    async def is_reusable(self, name: str, pack: PackRef, stored: Sequence[PackRef], roots: Collection[Oid]) -> bool:
+        """Whether every object of this listed pack is reachable from ``roots`` and in none of the packs ``stored``."""
+        ...
+
+    async def next_piece(
+        self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid], bytes_max: int
+    ) -> NextPiece:
+        """Finds the next piece of the history between ``known`` and ``tips`` that ``target`` lacks. A piece exceeds
+        ``bytes_max`` only if its single commit does. This method does not wait for other jobs."""
         ...
 
     async def pointed_to(self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]) -> set[Digest]:

@@ -1,6 +1,7 @@
 """``gitquorum repo sweep``: starts garbage collection and waits for it. The nodes finish it even without this command."""
 
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Annotated, Any
 
@@ -50,7 +51,7 @@ def sweep(
     size = before.body["size"]
     slow = f"; nodes pack and check all of its {_size(size)}, which takes minutes" if size >= LARGE_BYTES else ""
     with output.waiting(f"sweeping {name}; it keeps {kept}{slow} …"):
-        after = _ended(url, path, name, wait_s)
+        after = _ended(url, path, name, wait_s, lambda done: output.progress(f"{name}: {_size(done)} of {_size(size)} swept"))
     result = {**marked, "running": after is None, "size_before": size, "size": after and after["size"]}
     if after is None:
         output.result(result, f"the sweep of {name} is still running")
@@ -63,14 +64,16 @@ def sweep(
     output.result(result, f"{said}\n{AFTER_NOW}" if now else said)
 
 
-def _ended(url: str, path: str, name: str, wait_s: float) -> dict[str, Any] | None:
-    began_at = time.monotonic()
+def _ended(url: str, path: str, name: str, wait_s: float, progress: Callable[[int], None]) -> dict[str, Any] | None:
+    began_at, shown_bytes = time.monotonic(), 0
     while (spent_s := time.monotonic() - began_at) < wait_s:
         time.sleep(min(max(POLL_S, spent_s / 10), POLL_S_MAX, wait_s - spent_s))
         with suppress(NodeSilent):  # the node may be restarting
             state = get(url, path)
             if state.ok and not state.body["running"]:
                 return dict(state.body)
+            if state.ok and (done_bytes := state.body.get("done_bytes", 0)) >= shown_bytes + LARGE_BYTES:
+                progress(shown_bytes := done_bytes)
             if not state.ok and state.status < 429:
                 raise refuse(state, name)
     return None

@@ -1,8 +1,18 @@
-"""Garbage collection (K3) of one repository. The new pack holds exactly the objects reachable from the roots (``gc_roots.py``).
+"""Garbage collection (K3) of one repository. It keeps exactly the objects that are reachable from the roots (``gc_roots.py``).
 
 The mark freezes the roots. Later pushes resend any other objects they need, so they cannot race a sweep. Any node may sweep.
+
+From level 3 on, a large repository is swept in pieces. Each piece is verified, and then listed like a pushed pack:
+
+1. A large pack without garbage is listed again as it is.
+2. The other marked packs are rewritten in groups, without the objects that are already in a pack from after the mark.
+3. The last group's pack has all retained objects that are still lacking, and replaces all marked packs.
+
+No pack is removed before step 3, so every listed object always has the objects that it links to. The list of packs is the only
+record of progress, so any node can continue an interrupted sweep.
 """
 
+from collections.abc import Sequence
 from functools import partial
 
 import structlog
@@ -11,18 +21,24 @@ from node.access.records import SYSTEM
 from node.config import Config
 from node.maintenance.housekeeping.gc_roots import kept_by_mark, oldest_kept, roots_of
 from node.maintenance.housekeeping.lfs_gc import drop_files
-from node.maintenance.housekeeping.pack_replacement import NotReplaced, PackReplacement
+from node.maintenance.housekeeping.pack_replacement import Interrupted, NotReplaced, PackReplacement
 from node.peers.peers import Peers
 from node.ports.objects import ObjectStore
+from node.protocol import repack
 from node.protocol.messages import Stage
 from node.protocol.model.change import ChangeKind, PackRef
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import MARKED_MEANWHILE, Register
-from node.protocol.repack import size_of
+from node.protocol.repack import in_groups, is_empty, size_of
+from node.protocol.unset import UNSET
 from node.replica.parts import Environment, Storage
 
 FREED_BYTES_MIN = 1024**2
 """The least space that an automatic sweep must free."""
+PIECES_LEVEL = 3
+"""Below this cluster level, a peer may be unable to verify a piece."""
+REUSED_SHARE_MIN = 1 / 8
+"""A pack below this share of a piece is always rewritten, because combining small packs makes them smaller."""
 
 log = structlog.get_logger()
 
@@ -62,14 +78,22 @@ class GarbageCollector:
             await self._replacing.submit(ChangeKind.MARK, register, keeps_from=keeps_from)
 
     async def sweep(self, register: Register) -> None:
-        """Replaces the marked packs of ``register`` with one pack of the retained objects."""
-        repacker, began_at, marked = self._replacing.repacker, self._env.clock.now(), register.marked_packs
-        packs = [register.packs[name].pack for name in marked]
-        roots = await self._roots(register)
+        """Replaces the marked packs of ``register`` with packs of the retained objects."""
+        repacker, began_at, packs = self._replacing.repacker, self._env.clock.now(), _marked(register)
+        roots, size_before = await self._roots(register), sum(map(size_of, packs))
+        count = len(packs)
+        if in_pieces := size_before > repack.PIECE_BYTES and self._storage.journal.levels.current.active >= PIECES_LEVEL:
+            register = await self._reuse_packs(register, roots)
+            *groups, packs = in_groups(_marked(register))
+            for group in groups:
+                register = await self._rewrite(register, group, roots)
 
         async def checked() -> PackRef:
-            swept = await repacker.sweep(register.name, register.needs(0).packs, roots)
-            await repacker.check_swept(swept, roots)
+            stored = _stored(register) if in_pieces else ()
+            swept = await repacker.sweep(register.name, register.needs(0).packs, roots, stored)
+            await (
+                repacker.check_piece(register.name, swept, stored, roots) if in_pieces else repacker.check_swept(swept, roots)
+            )
             return swept
 
         swept = await self._replacing.make(ChangeKind.SWEEP, register, packs, checked)
@@ -77,22 +101,71 @@ class GarbageCollector:
             ChangeKind.SWEEP,
             register,
             swept,
-            marked,
+            register.marked_packs,
             partial(drop_files, self._storage.journal, self._replacing, register, swept),
+            "rest" if in_pieces else UNSET,
         )
         took_ms = round((self._env.clock.now() - began_at) * 1000)
-        about = {"count": len(marked), "bytes": size_of(swept), "bytes_before": sum(map(size_of, packs)), "ms": took_ms}
-        log.info("packs swept", repository=register.repository, **about)
+        size = sum(map(size_of, (swept, *(_stored(register) if in_pieces else ()))))
+        log.info("packs swept", repository=register.repository, count=count, bytes=size, bytes_before=size_before, ms=took_ms)
+
+    async def _reuse_packs(self, register: Register, roots: set[Oid]) -> Register:
+        """Lists the large packs without garbage again. The smallest pack is skipped, because a sweep must replace one."""
+        repacker = self._replacing.repacker
+        for pack in sorted(_marked(register), key=size_of)[:0:-1]:
+            if size_of(pack) < repack.PIECE_BYTES * REUSED_SHARE_MIN:
+                break
+            reusable = await repacker.is_reusable(register.name, pack, _stored(register), roots)
+            if reusable and await self._storage.store.stage_linked(register.name, pack):
+                register = await self._store_piece(register, pack, roots)
+        return register
+
+    async def _rewrite(self, register: Register, group: Sequence[PackRef], roots: set[Oid]) -> Register:
+        """Stores the retained objects that only this group of packs has."""
+        packs = register.needs(0).packs
+        build = partial(self._replacing.repacker.sweep, register.name, packs, roots, set(packs).difference(group))
+        piece = await self._replacing.make(ChangeKind.SWEEP, register, group, build)
+        return register if is_empty(piece) else await self._store_piece(register, piece, roots)
+
+    async def _store_piece(self, register: Register, piece: PackRef, roots: set[Oid]) -> Register:
+        """Verifies and commits a staged piece. Returns the repository's new value."""
+
+        async def checked() -> PackRef:
+            await self._replacing.repacker.check_piece(register.name, piece, register.needs(0).packs, roots)
+            return piece
+
+        await self._replacing.make(ChangeKind.SWEEP, register, (), checked)
+        await self._replacing.propose(ChangeKind.SWEEP, register, piece, register.marked_packs, part="piece")
+        log.info("sweep piece stored", repository=register.repository, bytes=size_of(piece))
+        after = await self._replacing.newest_on_disk(register)
+        if after.marked != register.marked or not after.marked_packs:
+            raise Interrupted("the sweep has ended, or a new sweep has begun")
+        return after
 
     async def check(self, on_disk: Register, message: Stage) -> None:
         if on_disk.marked != message.marked:
             raise NotReplaced(MARKED_MEANWHILE)
-        await self._replacing.repacker.check_swept(message.packs[0], await self._roots(on_disk))
+        repacker, roots = self._replacing.repacker, await self._roots(on_disk)
+        if message.part:
+            beside = on_disk.needs(0).packs if message.part == "piece" else _stored(on_disk)
+            await repacker.check_piece(on_disk.name, message.packs[0], beside, roots)
+        else:
+            await repacker.check_swept(message.packs[0], roots)
 
     async def _roots(self, register: Register) -> set[Oid]:
         return await roots_of(
             self._storage.journal, register, await kept_by_mark(self._storage.journal, register), register.marked
         )
+
+
+def _marked(register: Register) -> list[PackRef]:
+    """Returns the packs that wait for the sweep, oldest first."""
+    return [pack for pack in register.needs(0).packs if register.packs[pack.name].version < register.marked]
+
+
+def _stored(register: Register) -> tuple[PackRef, ...]:
+    """Returns the packs that were added since the mark. The sweep does not remove them."""
+    return register.needs(register.marked).packs
 
 
 def _pack_bytes(register: Register) -> int:

@@ -6,7 +6,8 @@ Verifying during the vote is too late: an accepted change must be finished (C3),
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import Literal
 
 import structlog
 
@@ -21,6 +22,7 @@ from node.protocol.model.ids import ORIGIN, Position, RepoId
 from node.protocol.model.lfs import LfsUpdate
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
+from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 from node.replica.transfer.distribute import Distributor
@@ -119,20 +121,25 @@ class PackReplacement:
         pack: PackRef,
         replaces: tuple[str, ...],
         checked: Callable[[], Awaitable[None]] | None = None,
+        part: Literal["piece", "rest"] | Unset = UNSET,
     ) -> None:
-        """Proposes a pack that was built from ``register``. Calls ``checked`` once a quorum has verified the pack."""
+        """Proposes a pack that was built from ``register``. Calls ``checked`` once a quorum has verified the pack. A sweep's
+        piece is added by an update that replaces nothing. See ``Stage.part``."""
         version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
         store, needs = self._storage.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
+        parent = register.repository if part and pack.name in register.packs else ""  # the peers link their own copies
         try:
-            await store.missing(needs)  # this keeps the pack in the stage while the peers download it
+            await store.missing(needs)  # keeps the pack staged, however long the peers take, despite other writes
             current = (await self._registry.get(register.repository)).register  # the voters may have changed meanwhile (P15)
             if problem := await self._distributor.on_peers(
-                current, (pack,), lambda _: None, replaces=replaces, version=version, marked=marked
+                current, (pack,), lambda _: None, replaces=replaces, version=version, marked=marked, parent=parent, part=part
             ):
                 raise NotReplaced(problem)
             if checked is not None:
                 await checked()
-            if kind is ChangeKind.SWEEP:  # a marked pack may have been pushed again
+            if part == "piece":
+                kind, replaces = ChangeKind.UPDATE, ()
+            elif kind is ChangeKind.SWEEP:  # a marked pack may have been pushed again
                 replaces = (await self._registry.get(register.repository)).register.marked_packs or replaces
             await self.submit(kind, register, (pack,), replaces)
         finally:
@@ -151,6 +158,8 @@ class PackReplacement:
         config = self._env.config
         txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()
         request = Request(txn, SYSTEM, config.me, at_ms, (), None, packs, None, replaces, register.marked, keeps_from, lfs=lfs)
+        if kind is ChangeKind.UPDATE:
+            request = replace(request, dropped=register.dropped)
         replica = await self._registry.get(register.repository)
         deadline_at = self._env.clock.now() + config.prepare_timeout_s
         patient_until, after = deadline_at + config.prepare_timeout_s, register.deleted_at_version

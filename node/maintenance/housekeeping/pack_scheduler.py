@@ -131,10 +131,17 @@ class PackScheduler:
         for repository in marked:
             with suppress(NodeError):
                 register = (await self._storage.journal.load(repository, self._env.config.voters)).register
+                if register.marked_packs and await self._began_sweep(register):
+                    self._sweeps[repository] = _Plan(self._env.clock.now(), quiet=False)
                 if register.exists and await removal.has_unlisted(register):
                     self._storage.dirty.changed(register, None, mine=False)  # swept packs must not wait for a new bitmap
                 else:
                     self._storage.dirty.checked(register)
+
+    async def _began_sweep(self, register: Register) -> bool:
+        """Whether this node wrote the mark. The other nodes leave the sweep to that node for a long time."""
+        entries = await self._storage.journal.history(register.repository, register.marked - 1, 1)
+        return any(entry.change.requests[0].node == self._env.config.me for entry in entries)
 
     async def check(self, sender: NodeId, message: Stage) -> str:
         """Calls ``PackReplacement.check``. Also postpones this node's job, because a peer is already doing the same work."""

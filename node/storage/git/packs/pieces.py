@@ -1,0 +1,90 @@
+"""The questions that git answers when a sweep (K3) or a transfer between two repositories works in pieces. Blocking.
+
+Object names are streamed to and from git, so a node's memory does not grow with the number of objects.
+"""
+
+import struct
+from bisect import bisect_right
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import chain
+from pathlib import Path
+from typing import IO
+
+from node.ports.packing import NextPiece
+from node.protocol.model.ids import Oid
+from node.storage.git.packs.packfile import Pack
+from node.storage.git.packs.scratch_repository import ScratchRepository
+from node.storage.git.receive.index_pack import name_alternate
+
+SAMPLES_MAX = 1024
+"""A piece ends at one of at most this many commits, which are spread evenly over the history that is left to send."""
+
+
+def unreachable_in(scratch: ScratchRepository, base: str, roots: Collection[Oid]) -> int:
+    """Returns a positive number if the pack has an object that ``roots`` do not reach, and 0 otherwise. Raises ``PackRefused``
+    if the scratch repository lacks an object that ``roots`` reach."""
+
+    def count(tips: Iterable[str]) -> int:
+        return int(scratch.read(["rev-list", "--objects", "--count", "--stdin"], lambda output: output.read(), tips) or 0)
+
+    names = (name.hex() for first in range(256) for (name,) in _names(base, first))
+    return count(chain(roots, names)) - count(roots)
+
+
+def overlaps(base: str, others: Sequence[str]) -> bool:
+    """Whether one of the other packs has an object of this pack."""
+    for first in range(256):
+        own = set(_names(base, first))
+        if any(not own.isdisjoint(_names(other, first)) for other in others):
+            return True
+    return False
+
+
+def _names(base: str, first: int) -> Iterator[tuple[bytes]]:
+    """Returns the pack's object names that begin with the byte ``first``. They are as long as the checksum in its file name."""
+    width = len(base.rpartition("-")[2]) // 2
+    with Pack(base) as pack:
+        return struct.iter_unpack(f"{width}s", pack.names(first, first + 1))
+
+
+def next_piece(
+    scratch: ScratchRepository, source: Path, target: Path, tips: Collection[Oid], known: Collection[Oid], bytes_max: int
+) -> NextPiece:
+    """Implements ``Repacker.next_piece``. A repository that has a commit also has everything that the commit needs."""
+    scratch.borrow(source)
+    alternates, held = scratch.folder / "info" / "alternates", set[Oid]()
+    of_source = alternates.read_bytes()
+    name_alternate(str(scratch.folder), target)
+    of_target = alternates.read_bytes()
+
+    def revisions(wanted: Iterable[Oid]) -> Iterator[str]:
+        return chain(wanted, (f"^{oid}" for oid in chain(known, held)))
+
+    def size(*wanted: Oid) -> int:
+        return int(scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], revisions(wanted)))
+
+    while True:
+        alternates.write_bytes(of_source + of_target)
+        if (left_bytes := size(*tips)) <= bytes_max:
+            return NextPiece(None, held, left_bytes)
+        commits = scratch.read(["rev-list", "--topo-order", "--reverse", "--stdin"], _sampled, revisions(tips))
+        alternates.write_bytes(of_target)
+        lines = scratch.git(["cat-file", "--buffer", "--batch-check=%(objectname)"], commits).splitlines()
+        if not (present := {Oid(line) for line in lines if " " not in line}):
+            break
+        held |= present
+    alternates.write_bytes(of_source + of_target)
+    if len(commits) < 2:
+        return NextPiece(None, held, left_bytes)
+    return NextPiece(commits[max(bisect_right(commits, bytes_max, key=size) - 1, 0)], held, left_bytes)
+
+
+def _sampled(output: IO[bytes]) -> list[Oid]:
+    """Returns evenly spaced lines of the output, beginning with the first line."""
+    samples, stride = list[Oid](), 1
+    for number, line in enumerate(output):
+        if number % stride == 0:
+            samples.append(Oid(line.decode("ascii").strip()))
+        if len(samples) > SAMPLES_MAX:
+            samples, stride = samples[::2], 2 * stride
+    return samples

@@ -1,0 +1,92 @@
+"""A large repository is swept in pieces (K3). The tests shrink a piece to 150 kB."""
+
+import asyncio
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+from structlog.testing import capture_logs
+
+from node.maintenance.housekeeping import garbage_collection
+from node.ports.errors import PackRefused
+from node.protocol import repack
+from node.storage.git.process import GitLimits
+from node.storage.git.store import DiskObjects
+from tests.integration.maintenance.test_garbage_collection import SOON, TOPIC, _hurry, mark, names, swept  # noqa: F401
+from tests.support.in_process import insides
+from tests.support.in_process.repacked import push
+from tests.support.in_process.runtime import A, InProcessCluster
+from tests.support.values.git import MAIN, NAME, Thing, history
+
+
+@pytest.fixture(autouse=True)
+def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(repack, "PIECE_BYTES", 150_000)
+
+
+async def filled(cluster: InProcessCluster) -> list[Thing]:
+    """Pushes one pack without garbage, and then three packs with garbage. Returns the reachable objects."""
+    await cluster.create()
+    main = history(1, os.urandom(100_000))
+    await push(cluster, A, MAIN, None, main)
+    for _ in range(3):
+        kept = history(1, os.urandom(70_000), main[-1])
+        garbage = history(1, os.urandom(30_000), kept[-1])
+        await push(cluster, A, MAIN, main[-1], kept + garbage)
+        await push(cluster, A, MAIN, garbage[-1], kept[-1:])
+        main += kept
+    return main
+
+
+async def test_a_sweep_reuses_a_clean_pack_and_continues_after_a_restart(tmp_path: Path) -> None:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
+        main = await filled(cluster)
+        clean = (await cluster.read(A)).needs(0).packs[0]
+        collector: Any = insides.sweeping(cluster[A].runtime)
+        rewrite, rewritten = collector._rewrite, asyncio.Event()
+
+        async def only_once(*arguments: Any) -> None:
+            await rewrite(*arguments)
+            rewritten.set()
+            await asyncio.Event().wait()
+
+        collector._rewrite = only_once
+        with capture_logs() as logs:
+            await mark(cluster)
+            await asyncio.wait_for(rewritten.wait(), 60)
+            halfway = await cluster.read(A)
+            pieces = halfway.needs(halfway.marked).packs
+            assert (len(pieces), pieces[0], bool(halfway.marked_packs)) == (2, clean, True)
+            await push(cluster, A, TOPIC, None, meanwhile := history(1, b"pushed meanwhile\n", main[-1]))
+            await cluster[A].release().stop()
+            cluster[A].store = DiskObjects(tmp_path / A, GitLimits(free_bytes_min=0))
+            await cluster[A].start()
+            assert await swept(cluster) == names(*main, *meanwhile)
+        after = await cluster.read(A)
+        assert [after.packs[piece.name] for piece in pieces] == [halfway.packs[piece.name] for piece in pieces]
+        assert sum(line["event"] == "sweep piece stored" for line in logs) == 3
+        assert after.pack_bytes < 320_000
+
+
+async def test_pieces_need_level_3_and_are_refused_with_surplus_or_missing_objects(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
+        main = await filled(cluster)
+        await (await cluster[A].replica()).write_out()
+        packs, store, roots = (await cluster.read(A)).needs(0).packs, cluster[A].store, {main[-1].oid}
+        clean, dirty = packs[:2]
+        assert await store.stage_linked(str(NAME), clean)
+        assert await store.stage_linked(str(NAME), dirty)
+        await store.repacker.check_piece(str(NAME), clean, packs, roots)
+        with pytest.raises(PackRefused, match="has objects that no ref reaches"):
+            await store.repacker.check_piece(str(NAME), dirty, packs, roots)
+        with pytest.raises(PackRefused, match="git rev-list exited"):
+            await store.repacker.check_piece(str(NAME), clean, packs[2:], roots)
+        assert not await store.repacker.is_reusable(str(NAME), clean, [clean], roots)
+
+        monkeypatch.setattr(garbage_collection, "PIECES_LEVEL", 4)
+        await mark(cluster)
+        assert await swept(cluster) == names(*main)
+        assert len((await cluster.read(A)).packs) == 1

@@ -1,0 +1,44 @@
+"""A large backlog travels in pieces, which the tests shrink to 50 kB."""
+
+import os
+from hashlib import sha256
+from unittest.mock import patch
+
+from node.outposts.carrier import Carrier
+from node.outposts.large_files import FileSync
+from node.ports.errors import ReadUnavailable
+from node.protocol import repack
+from tests.support.in_process.outposts import MAIN, WEB, world
+from tests.support.values.lfs import pointer
+
+
+async def no_files(*_):
+    return False
+
+
+async def test_a_backlog_arrives_in_pieces_with_its_large_files_and_continues_after_an_interruption(tmp_path, monkeypatch):
+    run, stored, heads = Carrier._run, [], set()
+
+    async def interrupted(carrier, *arguments):
+        outcome = await run(carrier, *arguments)
+        if len(arguments) == 7:  # only a piece names the commit that it stores
+            stored.append(arguments[6])
+            heads.add(w.refs()[MAIN])
+            if len(stored) == 1:
+                raise ReadUnavailable("interrupted")
+        return outcome
+
+    monkeypatch.setattr(repack, "PIECE_BYTES", 50_000)
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        bob, name, before = await w.clone("bob", w.leader()), sha256(b"film").hexdigest(), w.refs()[MAIN]
+        with patch.object(Carrier, "_run", interrupted), patch.object(FileSync, "to_home", no_files):
+            with w.paused():
+                assert (await w.call(w.leader(), "PUT", f"/{WEB}.git/info/lfs/objects/{name}", b"film")).status == 200
+                await bob.commit("film", pointer(b"film").decode())
+                commits = [await bob.commit(file, os.urandom(35_000).hex()) for file in "abc"]
+                await bob.push()
+            assert (await w.equal())[MAIN] == commits[-1]
+        assert (stored, heads, name in w.register().files) == (commits[:2], {before}, True)
+        assert max(each.pack.size_bytes for each in w.register().packs.values()) <= 50_000
+        assert w.register().pack_bytes < 3 * 50_000
