@@ -133,7 +133,8 @@ class Move:
         print(f"{self._name}: {step} {self._steps[step]}, {self._node_mib} MiB so far", file=sys.stderr, flush=True)
 
     def _sweep(self) -> None:
-        """Kills the nodes when the sweep has stored its first piece. A small repository has no pieces, and is killed at once."""
+        """Kills the nodes when the sweep has stored its first piece. A small repository has no pieces, and is killed at
+        once."""
         cluster, path, marked_at = self._cluster, f"/repos/{self._name}/sweep", time.monotonic()
         assert request(self._url, "POST", path, body={"now": False}).ok
 

@@ -431,6 +431,7 @@ class RepositoryRoutes:
             running=bool(register.marked_packs),
             packs=len(packs),
             size=sum(map(size_of, packs)),
+            done_bytes=sum(map(size_of, register.needs(register.marked).packs)) if register.marked_packs else 0,
         )
         return answer(shown, headers=read_headers(register, fresh.consistency))
 

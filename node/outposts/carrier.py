@@ -1,6 +1,9 @@
 """Copies refs with their objects and large files between two repositories on this node, using ordinary changes.
 
 This node need not be a voter of the target. If it is not, a voter coordinates the change (P15). Methods raise ``NodeError``.
+
+A large backlog is sent in pieces, oldest commits first. A piece moves no ref, but the target retains its objects (K3). After an
+interruption, the commits that the target already has are not sent again.
 """
 
 import asyncio
@@ -9,12 +12,15 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Any
 
+import structlog
+
 from node.access.packs import packed
 from node.access.records import SYSTEM
 from node.maintenance.repair.read_repair import HEAL_S
 from node.outposts.decisions import Push
 from node.ports.errors import ReadUnavailable
 from node.ports.objects import EMPTY_PACK, ObjectStore, Quarantine
+from node.protocol import repack
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
 from node.protocol.model.change import PACKS_PER_REQUEST_MAX, ChangeKind, RefUpdate, Request
@@ -41,6 +47,8 @@ FILES_AT_ONCE, FILES_PER_CHANGE = 4, 64
 Check = Callable[[Sequence[RefUpdate], Quarantine, Revalidation], Awaitable[ProtectionVerdict]]
 
 _HEADER_BYTES = 12
+
+log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +87,38 @@ class Carrier:
     ) -> Outcome:
         """Pushes from ``source`` to ``target``. Quotas and ``pack_bytes_max`` do not apply, because the clients' pushes are
         already acknowledged."""
+        tips, known = await asyncio.to_thread(_lacking, push, source, target)
+        if tips and source.pack_bytes > repack.PIECE_BYTES:
+            known |= await self._send_pieces(source, target, tips, known)
+        return await self._run(push, self._pack(push, source, target, tips, known), source, target, actor, check)
+
+    async def _send_pieces(self, source: Register, target: Register, tips: set[Oid], known: set[Oid]) -> set[Oid]:
+        """Sends commits until the rest fits into one piece. Returns commits that the target now has with their history."""
+        held, repacker, no_refs = set[Oid](), self._store.repacker, Push(())
+        await self.write_out(source, target)
+        while repacker:
+            piece = await repacker.next_piece(source.name, target.name, tips, known | held, repack.PIECE_BYTES)
+            held |= piece.held
+            if piece.commit is None:
+                break
+            pack = self._pack(no_refs, source, target, {piece.commit}, known | held)
+            _require(outcome := await self._run(no_refs, pack, source, target, SYSTEM, None, piece.commit))
+            log.info("backlog piece sent", repository=target.repository, bytes_before=piece.left_bytes)
+            held.add(piece.commit)
+            if outcome.position:  # this node validates the next piece against its own copy of the target
+                await (await self._registry.get(target.repository)).wait_applied(outcome.position.version, HEAL_S)
+        return held
+
+    async def _run(
+        self,
+        push: Push,
+        pack: AsyncGenerator[bytes, None],
+        source: Register,
+        target: Register,
+        actor: str,
+        check: Check | None,
+        stores: Oid | None = None,
+    ) -> Outcome:
         options = [OPTION]
 
         async def checked(
@@ -93,20 +133,14 @@ class Carrier:
             return verdict
 
         commands = [Command(update.ref, update.old, update.new) for update in push.updates]
-        async with aclosing(self._pack(push, source, target)) as pack:
+        async with aclosing(pack):
             name, size = RepositoryName.parse(target.repository), sum(each.pack.size_bytes for each in source.packs.values())
-            request = PushRequest(name, commands, pack, atomic=True, options=options, source_bytes=size)
+            request = PushRequest(name, commands, pack, atomic=True, options=options, stores=stores, source_bytes=size)
             return await self._pushes.run(request, _Checked(actor, always, checked))
 
-    async def _pack(self, push: Push, source: Register, target: Register) -> AsyncGenerator[bytes, None]:
-        def lacking() -> tuple[set[Oid], set[Oid]]:
-            if all(name in target.packs for name in source.packs):
-                return set(), set()
-            known = {ref.oid for ref in target.refs.values()}
-            tips = {update.new for update in push.updates if not update.deletes} - known
-            return tips - {push.receipt.oid} if push.receipt else tips, known
-
-        tips, known = await asyncio.to_thread(lacking)
+    async def _pack(
+        self, push: Push, source: Register, target: Register, tips: set[Oid], known: set[Oid]
+    ) -> AsyncGenerator[bytes, None]:
         if not tips:
             yield packed([push.receipt.content], push.receipt.object_format)[0] if push.receipt else EMPTY_PACK
             return
@@ -164,6 +198,15 @@ class Carrier:
         request = Request(self._env.entropy.txn_id(), SYSTEM, self._env.config.me, self._env.clock.wall_ms(), **parts)
         alone = INLINE_TOTAL_BYTES_MAX + 1 if request.packs else 0
         _require(await self._writes.submit(kind, name, request, always, inline_bytes=alone, after=target.deleted_at_version))
+
+
+def _lacking(push: Push, source: Register, target: Register) -> tuple[set[Oid], set[Oid]]:
+    """Returns the new values whose objects the target may lack, and the values of the target's refs."""
+    if all(name in target.packs for name in source.packs):
+        return set(), set()
+    known = {ref.oid for ref in target.refs.values()}
+    tips = {update.new for update in push.updates if not update.deletes} - known
+    return tips - {push.receipt.oid} if push.receipt else tips, known
 
 
 def _require(outcome: Outcome) -> None:

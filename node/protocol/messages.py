@@ -9,6 +9,7 @@ broker is down.
 
 from dataclasses import dataclass
 from enum import Enum
+from typing import Literal
 
 from node.protocol.consensus.acceptor import Accepted
 from node.protocol.consensus.outcome import Outcome
@@ -208,6 +209,8 @@ class Stage:
     """For a sweep, the version of the mark. The new pack contains only the objects that the mark retains (K3)."""
     parent: str = ""
     """For a fork, the source repository of the packs. The receiver links the packs that it already has in that repository."""
+    part: Literal["piece", "rest"] | Unset = UNSET
+    """For a sweep in pieces, from level 3 on: the pack has some retained objects, or all that are not stored yet (K3)."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)

@@ -135,12 +135,15 @@ class Replicas(BaseModel):
 class SweepState(BaseModel):
     """The last sweep of a repository."""
 
-    model_config = example({"repo_id": "alice/project", "marked": 43, "running": False, "packs": 1, "size": 123456})
+    model_config = example(
+        {"repo_id": "alice/project", "marked": 43, "running": False, "packs": 1, "size": 123456, "done_bytes": 0}
+    )
     repo_id: str
     marked: int = Field(description="The version at which it began; 0 if there was none.")
     running: bool = Field(description="True until the sweep's pack is committed. Each node then deletes its old files.")
     packs: int
     size: int = Field(description="Bytes of the packs that the repository has now, with their indexes.")
+    done_bytes: int = Field(description="While a sweep runs: bytes of the pieces and pushes that were stored since it began.")
 
 
 class CreateRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):

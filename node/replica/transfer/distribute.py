@@ -7,12 +7,14 @@ progress. Checking a replacement pack (K2) shows no progress, so a peer that ans
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Literal
 
 from node.ports.errors import TransportError
 from node.protocol.messages import Stage
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId
 from node.protocol.model.register import Register
+from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment
 
 TRANSFER_TIMEOUT_S = 3600.0
@@ -58,11 +60,12 @@ class Distributor:
         version: int = 0,
         marked: int = 0,
         parent: str = "",
+        part: Literal["piece", "rest"] | Unset = UNSET,
         copied: Callable[[int], None] = lambda size_bytes: None,
     ) -> str:
         """Copy large packs to a quorum before the vote (O3). Return "" or an error message. See ``Stage`` for the options;
         ``copied`` receives each peer's ``Staged.copied_bytes``."""
-        message = Stage(register.repository, packs, (self._config.me,), replaces, version, marked, parent)
+        message = Stage(register.repository, packs, (self._config.me,), replaces, version, marked, parent, part)
         voters, quorum = register.voters, self._nodes.quorum(register.repository, register.voters)
         suspected = self._peers.suspected.intersection(voters.nodes)
         peers = [node for node in voters.others(self._config.me) if node not in suspected]

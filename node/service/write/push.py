@@ -290,7 +290,7 @@ class Pushes:
         if faults and await push.revalidation.recover_from("; ".join(faults.values())):
             fitting, faults = await quarantine.examine(push.updates)
         refusals = {ref: f"{reason}{push.revalidation.lag_note}" for ref, reason in faults.items()}
-        if fitting:
+        if fitting or (push.request.stores and not push.request.by):  # an outpost's piece moves no ref, but needs large files
             barred, _, push.head = await push.pusher.protect(fitting, quarantine, push.revalidation)
             refusals |= barred
         push.updates = [update for update in fitting if update.ref not in refusals]

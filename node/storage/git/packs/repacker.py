@@ -15,10 +15,12 @@ from pathlib import Path
 from typing import TypeVar
 
 from node.ports.errors import PackRefused
+from node.ports.packing import NextPiece
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
+from node.storage.git.packs import pieces
 from node.storage.git.packs.bitmap import make_bitmap
 from node.storage.git.packs.multi_pack_index import bitmap_of, named_in_index
 from node.storage.git.packs.pack_files import pack_base
@@ -52,8 +54,10 @@ class DiskRepacker:
     async def join(self, name: str, packs: Sequence[PackRef]) -> PackRef:
         return await self._make(name, packs, "--stdin-packs", [f"{pack.name}.pack" for pack in packs])
 
-    async def sweep(self, name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
-        return await self._make(name, packs, "--revs", roots)
+    async def sweep(
+        self, name: str, packs: Sequence[PackRef], roots: Collection[Oid], without: Collection[PackRef] = ()
+    ) -> PackRef:
+        return await self._make(name, packs, "--revs", roots, without)
 
     async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
         await self._check(
@@ -62,6 +66,35 @@ class DiskRepacker:
 
     async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
         await self._check(swept, lambda scratch, base: _surplus(scratch, base, roots))
+
+    async def check_piece(self, name: str, piece: PackRef, beside: Sequence[PackRef], roots: Collection[Oid]) -> None:
+        def flaw(scratch: ScratchRepository, base: str) -> str:
+            for other in _bases(self._repositories.locations.need(name), beside):
+                scratch.add_pack(Path(other))
+            return "has objects that no ref reaches" if pieces.unreachable_in(scratch, base, roots) else ""
+
+        await self._check(piece, flaw)
+
+    async def is_reusable(self, name: str, pack: PackRef, stored: Sequence[PackRef], roots: Collection[Oid]) -> bool:
+        def examine(scratch: ScratchRepository) -> bool:
+            repository = self._repositories.locations.need(name)
+            base, *others = _bases(repository, (pack, *stored))
+            scratch.borrow(repository)
+            try:
+                return not pieces.overlaps(base, others) and not pieces.unreachable_in(scratch, base, roots)
+            except MalformedPack as error:
+                raise PackRefused(f"cannot read {pack.name}: {error}") from error
+
+        return await self._in_turn(examine)
+
+    async def next_piece(
+        self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid], bytes_max: int
+    ) -> NextPiece:
+        def find(scratch: ScratchRepository) -> NextPiece:
+            need = self._repositories.locations.need
+            return pieces.next_piece(scratch, need(source), need(target), tips, known, bytes_max)
+
+        return await in_scratch(self._git, self._quarantine, REPORT_NICE, find)
 
     async def pointed_to(self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]) -> set[Digest]:
         def search(scratch: ScratchRepository) -> set[Digest]:
@@ -124,7 +157,9 @@ class DiskRepacker:
         async with self._turn:
             return await in_scratch(self._git, self._quarantine, object_format, NICE, work)
 
-    async def _make(self, name: str, packs: Sequence[PackRef], mode: str, lines: Iterable[str]) -> PackRef:
+    async def _make(
+        self, name: str, packs: Sequence[PackRef], mode: str, lines: Iterable[str], without: Collection[PackRef] = ()
+    ) -> PackRef:
         staged: list[PackRef] = []
 
         def make(scratch: ScratchRepository) -> PackRef:
@@ -132,8 +167,13 @@ class DiskRepacker:
             for pack, suffix in product(packs, _SUFFIXES):
                 os.link(pack_base(repository, pack) + suffix, linked / f"{pack.name}{suffix}")
             for pack in packs:
-                verify_files(pack, *(linked / f"{pack.name}{suffix}" for suffix in _SUFFIXES))
-            new = "pack-" + scratch.git(["pack-objects", mode, "--delta-base-offset", "--quiet", "pack"], lines)
+                if pack in without:
+                    (linked / f"{pack.name}.keep").touch()
+                else:
+                    verify_files(pack, *(linked / f"{pack.name}{suffix}" for suffix in _SUFFIXES))
+            new = "pack-" + scratch.git(
+                ["pack-objects", mode, "--honor-pack-keep", "--delta-base-offset", "--quiet", "pack"], lines
+            )
             try:
                 made = describe(new, scratch.folder / f"{new}.pack", scratch.folder / f"{new}.idx")
             except ValueError as error:

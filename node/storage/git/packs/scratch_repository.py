@@ -3,7 +3,8 @@
 import os
 import secrets
 from collections.abc import Callable, Iterable, Sequence
-from io import BufferedReader, RawIOBase
+from contextlib import suppress
+from io import BufferedReader, BufferedWriter, RawIOBase
 from pathlib import Path
 from subprocess import Popen
 from typing import IO, TypeVar, cast
@@ -77,10 +78,14 @@ class ScratchRepository:
     def output(self, arguments: Sequence[str], lines: Iterable[str]) -> bytes:
         return self._run(arguments, lambda process: process.communicate("".join(f"{line}\n" for line in lines).encode())[0])
 
-    def read(self, arguments: Sequence[str], reader: Callable[[IO[bytes]], T]) -> T:
-        """Runs git without input and streams its output to ``reader``, for output that is too large for memory."""
+    def read(self, arguments: Sequence[str], reader: Callable[[IO[bytes]], T], lines: Iterable[str] | None = None) -> T:
+        """Streams ``lines`` to git, and then its output to ``reader``, for data that is too large for memory. The git command
+        must read all of its input before it writes."""
 
         def talk(process: "Popen[bytes]") -> T:
+            if lines is not None:
+                with suppress(BrokenPipeError), BufferedWriter(cast(RawIOBase, process.stdin)) as given:  # git reports why
+                    given.writelines(f"{line}\n".encode() for line in lines)
             with BufferedReader(cast(RawIOBase, process.stdout)) as output:
                 return reader(output)
 
