@@ -130,7 +130,7 @@ class Move:
     def _record(self, step: str, killed: bool, kill_s: float, again_s: float) -> None:
         self._note_memory()
         self._steps[step] = {"killed": killed, "killed_after_s": round(kill_s, 2), "again_s": round(again_s, 2)}
-        print(f"{self._name}: {step} {self._steps[step]}, {self._node_mib} MiB so far", file=sys.stderr, flush=True)
+        sys.stderr.write(f"{self._name}: {step} {self._steps[step]}, {self._node_mib} MiB so far\n")
 
     def _sweep(self) -> None:
         """Kills the nodes when the sweep has stored its first piece. A small repository has no pieces, and is killed at

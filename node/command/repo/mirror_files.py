@@ -17,6 +17,8 @@ from node.command.repo.repositories import counted
 from node.command.transfers import BLOCK_BYTES, Connection
 
 DOWNLOADS_MAX = 4
+NEVER_UPLOADED = "the cluster does not have it"
+"""A mirror that lacks only such files is still an exact copy of the repository."""
 
 
 def download_all(
@@ -39,12 +41,12 @@ def download_all(
 
 
 def report(result: Mapping[str, Any], summary: str, lacking: Mapping[str, str], output: Output, *, accepted: bool) -> None:
-    """Prints the result of mirroring. Then raises ``CommandError`` if large files are missing, unless ``accepted`` is set."""
+    """Prints the result of mirroring. Then raises ``CommandError`` if a stored file is missing, unless ``accepted`` is set."""
     lines = ["it lacks these large files:", *(f"  {file}: {reason}" for file, reason in lacking.items())] if lacking else []
     output.result({**result, "missing_files": list(lacking)}, "\n".join([summary, *lines]))
-    if lacking and not accepted:
+    if not accepted and (failed := sum(reason != NEVER_UPLOADED for reason in lacking.values())):
         raise CommandError(
-            f"{result['folder']} is complete except for {counted(len(lacking), 'large file')} that no node could send; "
+            f"{result['folder']} is complete except for {counted(failed, 'large file')} that no node could send; "
             "to accept that, add --missing-files"
         )
 
@@ -60,9 +62,9 @@ def _download(url: str, name: str, headers: Mapping[str, str], pointer: Pointer,
         if answer.status != 429:
             break
         time.sleep(pause_s)
-    if answer.status in (401, 403, 429):
+    if answer.status in (401, 403, 409, 429):
         raise refuse(answer, f"large file {pointer.sha256} was not downloaded")
-    return "the cluster does not have it" if answer.status == 404 else answer.reason
+    return NEVER_UPLOADED if answer.status == 404 else answer.reason
 
 
 def _save(blocks: Iterable[bytes], file: Path) -> str:

@@ -4,11 +4,13 @@ import os
 from hashlib import sha256
 from unittest.mock import patch
 
+from node.outposts import reconciler
 from node.outposts.carrier import Carrier
 from node.outposts.large_files import FileSync
 from node.ports.errors import ReadUnavailable
 from node.protocol import repack
 from tests.support.in_process.outposts import MAIN, WEB, world
+from tests.support.in_process.runtime import A
 from tests.support.values.lfs import pointer
 
 
@@ -42,3 +44,23 @@ async def test_a_backlog_arrives_in_pieces_with_its_large_files_and_continues_af
         assert (stored, heads, name in w.register().files) == (commits[:2], {before}, True)
         assert max(each.pack.size_bytes for each in w.register().packs.values()) <= 50_000
         assert w.register().pack_bytes < 3 * 50_000
+
+
+async def test_an_outpost_is_marked_as_incomplete_until_it_has_all_refs(tmp_path, monkeypatch):
+    push, order, mark = Carrier.push, [], "refs/gitquorum/incomplete/import/x"
+
+    async def noted(carrier, pushed, *arguments):
+        order.extend(update.ref for update in pushed.updates if update.ref.startswith((mark, "refs/tags/")))
+        return await push(carrier, pushed, *arguments)
+
+    monkeypatch.setattr(reconciler, "PAGE", 1)
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        ada = await w.clone("ada", A)
+        monkeypatch.setattr(Carrier, "push", noted)
+        for refs in ((f"HEAD:{mark}", "HEAD:refs/tags/a"), (f":{mark}", "HEAD:refs/tags/b")):
+            await ada.push("--atomic", *refs)
+            await w.wait_for(lambda refs=refs: refs[1].removeprefix("HEAD:") in w.refs())
+            await w.equal()
+    assert list(dict.fromkeys(order)) == [mark, "refs/tags/a", "refs/tags/b"]
+    assert order[-1] == mark

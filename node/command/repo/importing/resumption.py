@@ -3,15 +3,22 @@
 An import that needs several pushes marks the repository (``pieces.py``). An unmarked repository qualifies if it has exactly the
 source's refs, because then nothing is overwritten. It also qualifies if three conditions hold: it was created with the source's
 default branch (``repo create`` never sets one), its history only creates refs, and each ref still matches the source.
+
+An update or a continuation must not mix two projects, so the repository must also belong to the source. It does if its
+creation names the source (``import_source.py``), or if the histories of the two match.
 """
 
 from collections.abc import Iterable, Mapping
+from typing import Any
 
 from node.command.output import CommandError
+from node.command.repo.importing.local import LocalRepository
 from node.command.repo.importing.pieces import all_pages
 from node.command.repo.repositories import path_of
-from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
+from node.common.text.import_source import source_digest
+from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.object_format import ObjectFormat
 
 HISTORY_PAGE = 256
 
@@ -29,15 +36,56 @@ def check_resumable(
     if is_half("import", here) or here == there:
         return
     if head is not None and here.items() <= there.items():
-        path, failed = (
-            f"{path_of(repository)}/history?limit={HISTORY_PAGE}",
-            "the repository exists already, and cannot be read",
-        )
-        changes = all_pages(url, path, "changes", "since", failed)
-        # A handover, or an erased repository of the same name, may precede the creation.
-        start = max((at for at, change in enumerate(changes) if change["kind"] == "create"), default=0)
-        created, *later = changes[start:] or [{}]
+        created, *later = _changes(url, repository)
         updates = sum(request["update_count"] for change in later for request in change["requests"])
         if created.get("kind") == "create" and created["requests"][0]["head"] == head and updates == len(here):
             return
     raise CommandError(f"{repository} exists already; import into a new name, or add --update to bring it up to date")
+
+
+def check_related(
+    url: str, repository: RepositoryName, source: str, local: LocalRepository, there: Mapping[str, str], here: Mapping[str, str]
+) -> None:
+    """Raises ``CommandError`` unless the repository shares a commit with the source, or was imported from the source."""
+
+    def roots(refs: Mapping[str, str]) -> set[str]:
+        return set(local.lines("rev-list", "--max-parents=0", "--stdin", given=local.present(refs.values())))
+
+    if not set(there.values()).isdisjoint(here.values()) or not roots(there).isdisjoint(roots(here)):
+        return
+    if _source_of(url, repository) != source_digest(source):
+        raise CommandError(
+            "the repository has no commit in common with the source, and was not imported from it; check the name, "
+            "or update this one repository with --allow-unrelated-histories"
+        )
+
+
+def check_same_import(
+    url: str, repository: RepositoryName, source: str, local: LocalRepository, here: Mapping[str, str]
+) -> None:
+    """Raises ``CommandError`` unless the unfinished import had this source, or this source has all that has arrived."""
+    if (earlier := _source_of(url, repository)) == source_digest(source):
+        return
+    arrived = {oid for oid in here.values() if oid != ObjectFormat.of(oid).empty_tree}
+    present = local.present(arrived)
+    if present and all(oid in present for ref, oid in here.items() if not ref.startswith(TEMPORARY_PREFIXES)):
+        return
+    if earlier or arrived:
+        raise CommandError(
+            "it holds an unfinished import of another source; finish that import, choose another name, "
+            f"or discard the unfinished import with: gitquorum repo delete {repository}"
+        )
+
+
+def _source_of(url: str, repository: RepositoryName) -> str | None:
+    """Returns the digest of the source that the repository was imported from, if its history has one."""
+    created = _changes(url, repository)[0]
+    return created["requests"][0].get("import_source") if created.get("kind") == "create" else None
+
+
+def _changes(url: str, repository: RepositoryName) -> list[dict[str, Any]]:
+    """Returns the history from the creation on. A handover, or an erased repository of the same name, may precede it."""
+    path = f"{path_of(repository)}/history?limit={HISTORY_PAGE}"
+    changes = all_pages(url, path, "changes", "since", "the repository exists already, and cannot be read")
+    start = max((at for at, change in enumerate(changes) if change["kind"] == "create"), default=0)
+    return changes[start:] or [{}]

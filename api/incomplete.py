@@ -1,0 +1,30 @@
+"""Keeps clients from reading a repository that is half restored or half imported.
+
+Every front end calls ``require_complete`` after it has authorized a request for refs, objects or large files. Requests about
+the repository itself stay possible, because the unfinished command needs them, as does an admin who gives the repository up.
+"""
+
+import re
+from typing import Annotated
+
+from fastapi import Query
+
+from api.problems import problem
+from node.protocol.model.register import Register
+from node.service.read.incomplete import why_incomplete
+
+Incomplete = Annotated[bool, Query(description="Also answer for a repository whose restore or import has not finished.")]
+
+_BELOW_REPOSITORY = re.compile(r"/repos/[^/]+/[^/]+/([^/]+)")
+_SETTINGS = frozenset({"collaborators", "forks", "hooks", "invitations", "keys", "teams", "topics"})
+
+
+def require_complete(register: Register) -> None:
+    """Raises ``Problem`` (409) if the repository is incomplete."""
+    if reason := why_incomplete(register):
+        raise problem("repository-incomplete", reason)
+
+
+def is_about_content(path: str) -> bool:
+    """Whether a path of the REST APIs names something in a repository, rather than the repository or its settings."""
+    return bool((found := _BELOW_REPOSITORY.search(path)) and found[1] not in _SETTINGS)

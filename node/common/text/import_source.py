@@ -1,0 +1,26 @@
+"""Records which source a repository was imported from. The record is the ``Idempotency-Key`` of the repository's creation, so
+it is in the history of every node, whatever its release. It holds a digest, because a source's address may be private."""
+
+import re
+import secrets
+from hashlib import sha256
+
+_KEY = re.compile(r"import-source:([0-9a-f]{32}):[0-9a-f]+\Z")
+_URL = re.compile(r"(?:[a-z][a-z0-9+.-]*://(?:[^/]*@)?([^/]*?)(?::[0-9]*)?(?=/)|(?:[^/]*@)?([^/:]+):(?!//))(.*)", re.DOTALL)
+
+
+def source_digest(location: str) -> str:
+    """Ignores credentials, the protocol, the port and ``.git``, so that one source has one digest over HTTP and SSH."""
+    if found := _URL.fullmatch(location if location.startswith("file:") else location.lower()):
+        location = f"{found[1] or found[2] or ''}/{found[3].lstrip('/')}"
+    plain = location.rstrip("/").removesuffix(".git").rstrip("/")
+    return sha256(plain.encode(errors="surrogateescape")).hexdigest()[:32]
+
+
+def creation_key(location: str) -> str:
+    return f"import-source:{source_digest(location)}:{secrets.token_hex(16)}"
+
+
+def source_in(key: str | None) -> str | None:
+    """Returns the digest in a stored key, or ``None`` if no import has made the key."""
+    return found[1] if key and (found := _KEY.search(key)) else None

@@ -1,0 +1,54 @@
+"""No interface shows the content of a repository that is half restored."""
+
+import json
+
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.names import RepositoryName
+from node.service.write.command import Command
+from tests.support.asgi import ask
+from tests.support.in_process.runtime import OPERATOR, A, stream
+from tests.support.in_process.site import site
+from tests.support.values.git import pack_of
+
+WEB, FILE = "ada/web", "a" * 64
+PAGES = "", "/files/main/a", "/raw/main/a", "/log", "/commit/main", "/commit/main.patch", "/refs", "/archive/main.zip"
+GITHUB = "branches", "tags", "commits", "contents/a", "git/refs", "git/trees/main", "tarball/main", "compare/main...main"
+CONTENT = (
+    *(f"/api/v3/repos/{WEB}/{path}" for path in GITHUB),
+    f"/repos/{WEB}/refs",
+    f"/repos/{WEB}/search?q=a",
+    f"/{WEB}.git/info/refs?service=git-upload-pack",
+    f"/{WEB}.git/info/lfs/objects/{FILE}",
+)
+ALLOWED = f"/repos/{WEB}", f"/repos/{WEB}/history", f"/repos/{WEB}/refs?incomplete=true", f"/api/v3/repos/{WEB}"
+
+
+async def test_content_is_refused_until_the_mark_is_gone_but_settings_stay_available(tmp_path):
+    async def move_mark(old, new):
+        command = Command(RefName("refs/gitquorum/incomplete/restore/x"), Oid(old), Oid(new))
+        await web.service.pushes.push(RepositoryName.parse(WEB), [command], stream(pack_of()), by=OPERATOR)
+
+    async def status(path, method="GET", body=None, media="application/json"):
+        headers = {"Host": "localhost", "Authorization": f"Bearer {ada.token}", "Content-Type": media}
+        return (await ask(web.apps[A], method, path, json.dumps(body).encode() if body else b"", headers)).status
+
+    async def batch(operation):
+        body = {"operation": operation, "objects": [{"oid": FILE, "size": 1}]}
+        return await status(f"/{WEB}.git/info/lfs/objects/batch", "POST", body, "application/vnd.git-lfs+json")
+
+    async with site(tmp_path) as web:
+        ada = await web.account("ada")
+        tip = await web.create(WEB, {"a": "a"})
+        await move_mark(ZERO_OID, tip)
+        for path in PAGES:
+            assert "incomplete until 'gitquorum restore' has finished" in await ada.reads(f"/{WEB}{path}", 409)
+        assert {path: await status(path) for path in CONTENT} == dict.fromkeys(CONTENT, 409)
+        assert await status(f"/api/v3/repos/{WEB}/git/refs", "POST", {"ref": "refs/heads/new", "sha": tip}) == 409
+        assert (await batch("download"), await batch("upload")) == (409, 200)
+        assert {path: await status(path) for path in ALLOWED} == dict.fromkeys(ALLOWED, 200)
+        await ada.reads(f"/{WEB}/settings")
+        await ada.reads(f"/{WEB}/pushes")
+
+        await move_mark(tip, ZERO_OID)
+        assert (await status(f"/repos/{WEB}/refs"), await status(f"/api/v3/repos/{WEB}/git/refs")) == (200, 200)
+        await ada.reads(f"/{WEB}/refs")
