@@ -238,7 +238,8 @@ class Git:
         self, query: str, top: str, path: str, for_s: float, *, regex: bool = False, ignore_case: bool = True
     ) -> tuple[list[Match], bool]:
         """Returns the matching lines below ``path``, and whether the search was complete."""
-        how = ("-E" if regex else "-F", *(("-i",) if ignore_case else ()))
+        how = ("-E" if regex else "-G" if "\\" in query else "-F", *(("-i",) if ignore_case else ()))
+        query = literal_pattern(query) if "-G" in how else query
         words = ("grep", "--threads=1", "-I", "-n", "-z", *how, "-e", query, top, "--", *((path,) if path else ()))
         output, complete = self.limited_output(*words, for_s=for_s, bytes_max=GREP_BYTES_MAX, may_find_nothing=True)
         return _MATCH.findall(output), complete
@@ -249,6 +250,11 @@ class Git:
         if not complete and len(output) < bytes_max:
             raise TooMuch
         return output
+
+
+def literal_pattern(text: str) -> str:
+    """Returns a basic regular expression that matches the text. Git's ``--fixed-strings`` misreads a backslash before E."""
+    return re.sub(r"[\\.*\[^$]", r"\\\g<0>", text)
 
 
 def is_plain(path: str) -> bool:

@@ -15,7 +15,7 @@ PARTIAL_CACHE_S = 60.0
 GIT_S = 4.5
 """The time limit for a whole job. The node kills the process half a second later."""
 
-BEYOND_GIT = re.compile(r"Timestamp (too large|before)|path too long|working-tree-encoding|memory")
+BEYOND_GIT = re.compile(r"[Tt]imestamp (too large|before)|path too long|tree depth|working-tree-encoding|memory")
 """Matches git's errors for content that it can store but not show. Any pusher can cause them, so they do not mean damage."""
 
 IMAGES = {
