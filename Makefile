@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status test test-slow test-all test-simulation test-planted test-exhaustive test-accidents test-nemesis test-crash lint format bench lock setup test-tools system watchers browser backend clients all-clients clean
+.PHONY: help up down status test test-slow test-all test-simulation test-planted test-exhaustive test-accidents test-nemesis test-crash lint format bench lock setup test-tools system watchers browser backend clients all-clients gitea clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -32,10 +32,10 @@ test: setup ## set up as make up does, run all but the slow tests
 	$(PYTEST) -m "$(SELECT)" $(TESTS)
 
 SLOW = slow
-test-slow: test-tools ## install more programs, run the tests that make test leaves out
+test-slow: test-tools gitea ## install more programs, run the tests that make test leaves out
 	$(PYTEST) -m "$(SLOW)" $(TESTS)
 
-test-all: test-tools ## install more programs, run every test
+test-all: test-tools gitea ## install more programs, run every test
 	$(PYTEST) $(TESTS)
 
 SCHEDULES = 100000
@@ -91,6 +91,9 @@ clients: system
 
 all-clients: system .venv/.installed
 	@tools/clients all
+
+gitea: .venv/.installed
+	@tools/gitea
 
 browser: system
 	@tools/browser

@@ -66,6 +66,7 @@ KINDS = _catalogue(
     ProblemType("not-acceptable", 406, "Not acceptable", "Accept application/json, the only format that this API serves."),
     ProblemType("request-timeout", 408, "Request took too long", "Send the whole request without pausing."),
     ProblemType("repository-exists", 409, "Repository exists", "Use the existing repository, or choose another name."),
+    ProblemType("repository-incomplete", 409, "Repository is incomplete", "Wait for its restore or import to finish."),
     ProblemType("token-exists", 409, "Token exists", "Choose another name, or replace the token with rotate = true."),
     ProblemType("hook-exists", 409, "Hook exists", "Choose another name, or remove that hook."),
     ProblemType("upgrade-blocked", 409, "Upgrade blocked", "Start every node with the new version, then try again."),

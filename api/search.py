@@ -7,6 +7,7 @@ from pydantic import BaseModel, Field
 
 from api.authorization import client_of
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER
+from api.incomplete import require_complete
 from api.problems import problem
 from api.rest.answers import answer, read_headers
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
@@ -63,7 +64,7 @@ class SearchRoutes:
             dependencies=[Depends(only("q", "rev", "path", "regex", "ignore_case", "limit"))],
             responses=documented(
                 {200: SearchResult},
-                ("bad-name", "repository-absent", "no-such-path", *FRESHNESS_PROBLEMS),
+                ("bad-name", "repository-absent", "repository-incomplete", "no-such-path", *FRESHNESS_PROBLEMS),
                 headers={200: (VERSION_HEADER, DIGEST_HEADER, CONSISTENCY_HEADER)},
             ),
         )
@@ -85,6 +86,7 @@ class SearchRoutes:
             raise problem("no-such-path", "This node does not serve the contents of repositories.")
         contents, client = self._service.contents, client_of(self._service.access, request.state.who, request.scope)
         register = await self._service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
+        require_complete(register)
         folder, at = await contents.folder(register), rev_of(register, rev)
         target = str(folder.path), folder.copy, at.word, at.oid, path.strip("/")
         result = await self._workers.run(

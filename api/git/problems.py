@@ -35,7 +35,6 @@ GIT_KINDS: Mapping[str, ProblemType] = MappingProxyType(
             ProblemType("dumb-http", 403, "Dumb HTTP is not served", "Use git 2.25 or newer: only smart HTTP is served here."),
             ProblemType("unsupported-service", 403, "Unsupported service", "Ask for git-upload-pack or git-receive-pack."),
             ProblemType("bundle-absent", 404, "Bundle does not exist", "It has expired or was withdrawn. Clone without it."),
-            ProblemType("repository-incomplete", 409, "Repository is incomplete", "Wait for its restore or import to finish."),
             ProblemType("git-media-type", 415, "Unsupported media type", "Send the content type that git sends."),
         )
     }

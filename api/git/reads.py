@@ -5,11 +5,10 @@ from contextlib import suppress
 
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, Freshness, freshness_of
 from api.git.exchange import GitExchange
-from api.git.problems import git_problem
+from api.incomplete import require_complete
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency
 from node.service.routing import current
 from node.services import Service
@@ -33,8 +32,7 @@ async def read(service: Service, exchange: GitExchange, name: RepositoryName, fr
 async def to_fetch(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """Like ``read``, but refuses a repository that is half restored or half imported."""
     register = await read(service, exchange, name, fresh)
-    if reason := why_incomplete(register):
-        raise git_problem("repository-incomplete", reason)
+    require_complete(register)
     return register
 
 

@@ -18,6 +18,7 @@ from api.authorization import by, client_of, named
 from api.etags import REVALIDATE, etag_of, is_cached
 from api.freshness import Freshness, consistency_headers, position_headers
 from api.git.budget import Budget, Share
+from api.incomplete import is_about_content, require_complete
 from api.problems import problem
 from api.rest.bodies import read_body
 from api.web.contents import run_job
@@ -117,6 +118,8 @@ class ApiRequest(PageRequest):
         name = await self.target()
         self.found = await self.service.reads.read(name, fresh.consistency, fresh.at_least, client=self.client)
         await self.service.access.require(self.by, Right.FETCH, name)
+        if is_about_content(self.request.scope["path"]):
+            require_complete(self.found)
         self.headers |= position_headers(self.found.position) | consistency_headers(fresh.consistency)
 
     @property

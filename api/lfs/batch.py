@@ -8,6 +8,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 
 from api.addresses import base_url
+from api.incomplete import require_complete
 from api.lfs.call import Call, shown
 from api.lfs.links import RIGHTS, action
 from api.lfs.problems import problem_of
@@ -64,6 +65,7 @@ async def _uploads(call: Call, register: Register, files: list[LargeFile]) -> di
 
 
 async def _downloads(call: Call, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
+    require_complete(register)
     found = await call.service.files.relatives.find(register, [file.sha256 for file in files], call.by)
     name = call.service.access.snapshot.lists.shown(register)
     absent = 404, f"{name} does not have this large file: in a clone that has it, run git lfs push --all origin"

@@ -7,6 +7,7 @@ from contextlib import aclosing
 from http import HTTPStatus
 
 from api.git.exchange import NO_CACHE
+from api.incomplete import require_complete
 from api.lfs.call import Call
 from api.lfs.problems import lfs_problem
 from api.ranges import file_headers, range_of
@@ -31,7 +32,8 @@ async def upload(call: Call, sha256: str) -> None:
 async def download(call: Call, sha256: str) -> None:
     await call.admit(Right.FETCH)
     exchange, name = call.exchange, Digest(sha256)
-    file = (await call.service.files.relatives.find(await call.register(), [name], call.by)).get(name)
+    require_complete(register := await call.register())
+    file = (await call.service.files.relatives.find(register, [name], call.by)).get(name)
     if file is None:  # knowing the hash of another repository's file must not be enough to download it (L3)
         raise lfs_problem("file-absent")
     size = file.size_bytes

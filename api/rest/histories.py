@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from api.rest.schemas.common import at
 from api.rest.schemas.history import CertificateState, Entry, HandoverState, HistoryAnswer, SignatureBy, Submission, Update
+from node.common.text.import_source import source_in
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Request
@@ -61,6 +62,7 @@ def _submission(request: Request) -> Submission:
             for update in request.updates[:UPDATES_PER_REQUEST_SHOWN]
         ],
         update_count=len(request.updates),
+        import_source=source_in(request.key),
     )
 
 

@@ -13,6 +13,7 @@ from fastapi import APIRouter, Depends, Query, Request, Response
 
 from api.authorization import by, client_of, is_admin, visitor
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, Freshness, position_headers
+from api.incomplete import Incomplete, require_complete
 from api.problems import problem
 from api.rest.answers import answer, link_next, read_headers
 from api.rest.bodies import read_json
@@ -182,11 +183,12 @@ class RepositoryRoutes:
         )
         for path, endpoint, name, model, dependencies in (
             (one, self.show, "showRepository", Repository, nothing),
-            (f"{one}/refs", self.refs, "listRefs", RefPage, page),
+            (f"{one}/refs", self.refs, "listRefs", RefPage, [Depends(only("cursor", "limit", "incomplete"))]),
             (f"{one}/replicas", self.replicas, "listReplicas", Replicas, nothing),
             (f"{one}/sweep", self.swept, "showSweep", SweepState, nothing),
             (f"{one}/history", self.history, "listHistory", HistoryAnswer, [Depends(only("since", "limit"))]),
         ):
+            refusals = ("repository-incomplete",) if model is RefPage else ()
             add(
                 path,
                 endpoint,
@@ -194,7 +196,9 @@ class RepositoryRoutes:
                 operation_id=name,
                 dependencies=dependencies,
                 responses=documented(
-                    {200: model}, ("bad-name", "repository-absent", *FRESHNESS_PROBLEMS), headers={200: (*versions, "Link")}
+                    {200: model},
+                    ("bad-name", "repository-absent", *refusals, *FRESHNESS_PROBLEMS),
+                    headers={200: (*versions, "Link")},
                 ),
             )
 
@@ -386,10 +390,14 @@ class RepositoryRoutes:
         fresh: Fresh,
         cursor: Cursor = None,
         limit: Limit = 100,
+        *,
+        incomplete: Incomplete = False,
     ) -> Response:
         """Refs in the order of their names. Pages of one listing may show different versions; each page states its version."""
         after = read_cursor(cursor)
         register = await self._read(request, name, fresh)
+        if not incomplete:
+            require_complete(register)
         if len(register.refs) > REFS_INLINE_MAX:
             names = await asyncio.to_thread(_names_after, register, after, limit + 1)
         else:

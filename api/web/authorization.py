@@ -10,10 +10,11 @@ from urllib.parse import urlsplit
 
 from api.authorization import EVERYBODY, On, authorizations, client_of, note, secret_of
 from api.freshness import freshness_of
+from api.incomplete import require_complete
 from api.problems import problem
 from api.rate_limiter import RateLimiter
 from api.request_log import log_entry_of
-from api.web import cluster, downloads
+from api.web import cluster, downloads, pushes
 from api.web.addresses import Address
 from api.web.page_request import NotFound, PageRequest
 from api.web.sign_in import COOKIE
@@ -47,6 +48,8 @@ async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLim
     right, on = address.needs
     if on is On.REPOSITORY:
         await _open(req, right)
+        if right < Right.ADMIN and address.answer is not pushes.of_repository:
+            require_complete(req.register)
     elif right is not Right.NONE:
         await access.require(req.by, right, CLUSTER if on is On.CLUSTER else SELF)
     if address.answer is downloads.archive and not req.signed_in:

@@ -182,6 +182,13 @@ def get(base_url: str, path: str, timeout_s: float = TIMEOUT_S, *, local: bool =
     return request(base_url, "GET", path, headers=LOCAL if local else None, timeout_s=timeout_s)
 
 
+def get_even_if_incomplete(base_url: str, path: str, *, local: bool = False) -> NodeAnswer:
+    """Like ``get``, but also lists the refs of a half-restored repository. ``path`` must have a query. The parameter is added
+    only after a refusal, because older nodes reject it."""
+    answer = get(base_url, path, local=local)
+    return get(base_url, f"{path}&incomplete=true", local=local) if answer.status == 409 else answer
+
+
 def at_once(call: Callable[[Item], Result], items: Sequence[Item]) -> list[Result]:
     """Calls ``call`` for all items in parallel. Answers are in the order of ``items``."""
     if not items:

@@ -14,14 +14,23 @@ from node.command.output import CommandError, Exit
 
 
 def write(
-    url: str, method: str, path: str, body: dict[str, Any] | None = None, *, check_with: str, timeout_s: float = TIMEOUT_S
+    url: str,
+    method: str,
+    path: str,
+    body: dict[str, Any] | None = None,
+    *,
+    check_with: str,
+    timeout_s: float = TIMEOUT_S,
+    key: str = "",
 ) -> NodeAnswer:
     """Sends a write. If there is no answer, the error suggests the command ``check_with`` to check the outcome.
 
     The idempotency key makes the request harmless if a proxy repeats it.
     """
     try:
-        return request(url, method, path, body=body, headers={"Idempotency-Key": secrets.token_hex(16)}, timeout_s=timeout_s)
+        return request(
+            url, method, path, body=body, headers={"Idempotency-Key": key or secrets.token_hex(16)}, timeout_s=timeout_s
+        )
     except NodeSilent as error:
         if not error.sent:
             raise CommandError(str(error), Exit.UNAVAILABLE) from error

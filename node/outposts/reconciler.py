@@ -30,6 +30,7 @@ from node.ports.errors import NodeError, PackRefused, ReadUnavailable, Repositor
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Label, RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
+from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
 from node.protocol.model.names import CONFLICTS_PREFIX, RepositoryName
 from node.protocol.model.outpost_refs import conflict_of, is_receipt, is_unsent, receipt_ref, subject_of
 from node.protocol.model.register import Register
@@ -272,9 +273,15 @@ class Reconciler:
     # ------------------------------------------------------------ from home
 
     async def _to_follow(self, ends: Ends, without: Collection[RefName] = ()) -> Push | None:
-        """Returns the next push that applies home's values. Deletions come first, since they may block other refs."""
+        """Returns the next push that applies home's values. Deletions come first, since they may block other refs. The mark of
+        an incomplete repository is set before all other refs, and is deleted after them."""
+
+        def rank(ref: RefName) -> int:
+            exists = ref in ends.home.refs
+            return (-1 if exists else 2) if ref.startswith(INCOMPLETE_PREFIXES) else exists
+
         unequal = await self._unequal.update(lambda ref: not ends.values(ref).equal, ends.home.refs, ends.outpost.refs)
-        refs = await asyncio.to_thread(sorted, unequal.difference(without), key=ends.home.refs.__contains__)
+        refs = await asyncio.to_thread(sorted, unequal.difference(without), key=rank)
         left = iter(refs)
         while page := await self._verdicts.select(ends, left, self._page, Verdict.FOLLOW):
             if push := ends.follow(page, self._verdicts.contains):

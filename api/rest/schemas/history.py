@@ -31,6 +31,7 @@ class Submission(BaseModel):
             "head": None,
             "updates": [{"ref": "refs/heads/main", "old": "0" * 40, "new": SHA1, "peeled": None}],
             "update_count": 1,
+            "import_source": None,
         }
     )
     transaction_id: str
@@ -40,6 +41,7 @@ class Submission(BaseModel):
     head: str | None
     updates: list[Update] = Field(description="The first 1,000 ref updates.")
     update_count: int
+    import_source: str | None = Field(None, description="For a creation by repo import: a digest of the source's address.")
 
 
 class SignatureBy(BaseModel):

@@ -68,6 +68,7 @@ def backup(
         "bytes_copied": run.size_bytes,
         "missed": made.missed,
         "removed": removed,
+        "unfinished": sorted(map(made.key_of, run.unfinished)),
         "large_files_lacking": [
             {"repository": made.key_of(name), "sha256": sha256, "path": at, "reason": reason}
             for reason, lacking in (("unavailable", run.incomplete), ("never uploaded", run.never_uploaded))
@@ -106,6 +107,8 @@ class Run:
 
     def __init__(self, source: Source, folder: Folder, before: dict[RepoId, Saved], output: Output) -> None:
         self.packs = self.files = self.size_bytes = 0
+        self.unfinished: set[RepoId] = set()
+        """The repositories that were saved while they were half restored or half imported."""
         self.incomplete: dict[RepoId, Mapping[Digest, str | None]] = {}
         """The large files that a saved repository lists, but that no node could send. No paths are recorded for these files."""
         self.never_uploaded: dict[RepoId, Mapping[Digest, str | None]] = {}
@@ -205,7 +208,9 @@ class Run:
                 if files:
                     self._warn([f"{name} is saved, but no node could send its large file {file}" for file in files])
                     self.incomplete[name] = dict.fromkeys(files)
+                self.unfinished.discard(name)
                 if command := unfinished_command(register):
+                    self.unfinished.add(name)
                     self._output.warning(f"{self.reference(name)} is saved incomplete: '{command}' has not finished writing it")
                 if content:
                     self._saved[name] = Saved(register.position, self._folder.put([content], "snapshot"))

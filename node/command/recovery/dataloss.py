@@ -23,7 +23,7 @@ from rich.console import Group
 
 from node.access.records import REGISTER
 from node.catalog.references import reference
-from node.command.client import NodeSilent, at_once, get
+from node.command.client import NodeSilent, at_once, get, get_even_if_incomplete
 from node.command.local.home import ClusterNode
 from node.command.options import WholeCluster
 from node.command.output import CommandError, Output, table
@@ -187,7 +187,7 @@ def _queried_refs(node: ClusterNode, names: list[str]) -> Iterator[tuple[str, di
         path: str | None = f"/repos/{quote(name)}/refs?limit={PAGE}"
         refs: dict[str, str] = {}
         while path is not None:
-            page = get(node.url, path, local=True)
+            page = get_even_if_incomplete(node.url, path, local=True)
             if not page.ok:
                 raise CommandError(f"{name} on {node.id}: {page.reason}")
             refs |= {ref["name"]: ref["oid"] for ref in page.body["refs"]}

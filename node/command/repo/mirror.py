@@ -34,7 +34,7 @@ def mirror(
     local: Annotated[bool, typer.Option("--local", help="Read from the node without a quorum. The data may be stale.")] = False,
     by_id: ById = False,
     missing_files: Annotated[
-        bool, typer.Option("--missing-files", help="Succeed even if the cluster lacks large files. They are still listed.")
+        bool, typer.Option("--missing-files", help="Succeed even if no node can send a stored large file. It is still listed.")
     ] = False,
 ) -> None:
     """Create or update a local bare mirror of a repository, with its default branch and large files.

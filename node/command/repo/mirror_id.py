@@ -14,10 +14,11 @@ from node.command.backup.source import Source
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.local import LocalRepository
 from node.command.repo.importing.pointers import pointers_in
-from node.command.repo.mirror_files import report
+from node.command.repo.mirror_files import NEVER_UPLOADED, report
 from node.command.repo.repositories import repository_name
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
+from node.service.read.incomplete import unfinished_command
 
 
 def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *, local: bool, missing_files: bool) -> None:
@@ -35,9 +36,15 @@ def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *,
         _save_objects(source, register, files, target)
         _save_large_files(source, register, files, target)
     copy = LocalRepository(target)
-    lacking = [str(each) for each in pointers_in(copy, copy.refs().values()) if not each.file_in(target / "lfs").exists()]
+    lacking = {
+        str(each): "no node has sent it" if each.sha256 in register.files else NEVER_UPLOADED
+        for each in pointers_in(copy, copy.refs().values())
+        if not each.file_in(target / "lfs").exists()
+    }
     result, summary = {"id": name.key, "folder": str(target), "new": True}, f"mirrored --id {repository}: {target}"
-    report(result, summary, dict.fromkeys(lacking, "no node has sent it"), output, accepted=missing_files)
+    report(result, summary, lacking, output, accepted=missing_files)
+    if command := unfinished_command(register):
+        raise CommandError(f"{target} has only a part of {repository}, because '{command}' has not finished writing it")
 
 
 def _save_objects(source: Source, register: Register, files: Folder, target: Path) -> None:

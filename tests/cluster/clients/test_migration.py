@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
@@ -40,8 +41,8 @@ def add_large_file(work: Work, name: str) -> bytes:
 @pytest.mark.timeout(1200)
 def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path) -> None:
     need("git-lfs")
-    if not (program := shutil.which("gitea")):
-        pytest.skip("gitea is not in PATH; conda-forge has it")
+    if not (program := shutil.which("gitea") or shutil.which("gitea", path=Path(sys.prefix, "gitea", "bin"))):
+        pytest.skip("Gitea is not installed; run: make gitea")
     names = [f"acme/r{number}" for number in range(REPOSITORIES)]
     private, archived = set(names[1::3]), set(names[2::3])
     works = {name: Work.init(tmp_path / name.replace("/", "-")) for name in names}

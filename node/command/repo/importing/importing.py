@@ -38,6 +38,10 @@ def import_(
     prune: Annotated[
         bool, typer.Option("--prune", help="With --update: overwrite diverged refs, and delete refs that the source lacks.")
     ] = False,
+    allow_unrelated: Annotated[
+        bool,
+        typer.Option("--allow-unrelated-histories", help="Continue or update a repository that came from another source."),
+    ] = False,
     skip_invalid_refs: Annotated[
         bool, typer.Option("--skip-invalid-refs", help="Leave out refs whose names are too long or not UTF-8.")
     ] = False,
@@ -50,11 +54,21 @@ def import_(
     """
     if prune and not update:
         raise CommandError("--prune needs --update", Exit.USAGE)
+    if allow_unrelated and all_:
+        raise CommandError("--allow-unrelated-histories applies to one repository; import it without --all", Exit.USAGE)
     if not all_ and (name is None or jobs is not None):
         problem = "--jobs needs --all" if name else "name the new repository as OWNER/REPO, or add --all for an owner's URL"
         raise CommandError(problem, Exit.USAGE)
     name = name or ""
-    job = Job(source, name, update=update, prune=prune, skip_invalid_refs=skip_invalid_refs, missing_files=missing_files)
+    job = Job(
+        source,
+        name,
+        update=update,
+        prune=prune,
+        allow_unrelated=allow_unrelated,
+        skip_invalid_refs=skip_invalid_refs,
+        missing_files=missing_files,
+    )
     if all_:
         return import_all(url, job, output, jobs=jobs or JOBS)
     report = import_repository(url, job, output)

@@ -9,20 +9,22 @@ from pathlib import Path
 from typing import Any, Literal
 from urllib.parse import quote
 
-from node.command.client import get, refuse
+from node.command.client import get, get_even_if_incomplete, refuse
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.local import LocalRepository
 from node.command.repo.importing.push import MEGABYTE
 from node.command.repo.importing.ref_batches import may_be_split, portions, written
 from node.command.repo.importing.splitter import Splitter
 from node.command.repo.repositories import counted, path_of, repository_name
-from node.protocol.levels import LOWEST
+from node.protocol.levels import LOWEST, too_low
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, PIECES_PREFIXES, TEMPORARY_PREFIXES
 from node.protocol.model.object_format import ObjectFormat, is_zero
 
 REFS_PAGE = 1000
 PACK_BYTES_MAX = 2 * 1024**3
 """The pack size limit to assume for an older node that does not report its limit."""
+MARK_LEVEL = 3
+"""From this cluster level on, every node refuses to serve a repository that is marked as incomplete."""
 
 
 class Sender:
@@ -88,6 +90,10 @@ class Sender:
 
     def _send_pieces(self, splitter: Splitter, tips: set[str]) -> Path:
         """Sends all pieces but the last, and returns the last one's pack."""
+        if self._prefix.startswith(INCOMPLETE_PREFIXES) and (level := self.limits.get("level", LOWEST)) < MARK_LEVEL:
+            raise CommandError(
+                too_low(f"{self._name} is larger than pack_bytes_max, and sending it in pieces", MARK_LEVEL, level)
+            )
         self._output.progress(f"{self._name} is larger than one push may be, so it is sent in pieces")
         sent_bytes = 0
         for number, piece in enumerate(splitter.pieces(tips), 1):
@@ -125,7 +131,7 @@ def refs_of(url: str, name: str) -> dict[str, str]:
 def all_pages(url: str, path: str, field: str, parameter: str, failed: str) -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = []
     following = ""
-    while (answer := get(url, path + following)).ok:
+    while (answer := get_even_if_incomplete(url, path + following)).ok:
         found += answer.body[field]
         if answer.body["next"] is None:
             return found

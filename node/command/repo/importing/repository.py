@@ -32,12 +32,13 @@ from node.command.repo.importing.pieces import Sender, refs_of
 from node.command.repo.importing.plan import Plan, plan
 from node.command.repo.importing.pointers import Pointer, pointers_in, some_of
 from node.command.repo.importing.report import Report, divergence
-from node.command.repo.importing.resumption import check_resumable, is_half
+from node.command.repo.importing.resumption import check_related, check_resumable, check_same_import, is_half
 from node.command.repo.importing.selection import Selection, select
 from node.command.repo.importing.source import Remote, Settings, branch_in, download, shown
 from node.command.repo.importing.workspace import Workspace, workspace
 from node.command.repo.repositories import clone_url, counted, format_field, format_in, path_of, repository_name
 from node.command.writes import settled, write
+from node.common.text.import_source import creation_key
 from node.protocol.levels import LOWEST
 from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 from node.protocol.model.names import CONFLICTS_PREFIX
@@ -64,8 +65,8 @@ class Job:
     """This setting and the next two are applied last. ``None`` leaves a setting as it is."""
     public: bool | None = None
     archived: bool | None = None
-    only_related: bool = False
-    """Whether an update refuses a repository that has no commit in common with the source."""
+    allow_unrelated: bool = False
+    """Whether to write to an existing repository even if it does not seem to come from this source."""
     git_settings: Settings = ()
     """Settings for git and git-lfs when they read the source."""
     quiet: bool = False
@@ -134,7 +135,8 @@ class _Import:
     def _create(self, head: str | None, object_format: ObjectFormat | None) -> None:
         body = {"repo_id": str(self._repository), **({"head": head} if head else {})}
         body |= format_field(None if object_format is ObjectFormat.SHA1 else object_format)
-        if (answer := write(self._url, "POST", "/repos", body, check_with=self._check_with)).status != 409:
+        answer = write(self._url, "POST", "/repos", body, check_with=self._check_with, key=creation_key(self._source.url))
+        if answer.status != 409:
             self._created_version = settled(answer, f"{self._name} was not created")["version"]
 
     def _existing_refs(self, selection: Selection, head: str | None) -> dict[str, str]:
@@ -155,8 +157,10 @@ class _Import:
             there = self._download(selection, here if live else {})
             if job.prune and live and not there:
                 raise CommandError("the source has no refs, so --prune would delete everything; check the source")
-            if job.only_related and live and not self._is_related(there, here):
-                raise CommandError("the repository has no commit in common with the source; rename it, or omit --all")
+            if live and job.update and not job.allow_unrelated:
+                check_related(self._url, self._repository, self._source.url, self._local, there, here)
+            if here and not live and not job.allow_unrelated:
+                check_same_import(self._url, self._repository, self._source.url, self._local, here)
             if job.public is False and self._created_version is None:
                 self._set({"public": False})  # before the source's private commits arrive
             if head is not None and head in there:
@@ -240,12 +244,6 @@ class _Import:
             with suppress(CommandError):
                 cluster.fetch(self._folder.copy, unknown[:UNKNOWN_TIPS_MAX])
         return {recovered_ref(ref): oid for ref, oid in refs.items()}
-
-    def _is_related(self, there: Mapping[str, str], here: Mapping[str, str]) -> bool:
-        def roots(refs: Mapping[str, str]) -> set[str]:
-            return set(self._local.lines("rev-list", "--max-parents=0", "--stdin", given=self._local.present(refs.values())))
-
-        return not set(there.values()).isdisjoint(here.values()) or not roots(there).isdisjoint(roots(here))
 
     def _is_ancestor(self, old: str, new: str) -> bool:
         return self._local.succeeds("merge-base", "--is-ancestor", old, new)

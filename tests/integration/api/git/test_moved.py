@@ -54,6 +54,7 @@ async def test_git_shows_the_new_address_once_and_only_to_readers(tmp_path):
             ):
                 said = (await here.git(*command, cwd=clone)).err
                 assert said.count(f"git remote set-url origin {base}/ada/shop.git") == 1, (command, said)
+        await here.git("-c", "http.followRedirects=false", "fetch", http, "main", cwd=clone)  # a redirect would fail
         for url in (f"http://x:{bob}@{host}/ada/web.git", here.url):
             assert "shop" not in (await here.git("fetch", url, key="bob", cwd=clone, ok=False)).err
         assert "moved" not in (await here.git("push", http.replace("/web", "/SHOP"), "fetched:other", cwd=clone)).err

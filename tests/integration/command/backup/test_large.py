@@ -14,6 +14,7 @@ from node.command.doctor.incomplete import repositories_complete
 from node.command.local.home import ClusterNode
 from node.command.output import CommandError
 from node.command.repo.importing import pieces
+from node.command.repo.mirror import mirror
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
 from tests.support.values.lfs import pointer
@@ -67,6 +68,9 @@ def test_a_partly_restored_repository_cannot_be_cloned_and_the_restore_can_be_re
     statuses = {ClusterNode("node-1", node.server.port, tmp_path, address=node.url): {"ready": True}}
     (found,) = repositories_complete(statuses)
     assert found.detail == f"{BIG} cannot be cloned until 'gitquorum restore' has finished"
+    assert backup(node.url, tmp_path / "second", None, Recorder())["unfinished"] == [BIG]
+    with pytest.raises(CommandError, match="has only a part of"):
+        mirror(node.url, BIG, tmp_path / "part.git", Recorder(), by_id=True)
     with pytest.raises(CommandError, match="not restored; remove the causes"):
         restore(node.url, node.backup, Recorder(), only=[BIG], number=2)
 

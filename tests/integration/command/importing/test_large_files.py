@@ -84,10 +84,14 @@ def test_updates_and_mirrors_report_a_lost_file_and_copy_everything_else(node, t
     with pytest.raises(CommandError, match=lost):
         import_(node.address, str(path), "team/lost", Recorder(), update=True)
 
-    with pytest.raises(CommandError, match=r"lacks 1 large file.*--missing-files"):
-        mirror(node.address, "team/lost", target, Recorder())
+    with monkeypatch.context() as damaged:
+        damaged.setattr("node.command.repo.mirror_files._save", lambda *_: "the download was damaged")
+        with pytest.raises(CommandError, match=r"except for 1 large file.*--missing-files"):
+            mirror(node.address, "team/lost", target, Recorder())
+        mirror(node.address, "team/lost", target, Recorder(), missing_files=True)
+    mirror(node.address, "team/lost", target, Recorder())  # a file that was never uploaded is listed, and is no failure
     assert {file.read_bytes() for file in target.glob("lfs/objects/*/*/*")} == {b"first", b"last"}
     assert (target / "HEAD").read_text() == "ref: refs/heads/next\n"
     capsys.readouterr()
-    mirror(node.address, "team/lost", target, Recorder(as_json=True), missing_files=True)
+    mirror(node.address, "team/lost", target, Recorder(as_json=True))
     assert f"{lost} art.bin" in capsys.readouterr().out

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from node.command.output import CommandError
-from node.command.repo.importing import ref_batches
+from node.command.repo.importing import pieces, ref_batches
 from node.command.repo.importing.pieces import Sender, refs_of
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
 from tests.support.fakes.command_cluster import Recorder
@@ -72,6 +72,14 @@ def test_an_interrupted_transfer_is_marked_incomplete_and_resumes_without_resend
         assert {ref.startswith(INCOMPLETE_PREFIXES) for ref in refs_of(url, "team/resumed")} == {True}
     assert send(node, path, "team/resumed") == refs_of(url, "team/resumed")
     assert 5 * 9000 < sum(sizes) < 6 * 9000
+
+
+def test_pieces_are_refused_while_a_node_may_be_too_old_to_hide_them(node, monkeypatch):
+    monkeypatch.setattr(pieces, "MARK_LEVEL", 4)
+    node.create("team/old")
+    with pytest.raises(CommandError, match=r"in pieces needs cluster level 4.*upgrade finalize"):
+        send(node, history(node, "old", [9000] * 3), "team/old")
+    assert node.refs("team/old") == {}
 
 
 def test_the_error_for_an_oversized_file_names_the_limit_to_increase(node):

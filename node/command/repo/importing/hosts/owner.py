@@ -49,7 +49,7 @@ def import_all(url: str, wanted: Job, output: Output, *, jobs: int) -> dict[str,
         output.warning("the cluster has no access control: anyone can read these repositories, and their settings are left out")
     output.progress(f"{host.product} lists {counted(len(repositories), 'repository', 'repositories')} of {host.owner}")
 
-    wanted = replace(wanted, git_settings=git_settings(host) if api.token else (), quiet=True, only_related=True)
+    wanted = replace(wanted, git_settings=git_settings(host) if api.token else (), quiet=True)
     moves, mover = plan(host, repositories, owner), Mover(url, wanted, api, output, stopping, with_settings=not is_open)
     waiting = [move for move in moves if move.result == "waiting"]
     for count, move in enumerate(_in_parallel(mover.run, waiting, jobs, stopping), start=1):
