@@ -37,6 +37,8 @@ _HOP_BY_HOP = frozenset(
     (b"connection", b"keep-alive", b"te", b"trailer", b"transfer-encoding", b"upgrade", b"expect", b"host", b"date")
 ) | {b"x-request-id", CONTEXT_HEADER.encode(), SIGNATURE_HEADER.encode(), OFFER_HEADER.encode()}
 _PRINTABLE = bytes(range(0x21, 0x7F)).replace(b"#", b"")
+_IN_A_PATH = "/:@!$&'()*+,;=\\"
+"""The characters that stay unescaped. A voter would refuse an escaped backslash."""
 _END: Message = {"type": "http.request", "body": b"", "more_body": False}
 
 
@@ -204,7 +206,7 @@ class _Relay:
         return Outgoing(
             to.repository,
             method if safe else "POST",
-            f"http{quote(scope['path'])}?{query}",
+            f"http{quote(scope['path'], _IN_A_PATH)}?{query}",
             json.dumps(msgspec.to_builtins(context)),
             write=not to.read,
             headers=[*headers, ("x-request-id", self._log_entry.request_id)],

@@ -37,6 +37,8 @@ SILENT_S = 5.0
 STALL_S = 3600.0
 """How long to wait for data from a live voter after the whole request has been sent."""
 PIECE_BYTES = 256 * 1024
+HEADER_BYTES_MAX = 128 * 1024
+"""The limit on one header of a voter's response. A ``Link`` header can repeat the request's URL four times, escaped."""
 
 _ERRORS = (aiohttp.ClientError, OSError)
 
@@ -152,6 +154,8 @@ class Upstream:
             auto_decompress=False,
             request_class=_Request,
             read_bufsize=PIECE_BYTES,
+            max_line_size=HEADER_BYTES_MAX,
+            max_field_size=HEADER_BYTES_MAX,
         )
         return self._sessions[fresh]
 

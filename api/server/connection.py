@@ -48,7 +48,8 @@ RELAYED = "relayed"
 """Set in a request's ``state`` when this node only forwards the request to another node."""
 
 _PEERS_PATH = "/replicate/"
-_FOR_CLIENTS = ("/replicate/forward/", "/replicate/delegate")
+_FORWARDED = "/replicate/forward/"
+_FOR_CLIENTS = (_FORWARDED, "/replicate/delegate")
 """The paths on which a peer asks this node to serve a client."""
 
 
@@ -71,7 +72,7 @@ class Connections:
     """All connections of one server. Decides which are admitted and which have waited too long."""
 
     def __init__(self, limits: Limits, request_log: RequestLog | None = None) -> None:
-        self.limits = limits
+        self.limits, self.forwarding_limits = limits, limits.for_forwarding()
         self.request_log = request_log or RequestLog()
         self.refused = 0
         self.draining = False
@@ -135,7 +136,6 @@ class Connection(HttpToolsProtocol):
         # uvicorn tells the parser to tolerate data after "Connection: close". This server closes the connection instead.
         self.parser.set_dangerous_leniencies(lenient_data_after_close=False)
         self._connections = connections
-        self._limits = connections.limits
         self._served_app = self.app
         self.app = self._serve
         self._phase = ConnectionPhase.IDLE
@@ -144,7 +144,8 @@ class Connection(HttpToolsProtocol):
         self._begin()
 
     def _begin(self) -> None:
-        """Resets the per-request counters."""
+        """Resets the per-request limits and counters."""
+        self._limits = self._connections.limits
         self._head_bytes = 0
         self._wire_bytes = 0
         self._body_bytes = 0
@@ -213,15 +214,16 @@ class Connection(HttpToolsProtocol):
 
     def _feed(self, data: bytes) -> None:
         """Feeds the parser. While headers are being read, the parser gets no more bytes than the header limit allows."""
-        if self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):
+        while data and self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):  # the URL can raise the limit
             room = self._limits.header_bytes_max - self._head_bytes
             piece, data = data[:room], data[room:]
             self._head_bytes += len(piece)
             self.parser.feed_data(piece)
-            if self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):
-                if self._head_bytes >= self._limits.header_bytes_max:
-                    self._refuse("headers-too-large", f"Headers may be at most {self._limits.header_bytes_max} bytes long.")
-                return
+            if (
+                self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD)
+                and self._head_bytes >= self._limits.header_bytes_max
+            ):
+                self._refuse("headers-too-large", f"Headers may be at most {self._limits.header_bytes_max} bytes long.")
         if not data or self._phase is ConnectionPhase.DISCARDING:
             return
         self._wire_bytes += len(data)
@@ -237,6 +239,8 @@ class Connection(HttpToolsProtocol):
 
     def on_url(self, url: bytes) -> None:
         super().on_url(url)
+        if self.url.startswith(_FORWARDED.encode()):
+            self._limits = self._connections.forwarding_limits
         if len(self.url) > self._limits.target_bytes_max:
             raise self._refusing("target-too-long", f"The URL must be at most {self._limits.target_bytes_max} bytes long.")
 

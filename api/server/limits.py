@@ -4,7 +4,7 @@ The application's own limits (JSON, packs, fetches) are settings in ``node.confi
 cite the precedents that they follow. ``Limits.of`` combines the two.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from node.config import Config
 
@@ -43,6 +43,16 @@ class Limits:
     """How long running requests may take to finish after SIGTERM. Requests that arrive after SIGTERM get at least as long."""
     first_request_s: float = 1.0
     """How long a newly opened connection may take to send its request after SIGTERM."""
+
+    def for_forwarding(self) -> "Limits":
+        """Returns the limits for a request that a peer forwards. The peer adds headers, a path prefix and a copy of the host's
+        name, and its escaping can multiply the length of what the client sent."""
+        return replace(
+            self,
+            header_bytes_max=8 * self.header_bytes_max,
+            header_count_max=self.header_count_max + 16,
+            target_bytes_max=4 * self.target_bytes_max,
+        )
 
     @classmethod
     def of(cls, config: Config) -> "Limits":

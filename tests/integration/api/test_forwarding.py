@@ -3,7 +3,7 @@
 import asyncio
 import os
 import re
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from hashlib import sha256
 
 import pytest
@@ -82,6 +82,27 @@ def dying_before(site, node, text):
         await app(scope, receive, sending)
 
     return fault
+
+
+async def test_a_request_at_the_limits_gets_the_same_answer_from_every_node(site):
+    async def status(node, target, headers=b""):
+        reader, writer = await asyncio.open_connection("127.0.0.1", URL(site.url(node)).port)
+        with closing(writer):
+            writer.write(b"GET %b HTTP/1.1\r\nHost: localhost\r\n" % f"/api/v3/repos/{WEB}/{target}".encode())
+            writer.write(b"Authorization: token %b\r\n%b\r\n" % (site.ada.token.encode(), headers))
+            return int((await reader.readline()).split()[1])
+
+    for target, headers, expected in (
+        ("tags", b"X: v\r\n" * 98, 200),
+        ("tags", b"X: v\r\n" * 99, 431),
+        ("tags", b"X: %b\r\n" % (b"\xff" * 32_000), 200),
+        ("tags", b"X: %b\r\n" % (b"v" * 33_000), 431),
+        ("branches/" + "^" * 8100, b"", 404),
+        ("branches/a\\b", b"", 404),
+        ("tags?page=2&x=" + "," * 8100, b"", 200),  # the response has a long Link header
+        ("tags?x=" + "," * 8200, b"", 414),
+    ):
+        assert [await status(node, target, headers) for node in (site.voters[0], site.outsider)] == [expected] * 2, target[:20]
 
 
 async def test_rest_pages_and_large_files_are_forwarded(site):
