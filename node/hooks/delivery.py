@@ -7,6 +7,7 @@ import heapq
 import secrets
 from collections import Counter
 from datetime import datetime
+from functools import partial
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -16,6 +17,7 @@ from node.access.hooks import PREFIX, Hook, patterns_of, split_url
 from node.access.rules import Credential, Right, Ruling
 from node.access.snapshot import Snapshot
 from node.common.bounded_dict import BoundedDict
+from node.common.offload import offloaded
 from node.crypto.hook_keys import fingerprint
 from node.hooks import commits, github, signatures, slack
 from node.hooks.backlog import id_of
@@ -111,11 +113,18 @@ class Delivery:
         start = taken or await past.version_at(hook.since, version)
         if start >= version or not self._may_read(hook, repository):
             return None
+        listing, is_foreign = self._cluster.catalog.get(repository), partial(self._is_foreign, hook, repository, taken > 0)
+        if listing and listing.last and listing.pending and is_foreign(listing.last.previous):
+            raise Superseded  # the history may not show the transfer yet
         register = await self._reader.linearizable(await self._registry.get(repository))
         deleted_at = register.deleted_at_version
         if deleted_at > version or (deleted_at == version and register.exists):
             raise Superseded
         end = version if register.exists else deleted_at  # handovers may follow a deletion
+        if listing and listing.last and register.exists:
+            since = max(start, deleted_at)
+            if (arrival := await past.arrival(since, register.position.version, is_foreign)) > since:
+                start = arrival
         if start >= end:
             return None
         moved = await past.movement(start if taken or start >= deleted_at else 0, end, deleted_at)
@@ -158,6 +167,17 @@ class Delivery:
             return moved.trashed or bool(moved.changes_left_out)
         return not moved.exists or bool(moved.changes_left_out)
 
+    def _is_foreign(self, hook: Hook, repository: RepoId, has_heard: bool, previous: str) -> bool:
+        """Whether the hook must not hear of the pushes that the repository received under an earlier name.
+
+        A rename rewrites the hooks that name the repository. Such a hook counts as having followed the repository if the owner
+        is the same, if the hook has had an event for the repository, or if its creator may read the earlier owner's names.
+        """
+        name, owner = self._cluster.catalog.name_of(repository).lower(), previous.lower().partition("/")[0]
+        if name.startswith(f"{owner}/") or not set(hook.repos).isdisjoint(patterns_of(previous.lower())):
+            return False
+        return not (name in hook.repos and (has_heard or self.ruling(hook, owner) is Ruling.ALLOWED))
+
     def _may_read(self, hook: Hook, repository: RepoId) -> bool:
         ruling = self.ruling(hook, repository)
         if ruling is Ruling.UNKNOWN or not self._access.known:
@@ -170,6 +190,8 @@ class Delivery:
         config, key, head = self._config, register.repository, register.head
         refs = (ref for ref, (old, new) in moved.refs.items() if old != new and ref.startswith(("refs/heads/", "refs/tags/")))
         reception = Reception(204, "there was nothing to send")
+        has_tags = any(ref.startswith("refs/tags/") for ref in moved.refs)
+        branch_at = await offloaded(register.refs, partial(github.branches_by_tip, register)) if has_tags else {}
         for ref in heapq.nsmallest(NAMES_MAX, refs, key=lambda ref: (ref != head, ref)):
             (old, new), (pusher, at_ms) = moved.refs[ref], moved.last[ref]
             event = f"{key} {moved.start} {ref} {new} {at_ms}"
@@ -185,7 +207,8 @@ class Delivery:
             access = self._access.snapshot
             shown = github.repository(config, key, access.lists.shown(register), head, access.repository(key), at_ms // 1000)
             shown["owner"] = github.owner(config, shown["owner"]["login"], access)
-            body = msgspec.json.encode(github.push(shown, github.user(config, pusher), ref, old, new, added))
+            tagged = branch_at.get(added.head.oid) if added.head and ref.startswith("refs/tags/") else None
+            body = msgspec.json.encode(github.push(shown, github.user(config, pusher), ref, old, new, added, base, tagged))
             if not (reception := await self._send(name, hook, event, body)).ok:
                 break
             self._delivered[id_of(name, hook), event] = None

@@ -1,6 +1,6 @@
 """The content of an event: how a repository changed between two versions, read from its history."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 
 import msgspec
@@ -121,6 +121,13 @@ class EventHistory:
             low, high = (tried, high) if _requested_ms(change) < at_ms else (low, tried - 1)
             tried = (low + high + 1) // 2
         return low
+
+    async def arrival(self, start: int, end: int, is_foreign: Callable[[str], bool]) -> int:
+        """Returns the version before the last rename from a foreign name, or ``start`` if there is no such rename."""
+        async for change in self._changes(start, end):
+            if (label := change.requests[0].label) and is_foreign(Event.of(label.text).previous):
+                start = change.base.version
+        return start
 
     async def movement(self, start: int, end: int, deleted_at: int) -> Movement:
         """Returns what changed between two versions. ``deleted_at``, the version of the last deletion, is at most ``end``."""

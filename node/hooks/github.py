@@ -1,7 +1,8 @@
 """GitHub's ``push`` and ``ping`` events. They include the fields of features that gitquorum lacks, because strictly typed
-receivers require those fields. The counts in those fields are zero, and the URLs in them return 404."""
+receivers require those fields. The counts in those fields are zero, and their URLs say that the feature is not offered."""
 
 import hmac
+import re
 from datetime import UTC, datetime
 from hashlib import sha256
 from typing import Any
@@ -14,13 +15,35 @@ from node.config import Config
 from node.hooks.commits import Added, Commit
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.register import Register
 
 Json = dict[str, Any]
 
-_REPOSITORY_LINKS = """archive assignees blobs branches collaborators comments commits compare contents contributors deployments
-    downloads events forks git_commits git_refs git_tags hooks issue_comment issue_events issues keys labels languages merges
-    milestones notifications pulls releases stargazers statuses subscribers subscription tags teams trees"""
-_USER_LINKS = "avatar events followers following gists organizations received_events repos starred subscriptions"
+
+def _links(templates: str) -> dict[str, str]:
+    """Maps the fields to the templates that begin with the field's name."""
+    return {f"{re.split('[/{]', template)[0]}_url": template for template in templates.split()}
+
+
+_REPOSITORY_LINKS = {
+    **_links("""assignees{/user} branches{/branch} collaborators{/collaborator} comments{/number} commits{/sha}
+        compare/{base}...{head} contents/{+path} contributors deployments downloads events forks hooks issues{/number}
+        keys{/key_id} labels{/name} languages merges milestones{/number} notifications{?since,all,participating} pulls{/number}
+        releases{/id} stargazers statuses/{sha} subscribers subscription tags teams"""),
+    **{
+        f"{name}_url": f"git/{name.removeprefix('git_')}{{/sha}}"
+        for name in ("blobs", "trees", "git_commits", "git_refs", "git_tags")
+    },
+    "archive_url": "{archive_format}{/ref}",
+    "issue_comment_url": "issues/comments{/number}",
+    "issue_events_url": "issues/events{/number}",
+}
+"""The URI templates (RFC 6570) below a repository's URL, by field."""
+_USER_LINKS = {
+    **_links("events{/privacy} followers following{/other_user} gists{/gist_id} received_events repos starred{/owner}{/repo}"),
+    "organizations_url": "orgs",
+    "subscriptions_url": "subscriptions",
+}
 _COUNTS = "forks forks_count open_issues open_issues_count size stargazers_count watchers watchers_count"
 _FEATURES = "fork has_discussions has_downloads has_issues has_pages has_projects has_wiki"
 
@@ -38,7 +61,10 @@ def headers_of(secret: str, hook: str, kind: str, event: str, body: bytes) -> di
     }
 
 
-def push(repository: Json, sender: Json, ref: RefName, old: Oid, new: Oid, added: Added) -> Json:
+def push(
+    repository: Json, sender: Json, ref: RefName, old: Oid, new: Oid, added: Added, base: Oid, base_ref: RefName | None
+) -> Json:
+    """``base`` is the default branch's commit, or ``ZERO_OID``. ``base_ref`` is the branch whose tip a tag points to."""
     url = repository["html_url"]
     before, after = RefUpdate(ref, old, new).spelled
     return {
@@ -48,14 +74,20 @@ def push(repository: Json, sender: Json, ref: RefName, old: Oid, new: Oid, added
         "created": old == ZERO_OID,
         "deleted": new == ZERO_OID,
         "forced": added.forced,
-        "base_ref": None,
-        "compare": f"{url}/commit/{max(old, new)}" if ZERO_OID in (old, new) else f"{url}/compare/{old}...{new}",
+        "base_ref": base_ref,
+        "compare": f"{url}/{_changes_page(old, new, base, added)}",
         "commits": [_commit(url, commit) for commit in added.commits],
         "head_commit": added.head and _commit(url, added.head),
         "repository": repository,
         "pusher": {"name": sender["login"], "email": None},
         "sender": sender,
     }
+
+
+def branches_by_tip(register: Register) -> dict[str, RefName]:
+    """Maps commits to the branches that point to them. The default branch takes precedence, then the first by name."""
+    names = (ref for ref in register.refs if ref.startswith("refs/heads/"))
+    return {register.refs[ref].oid: ref for ref in sorted(names, key=lambda ref: (ref != register.head, ref), reverse=True)}
 
 
 def ping(config: Config, hook_id: str, hook: Hook) -> Json:
@@ -97,12 +129,14 @@ def repository(config: Config, key: str, name: str, head: RefName, settings: Rep
         **dict.fromkeys(("homepage", "language", "license", "mirror_url")),
         **dict.fromkeys(_COUNTS.split(), 0),
         **dict.fromkeys(_FEATURES.split(), False),
-        **{f"{link}_url": f"{api}/{link.replace('_', '/')}" for link in _REPOSITORY_LINKS.split()},
+        **{field: f"{api}/{template}" for field, template in _REPOSITORY_LINKS.items()},
     }
 
 
 def user(config: Config, login: str) -> Json:
-    api = f"{config.client_url}/api/v3/users/{login}"
+    """The links of a repository's token, such as ``acme/web/ci``, lead to the repository's owner."""
+    owner = login.partition("/")[0]
+    api = f"{config.client_url}/api/v3/users/{owner}"
     return {
         "login": login,
         "name": login,
@@ -112,8 +146,9 @@ def user(config: Config, login: str) -> Json:
         "site_admin": False,
         "gravatar_id": "",
         "url": api,
-        "html_url": f"{config.client_url}/{login}",
-        **{f"{link}_url": f"{api}/{link}" for link in _USER_LINKS.split()},
+        "html_url": f"{config.client_url}/{owner}",
+        "avatar_url": f"{config.client_url}/favicon.ico",
+        **{field: f"{api}/{template}" for field, template in _USER_LINKS.items()},
     }
 
 
@@ -130,6 +165,15 @@ def owner(config: Config, login: str, access: Snapshot) -> Json:
 def number_of(name: str) -> int:
     """Derives a GitHub-style numeric ID that is small enough for JavaScript to represent exactly."""
     return int.from_bytes(sha256(name.lower().encode()).digest()[:6])
+
+
+def _changes_page(old: Oid, new: Oid, base: Oid, added: Added) -> str:
+    if new == ZERO_OID:
+        return f"commit/{old}"
+    if added.head is None:  # the ref may point to a file or a folder
+        return f"files/{new}"
+    known = base if old == ZERO_OID else old
+    return f"commits/{new}" if known == ZERO_OID else f"compare/{known}...{new}"
 
 
 def _commit(url: str, commit: Commit) -> Json:

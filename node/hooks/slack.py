@@ -5,6 +5,7 @@ from html import escape
 
 import msgspec
 
+from node.common.text.printable import printable
 from node.hooks.events import Movement
 from node.protocol.model.ids import ZERO_OID, Oid
 
@@ -12,8 +13,9 @@ LISTED_MAX = 5
 
 
 def message(text: str) -> bytes:
-    """Returns the body, escaped and without markup, so that a branch named ``<!channel>`` notifies nobody."""
-    return msgspec.json.encode({"text": escape(text, quote=False), "mrkdwn": False, "unfurl_links": False})
+    """Returns the body, escaped and without markup, so that a branch named ``<!channel>`` notifies nobody.
+    Characters that would reorder the text or control a terminal are escaped too."""
+    return msgspec.json.encode({"text": escape(printable(text), quote=False), "mrkdwn": False, "unfurl_links": False})
 
 
 def line(moved: Movement, name: str, node_url: str) -> str:

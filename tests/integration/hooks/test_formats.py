@@ -99,12 +99,12 @@ async def test_names_are_escaped_in_slack_messages():
         await world.make("bob/web")
         await world.service.hooks.add(BOB, "chat", URL, ["bob/*"], "slack")
         await world.service.hooks.test(BOB, "chat")
-        await world.move("bob/web", ["<!channel>"])
+        await world.move("bob/web", ["<!channel>\u202e\x9b"])
         await world.settle(3)
         await world.drop("bob/web")
         await world.settle(3)
         assert [each["text"].partition(" http")[0] for each in bodies(world)] == [
             "This is a test of the gitquorum webhook chat.",
-            "bob/web: ada created &lt;!channel&gt; (0000000)",
+            "bob/web: ada created &lt;!channel&gt;\\u202e\\x9b (0000000)",
             "bob/web: ada deleted the repository",
         ]

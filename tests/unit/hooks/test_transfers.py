@@ -1,0 +1,62 @@
+"""What hooks hear when a repository moves to another owner."""
+
+import asyncio
+import json
+
+import pytest
+
+from node.hooks import events
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.runtime import simulated
+from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, URL, HookCluster
+
+
+async def rename(world, old, new):
+    name = await world.service.access.resolve(RepositoryName.parse(old), ADA)
+    await world.service.names.rename(name, RepositoryName.parse(new), by=ADA)
+
+
+def branches_told(world):
+    told = b" ".join(posted.body for posted in world.receiver.taken).decode()
+    return [
+        branch for branch in ("before", "abroad", "after") if f'"refs/heads/{branch}"' in told or f"created {branch}" in told
+    ]
+
+
+@pytest.mark.parametrize(("form", "pattern"), [("github", "eve/*"), ("github", "eve/web"), ("slack", "eve/*"), (None, "eve/*")])
+@simulated
+async def test_the_new_owners_hook_hears_only_of_pushes_after_the_transfer(monkeypatch, form, pattern):
+    monkeypatch.setattr(events, "CHANGES_MAX", 3)
+    async with HookCluster() as world:
+        await world.make("bob/web")
+        await world.service.hooks.add(EVE, "ci", URL, [pattern], form)
+        await asyncio.sleep(1)
+        for _ in range(5):
+            await world.move("bob/web", ["before"], BOB)
+        await rename(world, "bob/web", "eve/web")
+        await world.settle(5)
+        await world.move("bob/web", ["after"])
+        await world.settle(5)
+        assert branches_told(world) == ["after"]
+        if form is None:
+            first = json.loads(world.receiver.taken[0].body)["data"]
+            assert (first["previous"], first["pushes"], first["by"], first["changes_left_out"]) == ("bob/web", 0, ["ada"], 0)
+
+
+@pytest.mark.parametrize(
+    ("by", "pattern", "told"),
+    [(BOB, "bob/*", ["after"]), (ADA, "*", ["abroad", "after"]), (ADA, "bob/web", ["abroad", "after"])],
+)
+@simulated
+async def test_a_hook_hears_of_pushes_under_another_owner_only_if_it_followed_the_repository(by, pattern, told):
+    async with HookCluster() as world:
+        await world.make("bob/web")
+        await world.service.hooks.add(by, "ci", URL, [pattern], "github")
+        world.receiver.status = lambda posted: 503
+        await rename(world, "bob/web", "eve/web")
+        await world.move("bob/web", ["abroad"])
+        await rename(world, "eve/web", "bob/web")
+        await world.move("bob/web", ["after"])
+        world.receiver.status = lambda posted: 200
+        await world.settle(10)
+        assert branches_told(world) == told
