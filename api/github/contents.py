@@ -1,5 +1,6 @@
 """Files, commits, merges, archives and Git objects."""
 
+import re
 from datetime import UTC, datetime
 
 from msgspec import Struct
@@ -14,11 +15,18 @@ from api.web.downloads import ARCHIVES, TEXT, download
 from api.web.revisions import Rev
 from node.ports.object_reader import Export
 from node.protocol.model.ids import RefName
+from node.protocol.model.object_format import OID_PATTERN
+from node.workers.git import literal_pattern
 from node.workers.objects.calls import CallResult, NewMerge
 from node.workers.revisions import link_name
 
 COMMIT_FILES, COMPARED_COMMITS = 300, 250
 """GitHub's page sizes."""
+
+_AS_TEXT = ("diff", "patch")
+_DOWNLOAD = re.compile(rf"(.+\.\.\.{OID_PATTERN})\.(diff|patch)")
+"""Matches the end of a comparison's ``diff_url`` or ``patch_url``."""
+_BELOW_COMMIT = re.compile(".+/(comments|pulls|branches-where-head|check-runs|check-suites|status|statuses)")
 
 
 class _OnBranch(Struct):
@@ -30,13 +38,20 @@ class _OnTree(Struct):
 
 
 async def read_file(operation: str, req: ApiRequest) -> ASGIApp:
-    return await _json_or_raw(req, await req.run(operation, req.rev(req.query("ref")), req.parts.get("path", "").strip("/")))
+    if not (rev := await req.revision(req.query("ref"))).oid:
+        reason = "This repository is empty." if req.is_empty else f"No commit found for the ref {rev.word}"
+        raise problem("content-absent", reason)
+    return await _json_or_raw(req, await req.run(operation, rev, req.parts.get("path", "").strip("/")))
 
 
 async def read_object(operation: str, req: ApiRequest) -> ASGIApp:
     word, _, path = req.parts["rev"].partition(":")
     recursive = "recursive" in req.request.query_params
-    return await _json_or_raw(req, await req.run(operation, req.rev(word), path.strip("/"), recursive=recursive))
+    if not (rev := await req.revision(word)).oid:
+        req.require_refs()
+        if operation == "blob":
+            raise problem("invalid-request", "The sha parameter must be the hexadecimal ID of a blob.")
+    return await _json_or_raw(req, await req.run(operation, rev, path.strip("/"), recursive=recursive))
 
 
 async def write_file(operation: str, req: ApiRequest) -> Response:
@@ -54,16 +69,17 @@ async def create_object(operation: str, req: ApiRequest) -> Response:
     await req.read_repository()
     result = await req.run(operation)
     await store(req, result)
+    req.headers["location"] = f"{req.api_url}/git/{operation.removeprefix('create_')}s/{result.oid}"
     return req.answer(result, 201)
 
 
 async def create_tree(req: ApiRequest) -> Response:
     base = req.decode_body(_OnTree).base_tree
     await req.read_repository()
-    result = await req.run("create_tree", req.rev(base) if base else NO_REV)
+    result = await req.run("create_tree", await req.revision(base) if base else NO_REV)
     await store(req, result)
     await req.read_repository()
-    req.body = b""
+    req.body, req.headers["location"] = b"", f"{req.api_url}/git/trees/{result.oid}"
     return req.answer(await req.run("tree", Rev(result.oid, result.oid)), 201)
 
 
@@ -71,7 +87,7 @@ async def merge(req: ApiRequest) -> Response:
     async def build(ref: RefName, old: str) -> CallResult:
         if not old:
             raise problem("content-absent", "Base does not exist")
-        if not (head := req.rev(asked.head)).oid:
+        if not (head := await req.revision(asked.head)).oid:
             raise problem("content-absent", "Head does not exist")
         return await req.run("merge", head, base=Rev(asked.base, old))
 
@@ -83,29 +99,44 @@ async def merge(req: ApiRequest) -> Response:
 
 
 async def log(req: ApiRequest) -> Response:
-    if not req.register.refs:
-        raise problem("conflict", "Git Repository is empty.")
-    paging, rev, path = req.paging(), req.rev(req.query("sha")), req.query("path").strip("/")
+    req.require_refs()
+    paging, rev, path = req.paging(), await req.revision(req.query("sha")), req.query("path").strip("/")
     result = await req.run("log", rev, path, page=paging.page, per_page=paging.size, filters=_filters(req))
     req.link(paging, result.total)
     return req.answer(result)
 
 
 async def commit(req: ApiRequest) -> Response:
-    paging, rev = req.paging(COMMIT_FILES), req.rev(req.parts["rev"])
-    if not rev.oid and "/" in rev.word and req.rev(rev.word.rpartition("/")[0]).oid:  # a subresource, such as statuses
-        raise problem("no-such-path", NOT_OFFERED)
+    paging, rev = req.paging(COMMIT_FILES), await req.revision(req.parts["rev"])
+    if not rev.oid:
+        if _BELOW_COMMIT.fullmatch(rev.word):
+            raise problem("no-such-path", NOT_OFFERED)
+        req.require_refs()
     result = await req.run("commit", rev, page=paging.page, per_page=paging.size)
     req.link(paging, result.total)
-    return req.answer(result, media_type=TEXT if req.media in ("sha", "diff") else JSON)
+    if req.media == "sha":  # clients send the ID that they have as If-None-Match
+        req.headers["etag"] = f'"{result.oid}"'
+    return req.answer(result, media_type=TEXT if req.media in ("sha", *_AS_TEXT) else JSON)
 
 
 async def compare(req: ApiRequest) -> Response:
-    paging = req.paging(COMPARED_COMMITS)
-    base, head = (req.rev(word.removeprefix(f"{req.parts['owner']}:")) for word in req.parts["rev"].rpartition("...")[::2])
-    result = await req.run("compare", head, base=base, page=paging.page, per_page=paging.size)
-    req.link(paging, result.total)
-    return req.answer(result, media_type=TEXT if req.media == "diff" else JSON)
+    """Compares two commits. Without a paging parameter, the response lists the newest commits and has no ``Link``."""
+    both, media = found.groups() if (found := _DOWNLOAD.fullmatch(req.parts["rev"])) else (req.parts["rev"], req.media)
+    base, head = [await _compared(req, word) for word in both.rpartition("...")[::2]]
+    paging, paged = req.paging(COMPARED_COMMITS), req.query("page") or req.query("per_page")
+    result = await req.run("compare", head, base=base, media=media, page=paging.page if paged else 0, per_page=paging.size)
+    if paged:
+        req.link(paging, result.total)
+    return req.answer(result, media_type=TEXT if media in _AS_TEXT else JSON)
+
+
+async def _compared(req: ApiRequest, text: str) -> Rev:
+    """Resolves ``REV``, ``OWNER:REV`` or ``OWNER:REPO:REV``."""
+    where, _, word = text.rpartition(":")
+    names = req.full_name(req.register).lower(), f"{req.parts['owner']}/{req.parts['repo']}".lower()
+    if where and not any(f"{name}/".startswith(f"{where.lower().replace(':', '/')}/") for name in names):
+        raise problem("content-absent", "Not Found: gitquorum does not compare commits of different repositories.")
+    return await req.revision(word)
 
 
 async def archive_link(form: str, req: ApiRequest) -> Response:
@@ -122,7 +153,7 @@ async def archive(req: ApiRequest) -> ASGIApp:
 
 
 async def _commit_id(req: ApiRequest) -> str:
-    rev = req.rev(req.parts.get("rev", ""))
+    rev = await req.revision(req.parts.get("rev", ""))
     if not (oid := (await run_page(req, "archive", rev)).oid):
         raise problem("content-absent", f"Not Found: there is no commit {rev.word}.")
     return oid
@@ -135,10 +166,10 @@ async def _json_or_raw(req: ApiRequest, result: CallResult) -> ASGIApp:
 
 
 def _filters(req: ApiRequest) -> tuple[str, ...]:
-    options = ["--fixed-strings", "--regexp-ignore-case"]
+    options = ["--basic-regexp", "--regexp-ignore-case"]
     for name in ("author", "committer"):
         if value := req.query(name):
-            options.append(f"--{name}=<{value}{'>' if '@' in value else '@'}")
+            options.append(f"--{name}=<{literal_pattern(value)}{'>' if '@' in value else '@'}")
     for name, option in (("since", "--max-age"), ("until", "--min-age")):
         if value := req.query(name):
             try:

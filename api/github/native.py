@@ -100,7 +100,8 @@ class _Commit:
             raise problem("conflict", f"expected_head is stale: {ref} {state}.", head=old or None)
         if not (old or asked.base) and req.register.head in req.register.refs:
             raise problem("content-absent", f"{ref} does not exist. To create it, give a base.")
-        return await req.run("commit_files", Rev(ref, old), base=req.rev(asked.base) if asked.base and not old else NO_REV)
+        base = await req.revision(asked.base) if asked.base and not old else NO_REV
+        return await req.run("commit_files", Rev(ref, old), base=base)
 
 
 def _update(outcome: Outcome) -> RefUpdate:

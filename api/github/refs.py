@@ -23,6 +23,8 @@ from node.workers.revisions import short_name
 
 REFS_PER_PAGE = 1000
 
+_BOOLEANS = {"": None, "true": True, "1": True, "false": False, "0": False}
+
 
 class _NewRef(Struct):
     ref: str
@@ -35,7 +37,9 @@ class _Update(Struct):
 
 
 async def branches(req: ApiRequest) -> Response:
-    protected, wanted = _protection(req), {"true": True, "false": False}.get(req.query("protected").lower())
+    if (asked := req.query("protected").lower()) not in _BOOLEANS:
+        raise problem("invalid-request", "protected must be true or false.")
+    protected, wanted = _protection(req), _BOOLEANS[asked]
 
     def is_listed(ref: str) -> bool:
         return ref.startswith("refs/heads/") and (wanted is None or wanted == protected(ref))
@@ -72,12 +76,14 @@ async def tags(req: ApiRequest) -> Response:
 
 
 async def one(req: ApiRequest) -> Response:
+    req.require_refs()
     if not (found := req.register.refs.get(_named(req))) or _named(req).startswith(HIDDEN_PREFIX):
         raise problem("content-absent", "Not Found")
     return req.answer(await req.run("ref", refs=((_named(req), found.oid),)))
 
 
 async def matching(req: ApiRequest, *, required: bool = False) -> Response:
+    req.require_refs()
     prefix, paging = _named(req), req.paging(REFS_PER_PAGE)
     names = await _page(req, paging, lambda ref: ref.startswith(prefix))
     if required and not names and paging.page == 1:
@@ -96,7 +102,9 @@ async def create(req: ApiRequest) -> Response:
         return await req.run("set_ref", refs=((ref, asked.sha),))
 
     asked = req.decode_body(_NewRef)
-    return req.answer(await write_ref(req, check_writable_ref(asked.ref), build), 201)
+    result = await write_ref(req, check_writable_ref(asked.ref), build)
+    req.headers["location"] = f"{req.api_url}/git/{escaped(asked.ref)}"
+    return req.answer(result, 201)
 
 
 async def update(req: ApiRequest) -> Response:

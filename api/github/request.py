@@ -20,7 +20,7 @@ from api.freshness import Freshness, consistency_headers, position_headers
 from api.git.budget import Budget, Share
 from api.incomplete import is_about_content, require_complete
 from api.problems import problem
-from api.rest.bodies import read_body
+from api.rest.bodies import as_utf8, read_body, too_large
 from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev, rev_of
@@ -28,8 +28,9 @@ from node.access import rules
 from node.access.records import RepositoryRecord
 from node.access.rules import ANONYMOUS, Right
 from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.common.offload import offloaded
 from node.config import Config
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
 from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
 from node.services import Service
@@ -47,6 +48,7 @@ NO_REV = Rev("", "")
 LATEST = Freshness(Consistency.LINEARIZABLE)
 
 _MEDIA = re.compile(r"application/vnd\.github(?:\.\w+)?\.(raw|object|sha|diff|patch|html)\b")
+_WITH_SUFFIX = re.compile(r"([^~^]+)((?:[~^][0-9]{0,9}|\^\{(?:commit|tree)?\}){1,32})")
 
 
 class Paging(NamedTuple):
@@ -88,6 +90,9 @@ class Backend:
             if not req.reads:
                 await share.charge(size if size <= BODY_BYTES_MAX else 0)  # read_body refuses a larger body without reading it
                 req.body = await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self.config.body_timeout_s)
+                req.body = await offloaded(req.body, partial(as_utf8, req.body))
+                if len(req.body) > BODY_BYTES_MAX:
+                    raise too_large(BODY_BYTES_MAX)
             elif "repo" in req.parts:
                 await req.read_repository(fresh)
             yield req
@@ -163,6 +168,22 @@ class ApiRequest(PageRequest):
         """Resolves a revision. An empty string means the default branch."""
         return rev_of(self.register, word or "HEAD")
 
+    async def revision(self, word: str) -> Rev:
+        """Resolves a revision that may end in git's suffixes for ancestors and trees, such as ``main~2`` or ``v1^{tree}``."""
+        if not (found := _WITH_SUFFIX.fullmatch(word)) or not (start := self.rev(found[1])).oid:
+            return self.rev(word)
+        oid = (await self.run("navigate", start, found[2])).oid
+        return Rev(oid or word, oid)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the repository has no ref that clients can see."""
+        return self.register.head not in self.register.refs and all(ref.startswith(HIDDEN_PREFIX) for ref in self.register.refs)
+
+    def require_refs(self) -> None:
+        if self.is_empty:
+            raise problem("conflict", "Git Repository is empty.")
+
     def paging(self, default: int = 30) -> Paging:
         return Paging(self.number("page", 1, PAGES_MAX), self.number("per_page", 0, max(100, default)) or default)
 
@@ -170,6 +191,7 @@ class ApiRequest(PageRequest):
         """Runs one of ``node.workers.objects.operations``. Raises ``Problem`` if the operation is refused."""
         call = partial(Call, operation=operation, api_url=self.api_url, web_url=self.web_url, media=self.media, body=self.body)
         login = "" if self.reads else self.login
+        more["own_urls"] = self.site_url, self.config.client_url, self.config.ssh_url
         result = await run_job(self, partial(call, base=base.word, base_oid=base.oid, login=login, **more), rev, path)
         if result.problem:
             raise problem(result.problem, result.detail)
@@ -194,7 +216,7 @@ class ApiRequest(PageRequest):
         if status == 204:
             return Response(None, status, headers)
         if self.reads:
-            headers["etag"] = etag_of(result.body + headers.get("link", "").encode())
+            headers.setdefault("etag", etag_of(result.body + headers.get("link", "").encode()))
             if is_cached(self.request, headers["etag"]):
                 return Response(None, 304, headers)
         if result.compressed:

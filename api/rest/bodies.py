@@ -1,12 +1,13 @@
 """Request bodies of the REST API: their size is checked while they arrive, then they are decoded strictly.
 
 git's streaming bodies are not read here (``smart_http`` reads them), and HTTP framing is already checked (``connection``).
-Strict means: one JSON object, UTF-8, the stated media type, no unknown or duplicate fields, and no NaN. Deep nesting costs
+Strict means: one JSON object, Unicode, the stated media type, no unknown or duplicate fields, and no NaN. Deep nesting costs
 nothing, because msgspec decodes straight into the expected shape and stops at the first byte that does not fit.
 """
 
 import asyncio
 import json
+import re
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -14,9 +15,12 @@ import msgspec
 from starlette.requests import ClientDisconnect, Request
 
 from api.problems import Problem, problem
+from node.common.text.files import InvalidFile, decode
 from node.config import Config
 
 T = TypeVar("T")
+
+_UNICODE = re.compile(r"(charset=(us-ascii|utf-?8|utf-?(16|32)(-?[lb]e)?))?")
 
 
 async def read_json(request: Request, shape: type[T], config: Config, bytes_max: int = 0) -> T:
@@ -63,14 +67,28 @@ def too_large(bytes_max: int) -> Problem:
 
 
 def check_media_type(request: Request) -> None:
-    """Raises ``Problem`` (415) unless the body is declared to be plain JSON in UTF-8."""
+    """Raises ``Problem`` (415) unless the body is declared to be plain JSON in a Unicode encoding."""
     media, _, parameters = request.headers.get("content-type", "").partition(";")
     charset = parameters.strip().lower().replace('"', "")
-    if media.strip().lower() != "application/json" or charset not in ("", "charset=utf-8"):
-        raise problem("unsupported-media-type", "Send Content-Type: application/json.", headers={"Accept": "application/json"})
+    if media.strip().lower() != "application/json" or not _UNICODE.fullmatch(charset):
+        raise problem(
+            "unsupported-media-type",
+            "Send Content-Type: application/json, and a body in UTF-8.",
+            headers={"Accept": "application/json"},
+        )
     if request.headers.get("content-encoding", "identity").strip().lower() != "identity":
         detail = "Send the JSON body without Content-Encoding."
         raise problem("unsupported-media-type", detail, headers={"Accept-Encoding": "identity"})
+
+
+def as_utf8(body: bytes) -> bytes:
+    """Converts JSON that an editor or a shell has saved, perhaps as UTF-16 or with a byte order mark. Raises ``Problem``."""
+    if body.isascii() and b"\0" not in body[:4]:
+        return body
+    try:
+        return decode(body, "The request body").encode()
+    except InvalidFile as error:
+        raise problem("malformed-json", f"{error}.") from error
 
 
 def decode_json(body: bytes, shape: type[T]) -> T:
@@ -79,6 +97,7 @@ def decode_json(body: bytes, shape: type[T]) -> T:
     Raises:
         Problem: 400 for invalid JSON, 422 for JSON of another shape.
     """
+    body = as_utf8(body)
     try:
         decoded = msgspec.json.decode(body, type=shape)
         # If a field is given twice, msgspec takes the last value, but other parsers take the first. Such a body is refused, so

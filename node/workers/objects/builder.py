@@ -13,9 +13,8 @@ from dulwich.pack import write_pack_objects
 from node.protocol.model.object_format import ObjectFormat
 from node.workers.git import Git, ObjectReader
 from node.workers.objects.calls import Authored, Person, Refused
+from node.workers.objects.checkout import check_length
 from node.workers.objects.lookup import Parsed, content_of
-
-PATH_BYTES_MAX, NAME_BYTES_MAX, DEPTH_MAX = 4096, 255, 100
 
 Leaf = tuple[int, str]
 """The mode and object id of a tree entry."""
@@ -27,7 +26,7 @@ class Builder:
     def __init__(self, git: Git, login: str) -> None:
         self._format = git.object_format
         self.dulwich_format = get_object_format(self._format.value)
-        self._default = Person(login, f"{login}@gitquorum.invalid")
+        self.caller = Person(login, f"{login}@gitquorum.invalid")
         self._now = datetime.now(UTC)
         self._objects: dict[str, ShaFile] = {}
 
@@ -56,7 +55,7 @@ class Builder:
 
     def identity(self, person: Person | None) -> tuple[bytes, int, int]:
         """Returns the name and address, the seconds since 1970, and the seconds east of UTC."""
-        person = person or self._default
+        person = person or self.caller
         date = person.date or self._now
         seconds = int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
         if not 0 <= seconds < 2**32:
@@ -145,8 +144,7 @@ def object_id(oid: str) -> ObjectID:
 def _names(path: str) -> list[bytes]:
     """Validates and splits a path. Git itself refuses the spellings that only Windows or macOS would confuse with ``.git``."""
     names = path.encode().split(b"/")
-    if len(path.encode()) > PATH_BYTES_MAX or len(names) > DEPTH_MAX or max(map(len, names)) > NAME_BYTES_MAX:
-        raise Refused(f"A path is limited to {PATH_BYTES_MAX} bytes and {DEPTH_MAX} components of {NAME_BYTES_MAX} bytes each.")
+    check_length(path.encode())
     if re.search(r"[\x00-\x1f\x7f]", path):
         raise Refused(f"A path must not contain a control character: {path!r}.")
     for name in names:

@@ -55,10 +55,13 @@ class Call(Job[CallResult], frozen=True, kw_only=True):
     api_url: str
     web_url: str
     """The repository's URL in the web UI. ``api_url`` is its URL in the API."""
+    own_urls: tuple[str, ...] = ()
+    """The cluster's base URLs, which identify the submodules that it hosts."""
     media: str = ""
     base: str = ""
     base_oid: str = ""
     page: int = 1
+    """The page number. For a comparison, 0 selects the newest commits."""
     per_page: int = 30
     filters: tuple[str, ...] = ()
     """Options for ``git rev-list``, checked by the node."""

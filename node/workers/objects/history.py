@@ -2,9 +2,9 @@
 
 from node.common.bounded_dict import BoundedDict
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
-from node.workers.git import Absent, Git, is_plain
+from node.workers.git import Absent, Entry, Git, is_plain
 from node.workers.objects import shapes
-from node.workers.objects.calls import Call, CallResult
+from node.workers.objects.calls import Call, CallResult, Refused
 from node.workers.objects.lookup import merge_base, parse, valid
 from node.workers.objects.shapes import Json, escaped, result_of
 
@@ -16,6 +16,12 @@ COUNT_S, ONLY_COUNT_S = 0.05, 3.0
 _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 
 _counts = BoundedDict[tuple[object, ...], int | None](256)
+
+
+def navigate(git: Git, call: Call) -> CallResult:
+    """Applies the suffix in ``call.path``, such as ``~2``, to a revision. The node has checked the suffix."""
+    found = git.output("cat-file", "--batch-check", stdin=f"{call.oid}{call.path}\n".encode()).decode().split()
+    return CallResult(oid=found[0] if len(found) == 3 else "")
 
 
 def log(git: Git, call: Call) -> CallResult:
@@ -40,10 +46,15 @@ def summary(git: Git, call: Call) -> CallResult:
 
 
 def commit(git: Git, call: Call) -> CallResult:
-    oid = git.commit_id(call.oid, call.rev)
+    try:
+        oid = git.commit_id(call.oid, call.rev)
+    except Absent as absent:  # clients take 404 for a missing repository
+        raise Refused(f"No commit found for SHA: {call.rev}") from absent
     if call.media == "sha":
-        return result_of(oid.encode())
+        return result_of(oid.encode(), oid=oid)
     (found,) = parse(git, [oid])
+    if call.media == "patch":
+        return _patches(git, found.one("parent"), oid)
     parent = found.one("parent") or git.object_format.empty_tree
     if call.media == "diff":
         return result_of(git.output(*_DIFF, "-p", parent, oid))
@@ -59,13 +70,16 @@ def compare(git: Git, call: Call) -> CallResult:
         raise Absent(f"No common ancestor between {call.base} and {call.rev}.")
     if call.media == "diff":
         return result_of(git.output(*_DIFF, "-p", fork, head))
+    if call.media == "patch":
+        return _patches(git, base, head)
     behind = int(git.output("rev-list", "--count", base, f"^{head}"))
     ahead = git.output("rev-list", "--reverse", "--date-order", head, f"^{base}").decode().split()
-    page = ahead[(call.page - 1) * call.per_page : call.page * call.per_page]
+    page = ahead[(call.page - 1) * call.per_page : call.page * call.per_page] if call.page else ahead[-call.per_page :]
     base_commit, fork_commit, *commits = (shapes.commit(call, each) for each in parse(git, [base, fork, *page]))
     path = f"compare/{escaped(call.base)}...{escaped(call.rev)}"
     shown = {
-        **dict.fromkeys(("url", "diff_url", "patch_url"), f"{call.api_url}/{path}"),
+        "url": f"{call.api_url}/{path}",
+        **{f"{form}_url": f"{call.api_url}/compare/{base}...{head}.{form}" for form in ("diff", "patch")},
         "html_url": f"{call.web_url}/{path}",
         "permalink_url": f"{call.web_url}/compare/{base}...{head}",
         "base_commit": base_commit,
@@ -75,9 +89,15 @@ def compare(git: Git, call: Call) -> CallResult:
         "behind_by": behind,
         "total_commits": len(ahead),
         "commits": commits,
-        "files": _diff(git, call, fork, head, slice(FILES_MAX))[1] if call.page == 1 else [],
+        "files": _diff(git, call, fork, head, slice(FILES_MAX))[1] if call.page <= 1 else [],
     }
     return result_of(shown, total=len(ahead))
+
+
+def _patches(git: Git, known: str, tip: str) -> CallResult:
+    """Returns the commits that ``tip`` has and ``known`` lacks, as e-mails for ``git am``. Git omits merges."""
+    revisions = (f"{known}..{tip}",) if known else ("--root", tip)
+    return result_of(git.output("format-patch", "--stdout", "--no-signature", *revisions, "--"))
 
 
 def _diff(git: Git, call: Call, old: str, new: str, page: slice) -> tuple[list[ChangedFile], list[Json]]:
@@ -89,18 +109,19 @@ def _diff(git: Git, call: Call, old: str, new: str, page: slice) -> tuple[list[C
 
 
 def _file(call: Call, old: str, new: str, file: ChangedFile, patch: str | None) -> Json:
-    removed, renamed, path = file.mode == NO_MODE, file.path != file.old_path, escaped(file.path)
-    rev = old if removed else new
+    removed, renamed = file.mode == NO_MODE, file.path != file.old_path
+    entry = Entry(file.old_mode, file.old_oid, 0, file.path) if removed else Entry(file.mode, file.oid, 0, file.path)
+    links = shapes.entry_links(call, old if removed else new, entry)
     return {
-        "sha": file.old_oid if removed else file.oid,
+        "sha": entry.oid,
         "filename": valid(file.path),
         "status": "removed" if removed else "added" if file.old_mode == NO_MODE else "renamed" if renamed else "modified",
         "additions": file.added,
         "deletions": file.removed,
         "changes": file.added + file.removed,
-        "blob_url": f"{call.web_url}/files/{rev}:{path}",
-        "raw_url": f"{call.web_url}/raw/{rev}:{path}",
-        "contents_url": f"{call.api_url}/contents/{path}?ref={rev}",
+        "blob_url": links["html_url"],
+        "raw_url": links["download_url"],
+        "contents_url": links["url"],
         **({"patch": patch} if patch else {}),
         **({"previous_filename": valid(file.old_path)} if renamed else {}),
     }

@@ -9,6 +9,7 @@ from node.workers.git import Git, Unreadable
 from node.workers.objects import shapes
 from node.workers.objects.builder import Builder
 from node.workers.objects.calls import Authored, Call, CallResult, NewMerge, Refused, decoded
+from node.workers.objects.checkout import check_changes
 from node.workers.objects.lookup import merge_base, parse
 
 CONFLICTS_SHOWN = 10
@@ -23,7 +24,10 @@ def merge(git: Git, call: Call) -> CallResult:
         return CallResult(status=204, oid=base)
     if not fork:
         raise Refused(f"No common ancestor between {call.base} and {call.rev}.", "conflict")
-    tree = parse(git, [head])[0].one("tree") if fork == base else _merged(git, call, builder, base, head)
+    if fork == base:
+        check_changes(git, base, tree := parse(git, [head])[0].one("tree"))
+    else:
+        tree = _merged(git, call, builder, base, head)
     made = builder.commit(tree, [base, head], Authored(message=asked.commit_message or f"Merge {asked.head} into {asked.base}"))
     return shapes.result_of(shapes.commit(call, made), status=201, oid=made.oid, pack=builder.pack())
 
@@ -42,6 +46,7 @@ def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str
         tree, *conflicts = output.decode(errors="replace").rstrip("\0").split("\0")
         if git.exit_code:  # some conflicts between renamed folders list no file
             raise Refused(f"Merge conflict: {', '.join(conflicts[:CONFLICTS_SHOWN])}".removesuffix(": "), "conflict")
+        check_changes(git, base, tree)
         for path in Path(folder).glob("??/*"):
             builder.add(ShaFile.from_path(str(path), object_format=builder.dulwich_format))
     return tree

@@ -23,7 +23,10 @@ def contents(git: Git, call: Call) -> CallResult:
     _, entry = git.locate(call)
     if not entry.is_folder:
         return _file(git, call, follow_symlinks(git, call.oid, entry) or entry)
-    listed = [shapes.content(call, call.rev, each) for each in _children(git, call)[:FOLDER_ENTRIES_MAX]]
+    children = _children(git, call)[:FOLDER_ENTRIES_MAX]
+    urls = _submodule_urls(git, call) if any(each.mode == SUBMODULE for each in children) else {}
+    listed = [shapes.content(call, call.rev, each, urls.get(each.path, "")) for each in children]
+    listed = [each | {"type": "file"} if each["type"] == "submodule" else each for each in listed]  # as GitHub documents
     return result_of(shapes.content(call, call.rev, entry) | {"entries": listed} if call.media == "object" else listed)
 
 
@@ -96,11 +99,15 @@ def _children(git: Git, call: Call) -> list[Entry]:
     return entries
 
 
+def _submodule_urls(git: Git, call: Call) -> dict[str, str]:
+    return {path: submodule.url for path, submodule in submodules_of(git, call.oid).items()}
+
+
 def _file(git: Git, call: Call, entry: Entry) -> CallResult:
-    shown = shapes.content(call, call.rev, entry)
     if entry.mode == SUBMODULE:
-        submodule = submodules_of(git, call.oid).get(entry.path)
-        return result_of(shown | {"submodule_git_url": valid(submodule.url) if submodule else ""})
+        url = _submodule_urls(git, call).get(entry.path, "")
+        return result_of(shapes.content(call, call.rev, entry, url) | {"submodule_git_url": valid(url)})
+    shown = shapes.content(call, call.rev, entry)
     if call.media == "raw":
         return _raw(git, entry)
     if entry.mode == LINK:

@@ -9,8 +9,10 @@ import msgspec
 
 from node.workers.git import FOLDER, LINK, SUBMODULE, Entry
 from node.workers.identities import identity_of
+from node.workers.links import fits
 from node.workers.objects.calls import Call, CallResult
 from node.workers.objects.lookup import Parsed, valid
+from node.workers.submodules import repository_here
 
 Json = dict[str, Any]
 
@@ -45,25 +47,33 @@ def ref(call: Call, name: str, kind: str, oid: str) -> Json:
     return {"ref": name, "node_id": name, "url": f"{call.api_url}/git/{escaped(name)}", "object": target}
 
 
-def content(call: Call, rev: str, entry: Entry) -> Json:
-    path, rev = escaped(entry.path), escaped(rev)
-    links = {
-        "self": f"{call.api_url}/contents/{path}?ref={rev}",
-        "git": None if entry.mode == SUBMODULE else pointer(call, type_of(entry.mode), entry.oid)["url"],
-        "html": f"{call.web_url}/files/{rev}:{path}",
-    }
+def content(call: Call, rev: str, entry: Entry, submodule_url: str = "") -> Json:
+    links = entry_links(call, rev, entry, submodule_url)
     return {
         "type": {FOLDER: "dir", LINK: "symlink", SUBMODULE: "submodule"}.get(entry.mode, "file"),
         "name": valid(entry.name),
         "path": valid(entry.path),
         "sha": entry.oid,
         "size": entry.size,
-        "url": links["self"],
-        "git_url": links["git"],
-        "html_url": links["html"],
-        "download_url": f"{call.web_url}/raw/{rev}:{path}" if entry.is_file else None,
-        "_links": links,
+        **links,
+        "_links": {"self": links["url"], "git": links["git_url"], "html": links["html_url"]},
     }
+
+
+def entry_links(call: Call, rev: str, entry: Entry, submodule_url: str = "") -> Json:
+    """Returns the URLs of an entry. If no URL can contain the entry's path, the URLs name its object instead."""
+    path, rev = escaped(entry.path), escaped(rev)
+    url, place = f"{call.api_url}/contents/{path}?ref={rev}", f"{rev}:{path}"
+    if entry.mode == SUBMODULE:
+        (site, *parent), api = call.web_url.rsplit("/", 2), call.api_url.rsplit("/", 2)[0]
+        name = repository_here(submodule_url, "/".join(parent), call.own_urls)
+        links = {"git_url": f"{api}/{name}/git/trees/{entry.oid}", "html_url": f"{site}/{name}/files/{entry.oid}"}
+        return {"url": url, **(links if name else dict.fromkeys(links)), "download_url": None}
+    git_url = pointer(call, type_of(entry.mode), entry.oid)["url"]
+    if not fits(entry.path):
+        url, place = git_url, entry.oid
+    download_url = f"{call.web_url}/raw/{place}" if entry.is_file else None
+    return {"url": url, "git_url": git_url, "html_url": f"{call.web_url}/files/{place}", "download_url": download_url}
 
 
 def git_commit(call: Call, found: Parsed) -> Json:

@@ -15,6 +15,7 @@ from node.workers.git import Absent, Entry, Git
 from node.workers.objects import calls, shapes
 from node.workers.objects.builder import Builder, Leaf, TreeEditor, object_id
 from node.workers.objects.calls import Call, CallResult, Refused, decoded
+from node.workers.objects.checkout import check_changes, check_content
 from node.workers.objects.lookup import Parsed, merge_base, parse, types_of
 from node.workers.objects.shapes import Json, result_of
 
@@ -27,6 +28,7 @@ def put_file(git: Git, call: Call) -> CallResult:
         old = editor.get(call.path)
         _check_file(call.path, old, asked.sha)
         mode, oid = _mode(old), builder.blob(content)
+        check_content(git, call.path, mode, content)
         editor.put(call.path, mode, oid)
     shown = shapes.content(call, call.rev, Entry(f"{mode:o}", oid, len(content), call.path))
     return _file_commit(call, asked, builder, editor, shown, 200 if old else 201)
@@ -79,6 +81,7 @@ def create_tree(git: Git, call: Call) -> CallResult:
             elif entry.content is None and isinstance(entry.sha, str):
                 editor.put(entry.path, mode, builder.refer_to(entry.sha))
             elif entry.content is not None and not isinstance(entry.sha, str) and (S_ISREG(mode) or S_ISLNK(mode)):
+                check_content(git, entry.path, mode, entry.content.encode())
                 editor.put(entry.path, mode, builder.blob(entry.content.encode()))
             else:
                 raise Refused(f"Invalid entry {entry.path}: specify either a sha, or content with a file mode.")
@@ -88,6 +91,8 @@ def create_tree(git: Git, call: Call) -> CallResult:
 def create_commit(git: Git, call: Call) -> CallResult:
     asked, builder = decoded(call.body, calls.NewCommit), Builder(git, call.login)
     _require(git, [(asked.tree, "tree"), *((parent, "commit") for parent in asked.parents)])
+    check_changes(git, next(iter(asked.parents), ""), asked.tree)
+    asked.author = asked.author or builder.caller
     made = builder.commit(asked.tree, asked.parents, asked, asked.signature)
     return result_of(shapes.git_commit(call, made), oid=made.oid, pack=builder.pack())
 
@@ -131,7 +136,9 @@ def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed
                 editor.delete(file.path)
             else:
                 mode = int(file.mode, 8) if file.mode else _mode(editor.get(file.path))
-                editor.put(file.path, mode, builder.blob(_bytes(file.content, file.encoding, file.path)))
+                content = _bytes(file.content, file.encoding, file.path)
+                check_content(git, file.path, mode, content)
+                editor.put(file.path, mode, builder.blob(content))
     authored = calls.Authored(message=asked.message.removesuffix("\n") + "\n", author=asked.author, committer=asked.committer)
     return builder.commit(editor.write(builder), [parent] if parent else [], authored)
 
@@ -144,6 +151,7 @@ def _native(made: Parsed, pack: bytes) -> CallResult:
 def _file_commit(
     call: Call, asked: calls.Authored, builder: Builder, editor: TreeEditor, content: Json | None, status: int
 ) -> CallResult:
+    asked.committer = asked.committer or builder.caller
     made = builder.commit(editor.write(builder), [call.oid] if call.oid else [], asked)
     shown = {"content": content, "commit": shapes.git_commit(call, made)}
     return result_of(shown, status=status, oid=made.oid, pack=builder.pack())

@@ -10,6 +10,7 @@ FILES = {
     "a.txt": "one\nNeedle\r\n--all\n",
     "src/b:c.py": "needle\x1b[0m\nn.edle" + "x" * 900,
     "mixed": "stray äöüß".encode() + b"\xff",
+    "a.php": "use App\\Entity\\User;\nthrow new \\Exception([$a.*^]);\nC:\\",
     "bin": b"\0needle",
     b"\xff": b"caf\xe9",
 }
@@ -33,6 +34,9 @@ async def test_search_finds_lines_at_any_revision_and_explains_bad_input(tmp_pat
             "complete": False,
         }
         assert await places(q="Needle") == []
+        for text, line in {r"App\Entity\User": 1, r"new \Exception([$a.*^])": 2, "C:\\": 3}.items():
+            assert await places(q=text) == await places(q=text.upper(), ignore_case=True) == [f"a.php:{line}"]
+        assert await places(q=r"App\E.tity") == []
         assert await places(q="--all", rev=first) == ["a.txt:3"]
         assert (await search(q="stray")).body["matches"][0]["text"] == "stray äöüß\ufffd"
         assert await places(q="caf") == ["\ufffd:1"]

@@ -2,6 +2,8 @@
 
 import re
 from base64 import b64decode
+from unittest.mock import Mock
+from urllib.parse import quote
 
 from tests.support.github import WEB, Api, validate
 from tests.support.in_process.git_node import git
@@ -12,8 +14,9 @@ async def test_unusual_files_and_paths_are_served_or_refused_correctly(tmp_path)
     async with site(tmp_path, access="open") as here:
         api = Api(here)
         await here.create(WEB)
-        await api("GET", "commits", status=409)
-        await api("GET", "contents/", status=404)
+        for path in ("commits", "commits/main", "git/refs", "git/ref/heads/main", "git/matching-refs/h", "git/trees/main"):
+            assert (await api("GET", path, status=409)).json["message"] == "Git Repository is empty."
+        assert (await api("GET", "contents/", status=404)).json["message"] == "This repository is empty."
         assert await api.get("branches") == []
         large, modules = b"\xff" * (1024**2 + 1), '[submodule "l"]\npath = lib\nurl = ../lib.git\n'
         more = b"M 120000 inline in\ndata 3\nd/a\nM 120000 inline out\ndata 4\n../x\nM 160000 %b lib\n" % (b"1" * 40)
@@ -42,9 +45,16 @@ async def test_unusual_files_and_paths_are_served_or_refused_correctly(tmp_path)
         diff = await api("GET", "commits/main", accept="application/vnd.github.diff")
         assert diff.body == git("show", "--format=", tip, cwd=here.client(WEB))
 
-        for path in ("contents/../x", "contents/d/a/b", "contents/d?ref=--all", "git/blobs/main", "git/blobs/x", "readme"):
+        for path in ("contents/../x", "contents/d/a/b", "contents/d?ref=--all", "git/blobs/main", "readme"):
             await api("GET", path, status=404)
-        for path in ("commits?path=%00", "commits?since=soon", "contents/%00", f"git/trees/{shown['sha']}"):
+        for path in (
+            "commits?path=%00",
+            "commits?since=soon",
+            "contents/%00",
+            "git/blobs/x",
+            "branches?protected=yes",
+            f"git/trees/{shown['sha']}",
+        ):
             validate("ValidationError", (await api("GET", path, status=422)).json)
         await api("GET", "contents/d/a", status=406, accept="application/vnd.github.html")
 
@@ -68,7 +78,7 @@ async def test_paging_and_etags_work_and_a_repository_may_be_named_api_v3(tmp_pa
         for name in ("v1.9", "v1.10", "v1.2"):
             await api.create("refs", ref=f"refs/tags/{name}", sha=made[0])
         assert [each["name"] for each in await api.get("tags?per_page=2")] == ["v1.10", "v1.9"]
-        for path in ("topics", "/api/v3/gists", "commits/main/status", "branches/main/protection"):
+        for path in ("topics", "/api/v3/gists", "commits/main/comments"):
             assert "only the Git part" in (await api("GET", path, status=404)).json["message"]
 
         await here.create("api/v3", {"a": "mine"})
@@ -78,3 +88,37 @@ async def test_paging_and_etags_work_and_a_repository_may_be_named_api_v3(tmp_pa
         await api("GET", "/api/v3.git/info/refs?service=git-upload-pack")
         assert [each["full_name"] for each in await api.get("/api/v3/orgs/api/repos")] == ["api/v3"]
         assert [each["full_name"] for each in await api.get("/api/v3/user/repos?per_page=1&page=2")] == ["api/v3"]
+
+
+async def test_revisions_and_comparisons_behave_as_github_documents(tmp_path, monkeypatch):
+    monkeypatch.setattr("api.github.contents.COMPARED_COMMITS", 2)
+    async with site(tmp_path, access="open") as here:
+        api = Api(here)
+        await here.create(WEB)
+        made = [await here.commit(WEB, {"a": text}) for text in "0123"]
+        here.service.contents.doubt = Mock()
+
+        async def commits(path):
+            answer = await api("GET", path)
+            return [made.index(each["sha"]) for each in answer.json["commits"]], "link" in answer.headers
+
+        assert await commits("compare/main~3...main") == ([2, 3], False)
+        assert await commits("compare/main~3...main?page=1") == ([1, 2], True)
+        assert await commits("compare/ACME:main^^...acme:web:HEAD~") == ([2], False)
+        assert "different repositories" in (await api("GET", "compare/main...eve:main", status=404)).json["message"]
+        for word, number in {"HEAD^": 2, "heads/main~2": 1, f"{made[2][:8]}^1~1": 0, "main^{commit}": 3}.items():
+            assert (await api.get(f"commits/{word}"))["sha"] == (await api.get(f"commits?sha={word}"))[0]["sha"] == made[number]
+            assert b64decode((await api.get(f"contents/a?ref={word}"))["content"]) == b"%d" % number
+        assert await api.get("git/trees/main^{tree}") == await api.get("git/trees/main")
+        assert (await api("GET", "tarball/main~3", status=302)).headers["location"].endswith(made[0])
+        for word in ("a" * len(made[0]), "nope", "main/nope", "main~4", "main^2", "main^{tree}~1", "main^{/0}", "main@{1}"):
+            assert (await api("GET", f"commits/{word}", status=422)).json["message"] == f"No commit found for SHA: {word}"
+        assert (await api("GET", "readme?ref=nope", status=404)).json["message"] == "No commit found for the ref nope"
+
+        await api("GET", "commits/main", status=304, accept="application/vnd.github.sha", if_none_match=f'"{made[3]}"')
+        for oid in made[0], made[3]:
+            patch = await api("GET", f"commits/{oid}", accept="application/vnd.github.patch")
+            assert patch.body == git("format-patch", "--stdout", "--no-signature", "-1", oid, cwd=here.client(WEB))
+        for text in ("\\E(", "a.a@example.org", "[", "ada\\"):
+            assert await api.get(f"commits?author={quote(text)}") == await api.get(f"commits?committer={quote(text)}") == []
+        assert not here.service.contents.doubt.called

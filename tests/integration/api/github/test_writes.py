@@ -1,6 +1,7 @@
 """Writes over REST behave like pushes: bad input moves no ref, rules apply, retries are safe, and unused objects expire."""
 
 import asyncio
+import json
 from dataclasses import replace
 from unittest.mock import AsyncMock
 
@@ -35,7 +36,7 @@ async def test_bad_input_is_explained_and_changes_nothing(tmp_path):
         await here.commit(WEB, {"d/a": "3"})
         before = await version(here)
         paths = {"../x": "'..'", "x/.GIT/y": "'.GIT'", "x//y": "empty name", "d": "d is a folder", "d/a/b": "d/a is a file"}
-        paths |= {"git~1/x": "hasDotgit", "x" * 256: "255 bytes"}
+        paths |= {"git~1/x": "hasDotgit", "x" * 256: "255 bytes", f"{'x' * 240}/" * 16 + "x" * 240: "4095 bytes"}
         cases = [
             *(("PUT", f"contents/{path}", file(), 422, said) for path, said in paths.items()),
             *(
@@ -81,6 +82,84 @@ async def test_bad_input_is_explained_and_changes_nothing(tmp_path):
             assert said in answer.json["detail" if path == NATIVE else "message"]
         await api("POST", "git/blobs", b'{"content": ""}', 415, origin="https://example.org", content_type="text/plain")
         assert await version(here) == before
+
+
+async def test_git_can_check_out_whatever_rest_commits(tmp_path):
+    async with site(tmp_path, access="open") as here:
+        api, first = Api(here), await here.create(WEB, {"a": "1"})
+        longest = f"{'x' * 240}/" * 16 + "x" * 239
+        for path, mode, content, said in (
+            *(
+                (path, "100644", "", "hasDotgit")
+                for path in (".git. /x", ".git::$INDEX_ALLOCATION/x", "a\\.git", ".g\u200cit/x")
+            ),
+            *((path, "120000", "x", "gitmodulesSymlink") for path in (".gitmodules", "GITMOD~1", "a\\.gitmodules")),
+            *(("link", "120000", target, "symbolic link") for target in ("", "x" * 4096, "\0x")),
+            (".gitmodules/x", "120000", "x", "gitmodulesBlob"),
+            (".gitmodules", "100644", '[submodule "../a"]\nurl = x', "gitmodulesName"),
+            (".gitmodules", "100644", "[[[", "bad config line 1 in file .gitmodules"),
+            ("d/.gitattributes", "100644", "\n* text working-tree-encoding\r\n", "d/.gitattributes, line 2"),
+        ):
+            body = {"message": "m", "files": [{"path": path, "mode": mode, "content": content}]}
+            assert said in (await api("POST", NATIVE, body, 422)).json["detail"]
+        assert "cannot parse" in (await api("PUT", "contents/.gitmodules", file("["), 422)).json["message"]
+        assert (
+            "symbolic link"
+            in (await api("POST", "git/trees", {"tree": [{"path": "l", "mode": "120000", "content": ""}]}, 422)).json["message"]
+        )
+
+        deep = await api.create("trees", tree=[{"path": longest, "content": ""}])
+        for mode, oid, said in ("120000", await api.create("blobs", content=""), "symbolic link"), ("040000", deep, "4095"):
+            tree = await api.create("trees", base_tree=first, tree=[{"path": "new", "mode": mode, "sha": oid}])
+            for parents in [], [first]:
+                body = {"message": "m", "tree": tree, "parents": parents}
+                assert said in (await api("POST", "git/commits", body, 422)).json["message"]
+
+        merge = {"base": "main", "head": "bad"}
+        await here.commit(WEB, {}, branch="bad", onto=first, more=b"M 120000 inline link\ndata 0\n")
+        assert "symbolic link" in (await api("POST", "merges", merge, 422)).json["message"]
+        body = files(
+            {longest: "", ".gitattributes": "# working-tree-encoding\n* -working-tree-encoding\n", "d/.gitmodules": "["}
+        )
+        body["files"].append({"path": "longest", "mode": "120000", "content": "x" * 4095})
+        await api("POST", NATIVE, body)
+        assert "symbolic link" in (await api("POST", "merges", merge, 422)).json["message"]
+        await api("POST", NATIVE, files({"link": None, "b": ""}, branch="bad"))
+        await api("POST", "merges", merge, 201)
+
+        await api("GET", "contents/b")  # a read writes out the repository's files
+        clone, protected = tmp_path / "clone", ("-c", "core.protectHFS=true", "-c", "core.protectNTFS=true")
+        git(*protected, "clone", "--quiet", str(here.cluster[A].store.path(WEB)), str(clone))
+        assert (git("status", "--short", cwd=clone), (clone / "b").exists()) == (b"", True)
+        git("rm", "-rq", ".", cwd=clone)  # the absolute paths are too long for pytest's cleanup
+
+
+async def test_a_json_body_may_have_a_byte_order_mark_or_be_utf_16(tmp_path):
+    async with site(tmp_path, access="open") as here:
+        api = Api(here)
+        await api("POST", "/repos", json.dumps({"repo_id": WEB}).encode("utf-16"), 201, **JSON)
+        for number, encoding in enumerate(("utf-8-sig", "utf-16", "utf-16-be", "utf-32")):
+            text = f"{number} ä\r\n\ufeff"
+            body = json.dumps(files({"a": text}), ensure_ascii=False, indent=1).replace("\n", "\r\n").encode(encoding)
+            await api("POST", NATIVE, body, content_type=f"application/json; charset={encoding.removesuffix('-sig')}")
+            made = await api("POST", "git/blobs", json.dumps({"content": text}, ensure_ascii=False).encode(encoding), **JSON)
+            assert made.headers["location"] == made.json["url"] == (await api.get("contents/a"))["git_url"]
+            assert (await api("GET", "contents/a", accept="application/vnd.github.raw")).body == text.encode()
+        refused = await api("POST", "git/blobs", '{\n"content": "ä"}'.encode("cp1252"), 400, **JSON)
+        assert refused.json["message"] == "The request body, line 2: not valid UTF-8; save the file as UTF-8."
+
+
+async def test_the_caller_is_the_default_committer_of_a_file_and_the_default_author_of_a_commit(tmp_path):
+    async with site(tmp_path) as here:
+        api, bob = Api(here, token=(await here.account("acme")).token), {"name": "Bob", "email": "bob@example.org"}
+        await here.create(WEB)
+        for role, of_file, of_commit in (
+            ("author", ["Bob", "acme"], ["Bob", "Bob"]),
+            ("committer", ["Bob", "Bob"], ["acme", "Bob"]),
+        ):
+            put = (await api("PUT", f"contents/{role}", file(**{role: bob}))).json["commit"]
+            posted = (await api("POST", "git/commits", {"message": "m", "tree": put["tree"]["sha"], role: bob})).json
+            assert [[each["author"]["name"], each["committer"]["name"]] for each in (put, posted)] == [of_file, of_commit]
 
 
 async def test_a_merge_leaves_the_stored_packs_untouched(tmp_path):

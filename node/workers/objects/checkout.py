@@ -1,0 +1,54 @@
+"""Refuses the paths and files that git can store, but that make ``git clone`` or ``git status`` fail.
+
+The push that follows runs fsck, which refuses the rest: the NTFS and HFS+ spellings of ``.git``, a ``.gitmodules`` that is a
+link or has a dangerous URL, and duplicate entries. Only changed entries are checked, so that a commit can repair a bad tree.
+"""
+
+from stat import S_ISLNK, S_ISREG
+from tempfile import NamedTemporaryFile
+
+from node.workers.charsets import text_of
+from node.workers.git import Git, Unreadable
+from node.workers.objects.calls import Refused
+from node.workers.objects.lookup import content_of
+
+PATH_BYTES_MAX, NAME_BYTES_MAX, DEPTH_MAX = 4095, 255, 100
+"""Linux limits a path, and the target of a link, to 4,096 bytes including the final NUL."""
+CHANGES_BYTES_MAX = 64 * 1024**2
+"""The limit on the output of ``git diff-tree``, which prints about 100 bytes plus the path for each changed file."""
+
+_ENCODING = b"working-tree-encoding"
+
+
+def check_changes(git: Git, parent: str, tree: str) -> None:
+    """Checks the entries of a stored tree that differ from the commit ``parent``, which is empty for a root commit."""
+    words = ("diff-tree", "-r", "-z", "--no-renames", "--diff-filter=d", parent or git.object_format.empty_tree, tree)
+    fields = git.output(*words, bytes_max=CHANGES_BYTES_MAX).split(b"\0")
+    with git.reader() as reader:
+        for facts, path in zip(fields[::2], fields[1::2], strict=False):
+            check_length(path)
+            _, mode, _, oid, _ = facts.split()
+            if mode == b"120000" or (mode != b"160000" and path.endswith((b".gitmodules", b".gitattributes"))):
+                check_content(git, text_of(path), int(mode, 8), content_of(reader, oid.decode()))
+
+
+def check_length(path: bytes) -> None:
+    names = path.split(b"/")
+    if len(path) > PATH_BYTES_MAX or len(names) > DEPTH_MAX or max(map(len, names)) > NAME_BYTES_MAX:
+        raise Refused(f"A path is limited to {PATH_BYTES_MAX} bytes and {DEPTH_MAX} components of {NAME_BYTES_MAX} bytes each.")
+
+
+def check_content(git: Git, path: str, mode: int, content: bytes) -> None:
+    if S_ISLNK(mode) and (not 0 < len(content) <= PATH_BYTES_MAX or b"\0" in content):
+        raise Refused(f"The target of a symbolic link must have 1 to {PATH_BYTES_MAX} bytes, and no NUL: {path}.")
+    if S_ISREG(mode) and path.rpartition("/")[2] == ".gitattributes":
+        for number, words in enumerate(map(bytes.split, content.split(b"\n")), 1):
+            if _ENCODING in words[1:] and not words[0].startswith(b"#"):
+                raise Refused(f"The attribute working-tree-encoding needs a value: {path}, line {number}.")
+    if S_ISREG(mode) and path == ".gitmodules":
+        with NamedTemporaryFile(buffering=0) as file:
+            file.write(content)
+            try:
+                git.output("config", "--no-includes", f"--file={file.name}", "--list", "--name-only")
+            except Unreadable as error:  # git read only the client's file, so the error does not mean damage
+                raise Refused(f"Git cannot parse .gitmodules: {str(error).replace(file.name, path)}.") from error

@@ -1,0 +1,119 @@
+"""Follows every URL and URI template in the responses of ``/api/v3`` and in GitHub's ``push`` event."""
+
+import json
+import re
+from urllib.parse import quote
+
+from tests.support.github import WEB, Api, file
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import OPERATOR
+from tests.support.in_process.site import HOST, site
+from tests.support.waiting import until
+
+SITE, TARGET = f"http://{HOST}", "https://ci.example.org"
+BRANCH = "topic/a#b"
+
+EXCLUDED = """assignees comments contributors deployments downloads events followers following forks gists issue_comment
+    issue_events issues labels languages milestones notifications pulls received_events stargazers starred subscribers
+    subscription subscriptions"""
+"""The links to features that gitquorum lacks."""
+UNFINISHED = "collaborators hooks keys organizations protection releases statuses teams members public_members"
+
+
+def links_in(value, field=""):
+    """Yields the field's name and the URL of every link, with ``_url`` removed from the name."""
+    if isinstance(value, dict):
+        for key, each in value.items():
+            yield from links_in(each, key.removesuffix("_url"))
+    elif isinstance(value, list):
+        for each in value:
+            yield from links_in(each, field)
+    elif isinstance(value, str) and value.startswith(SITE):
+        yield field, value
+
+
+def expanded(template, values):
+    """Expands the forms of RFC 6570 that GitHub uses. A variable without a value expands to nothing."""
+
+    def expand(found):
+        operator, value = found[1], values.get(found[2])
+        return "" if value is None else operator.strip("+") + quote(value, safe="/" if operator == "+" else "")
+
+    return re.sub(r"\{([+/?]?)([\w,]+)\}", expand, template)
+
+
+async def test_every_link_leads_to_its_resource_or_says_that_the_feature_is_not_offered(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
+    monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
+    async with site(tmp_path, hook_targets=(TARGET,), public_url=SITE) as here:
+        ada = await here.account("ada", admin=True)
+        await here.edit({"acme": {"kind": "group", "members": {"ada": "admin"}}})
+        api, taken, client = Api(here, token=ada.token), here.cluster.receiver.taken, here.client(WEB)
+        library = await here.create("acme/lib", {"in-library": ""})
+        await here.service.hooks.add(OPERATOR, "ci", TARGET, [WEB], "github")
+        modules = '[submodule "l"]\npath = lib\nurl = ../lib.git\n[submodule "o"]\npath = other\nurl = https://example.org/o\n'
+        gitlinks = b"".join(b"M 160000 %b %b\n" % (library.encode(), name) for name in (b"lib", b"other"))
+        await here.create(WEB)
+        first = await here.commit(
+            WEB, {"README": "", "d/a b": "one\n", "back\\slash": "", ".gitmodules": modules}, more=gitlinks
+        )
+        await until(lambda: len(taken) == 1, every_s=0.01)
+        tip = await here.commit(WEB, {"d/a b": "two\n", "README": None}, "Second", BRANCH, onto=first)
+        git("-c", "user.name=a", "-c", "user.email=a@b", "tag", "-m", "v1", "v1", tip, cwd=client)
+        git("tag", "v2-blob", f"{first}:README", cwd=client)
+        await here.push(WEB)
+        await until(lambda: len(taken) == 4, every_s=0.01)
+        events = {each["ref"]: each for each in (json.loads(posted.body) for posted in taken)}
+        assert {ref: each["base_ref"] for ref, each in events.items() if each["base_ref"]} == {
+            "refs/tags/v1": f"refs/heads/{BRANCH}"
+        }
+        assert events[f"refs/heads/{BRANCH}"]["compare"] == f"{SITE}/{WEB}/compare/{first}...{tip}"
+
+        tag, blob = (git("rev-parse", name, cwd=client).decode().strip() for name in ("v1", "main:d/a b"))
+        paths = ["/api/v3/user", "/api/v3/orgs/acme", f"/api/v3/repos/{WEB}", "branches", f"branches/{quote(BRANCH)}"]
+        paths += ["contents", "contents/d", "contents/lib", "readme", "commits/main", "compare/main...v1", "git/refs"]
+        paths += ["git/trees/main?recursive=1", f"git/commits/{tip}", f"git/tags/{tag}", f"git/blobs/{blob}"]
+        paths += ["tags?per_page=1&page=2"]  # skips the tag of a blob, which has neither a commit nor an archive
+        answers = {path: await api.get(path) for path in paths}
+        written = (await api("PUT", "contents/new", file(branch=BRANCH))).json
+
+        values = {"branch": BRANCH, "base": "main", "head": "v1", "path": "d/a b", "archive_format": "zipball", "ref": BRANCH}
+        sha_of = {"blobs": blob, "git_refs": "tags/v1", "git_tags": tag}
+        bodies, statuses = {}, {}
+        for field, template in sorted(set(links_in([answers, events, written]))):
+            target = expanded(template, values | {"sha": sha_of.get(field, tip)}).removeprefix(SITE)
+            if field == "merges":
+                answer = await api("POST", target, {"base": BRANCH, "head": "main"}, 204)
+            elif field in ("clone", "git", "ssh") and target.endswith(".git"):
+                answer = await api("GET", f"{target}/info/refs?service=git-upload-pack")
+            elif field in f"{EXCLUDED} {UNFINISHED}".split():
+                assert "gitquorum" in (await api("GET", target, status=404)).json["message"], field
+                continue
+            elif field in ("archive", "tarball", "zipball"):
+                answer = await api("GET", (await api("GET", target, status=302)).headers["location"].removeprefix(SITE))
+            else:
+                answer = await (api("GET", target) if target.startswith("/api/v3/") else ada.get(target))
+            bodies[template], statuses[template] = answer.body, answer.status
+        assert {template: status for template, status in statuses.items() if status >= 300} == {}
+
+        repository, compared, module = (answers[each] for each in (f"/api/v3/repos/{WEB}", "compare/main...v1", "contents/lib"))
+        for field, key, value in (
+            ("blobs", "sha", blob),
+            ("branches", "name", BRANCH),
+            ("commits", "sha", tip),
+            ("compare", "ahead_by", 1),
+            ("contents", "sha", blob),
+            ("git_commits", "message", "Second"),
+            ("git_refs", "ref", "refs/tags/v1"),
+            ("git_tags", "tag", "v1"),
+            ("trees", "truncated", False),
+        ):
+            assert json.loads(bodies[repository[f"{field}_url"]])[key] == value
+        assert bodies[repository["archive_url"]].startswith(b"PK")
+        assert b"<svg" in bodies[repository["owner"]["avatar_url"]]
+        assert bodies[compared["diff_url"]] == git("diff", first, tip, cwd=client)
+        assert bodies[compared["patch_url"]] == git("format-patch", "--stdout", "--no-signature", "-1", tip, cwd=client)
+        assert b"in-library" in bodies[module["git_url"]]
+        assert b"in-library" in bodies[module["html_url"]]
+        listed = {each["name"]: (each["type"], each["git_url"]) for each in answers["contents"]}
+        assert (listed["lib"], listed["other"]) == (("file", module["git_url"]), ("file", None))
