@@ -23,6 +23,8 @@ ALL = "*"
 
 URL_LENGTH_MAX = 2048
 PATTERNS_MAX = 20
+SECRET_BYTES_MAX = 1024
+SECRET_UNREADABLE = "hook.key cannot decrypt the hook's secret: restore the old hook.key, or set the secret again"
 
 _URL = re.compile(
     r"(?P<scheme>https?)://(?P<host>[A-Za-z0-9_-]+(?:\.[A-Za-z0-9_-]+)*|\[[0-9A-Fa-f:.]+\])(?::(?P<port>[1-9][0-9]{0,4}))?"
@@ -43,8 +45,16 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     """The creation time, in milliseconds since 1970. It distinguishes this hook from an earlier one with the same name."""
     format: Format | None = None
     """The payload format. ``None`` selects gitquorum's own."""
+    secret: Annotated[str, msgspec.Meta(max_length=4 * SECRET_BYTES_MAX)] = ""
+    """A secret that the creator chose, encrypted by ``crypto/hook_keys.py``. If the field is empty, the secret is derived."""
+    content_type: Literal["json", "form", ""] = "json"
+    """The encoding of the body. As on GitHub, an empty value means ``form``. Terraform expects to read back what it sent."""
+    active: bool = True
+    """Whether events are sent. The events of an inactive hook are discarded."""
 
     def __post_init__(self) -> None:
+        if self.format != "github" and (self.secret or self.content_type != "json"):
+            raise ValueError("secret and content_type require the format github")
         split_url(self.url)
         check_owner(self.by)
         if not 1 <= len(self.repos) <= PATTERNS_MAX:

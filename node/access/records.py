@@ -7,6 +7,7 @@ A record is a tag that points to a JSON blob. It is named after what it describe
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated, Any, Literal
+from zlib import crc32
 
 import msgspec
 
@@ -114,11 +115,23 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
             _check_subject(subject)
 
 
+class Team(_Strict, frozen=True):
+    """Describes a group that was created as a team through GitHub's API. These fields grant no rights."""
+
+    organization: str
+    name: Annotated[str, msgspec.Meta(min_length=1, max_length=255)]
+    about: Annotated[str, msgspec.Meta(max_length=1000)] = ""
+
+    def __post_init__(self) -> None:
+        check_owner(self.organization)
+
+
 class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
     """A set of accounts. A member's role applies to the repositories that the group owns."""
 
     members: Mapping[str, Role] = {}
     quota_bytes: Quota | None = None
+    team: Team | None = None
 
     def __post_init__(self) -> None:
         _check_owners(self.members)
@@ -203,6 +216,8 @@ def check_level(record: Record | None, level: int) -> None:
     """Raises ``NameRefused`` or ``RecordRefused`` if nodes at this cluster level could not read the record."""
     if level < 2 and (feature := _feature_of_level_2(record)):
         raise RecordRefused(too_low(feature, 2, level))
+    if level < 3 and (feature := _feature_of_level_3(record)):
+        raise RecordRefused(too_low(feature, 3, level))
     if level < LFS_SETTINGS_LEVEL and isinstance(record, RepositoryRecord) and (record.archive_lfs or record.lost_files):
         feature = "putting large files into archives" if record.archive_lfs else "accepting the loss of large files"
         raise RecordRefused(too_low(feature, LFS_SETTINGS_LEVEL, level))
@@ -238,6 +253,18 @@ def _feature_of_level_2(record: Record | None) -> str:
     return next((feature for feature in used if used[feature]), "")
 
 
+def _feature_of_level_3(record: Record | None) -> str:
+    hook = record if isinstance(record, Hook) else None
+    used = {
+        "a team": isinstance(record, Group) and record.team,
+        "a key title that is not a valid, unused key name": any(key.title for key in keys_of(record).values()),
+        "choosing a webhook's secret": hook and hook.secret,
+        "a form-encoded webhook": hook and hook.content_type != "json",
+        "an inactive webhook": hook and not hook.active,
+    }
+    return next((feature for feature in used if used[feature]), "")
+
+
 _REPOSITORY = msgspec.json.Decoder(RepositoryRecord)
 _OWNER = msgspec.json.Decoder(User | Group | Removed)
 _HOOK = msgspec.json.Decoder(Hook)
@@ -259,16 +286,19 @@ def encode(record: Record) -> bytes:
 
 def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
     """Returns the record as JSON without secrets. It omits a hook's URL path, and the token hashes unless ``hashes`` is set."""
-    shown = as_json(record, hashes=hashes)
-    return {**shown, "url": record.target} if isinstance(record, Hook) else shown
+    if isinstance(record, Hook):
+        return {**as_json(record, hashes=False), "url": record.target}
+    return as_json(record, hashes=hashes)
 
 
 def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
-    """Returns the record as JSON. Token hashes are included only for backups by cluster admins."""
+    """Returns the record as JSON. Token hashes and encrypted secrets are included only for backups by cluster admins."""
     shown: dict[str, Any] = msgspec.to_builtins(record)
     if not hashes:
         for token in tokens_of(record):
             del shown["tokens"][token]["sha256"]
+        if isinstance(record, Hook) and record.secret:  # the checksum of the ciphertext lets the log show a replacement
+            shown["secret"] = f"(hidden, {crc32(record.secret.encode()):08x})"
     return shown
 
 

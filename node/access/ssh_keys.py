@@ -3,7 +3,7 @@
 from base64 import b64decode, b64encode
 from datetime import date, datetime
 from hashlib import sha256
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -36,6 +36,8 @@ class Key(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     """The account and token that added the key. Whoever added it may have the private key."""
     refs: tuple[str, ...] = ()
     """The patterns of the refs that the key may write. Empty means any ref."""
+    title: Annotated[str, msgspec.Meta(max_length=255)] = ""
+    """The title that a client of GitHub's API gave to the key. The field is empty if the title equals the key's name."""
 
     def __post_init__(self) -> None:
         check_limit(self.refs, self.may)

@@ -1,11 +1,21 @@
-"""The key from which webhook secrets are derived. During a rotation, the new key is stored in a second file."""
+"""The key from which webhook secrets are derived. During a rotation, the new key is stored in a second file.
+
+A secret that a caller chose cannot be derived, so it is encrypted with a *storage key* that is derived from the webhook key.
+Every new webhook key ends with the storage keys of its predecessors. The newest key therefore decrypts the secrets in all
+records and backups, and a rotation rewrites no record. A retired key cannot decrypt the secrets that were stored later.
+"""
 
 import hmac
+import re
 import secrets
-from collections.abc import Sequence
+from base64 import b64decode, b64encode
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import structlog
+from nacl.exceptions import CryptoError
+from nacl.secret import SecretBox
 
 from node.crypto.key_files import remove_file, replace_file, state_of
 from node.crypto.keys import KeyRefused, read_hook_key
@@ -38,8 +48,27 @@ class HookKeys:
         return state_of(self._path), state_of(successor_of(self._path))
 
 
-def new_hook_key() -> bytes:
-    return secrets.token_hex(32).encode()
+def new_hook_key(predecessors: Iterable[bytes] = ()) -> bytes:
+    inherited = dict.fromkeys(each.hex() for key in predecessors for each in _storage_keys(key))
+    return ".".join((secrets.token_hex(32), *inherited)).encode()
+
+
+def encrypt_secret(secret: str, keys: Sequence[bytes]) -> str:
+    """Encrypts with the first key, because some nodes may lack the second key during a rotation."""
+    return b64encode(SecretBox(_storage_keys(keys[0])[0]).encrypt(secret.encode())).decode()
+
+
+def decrypt_secret(box: str, keys: Sequence[bytes]) -> str | None:
+    """Returns ``None`` if the secret was encrypted with an unrelated key, or is damaged."""
+    for storage_key in (each for key in keys for each in _storage_keys(key)):
+        with suppress(CryptoError, ValueError):
+            return SecretBox(storage_key).decrypt(b64decode(box)).decode()
+    return None
+
+
+def _storage_keys(key: bytes) -> list[bytes]:
+    inherited = re.findall(r"\.([0-9a-f]{64})", key.decode("latin-1"))
+    return [hmac.digest(key, b"storage", "sha256"), *map(bytes.fromhex, inherited)]
 
 
 def successor_of(path: Path) -> Path:

@@ -143,10 +143,10 @@ _PEERS_NEED_CA = (
 )
 
 
-def new_key(kind: Kind) -> SharedKey:
+def new_key(kind: Kind, predecessors: Iterable[SharedKey] = ()) -> SharedKey:
     if kind == "ca":
         return _of_authority(Authority.new())
-    return _of_hook_key(new_hook_key()) if kind == "hook" else _of_pair(new_host_keys())
+    return _of_hook_key(new_hook_key(key.secret for key in predecessors)) if kind == "hook" else _of_pair(new_host_keys())
 
 
 def _read(kind: Kind, path: Path) -> Iterable[SharedKey]:

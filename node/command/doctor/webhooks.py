@@ -2,7 +2,10 @@
 
 from contextlib import suppress
 
+from node.access.hooks import SECRET_UNREADABLE
+from node.command.client import NodeSilent, get
 from node.command.doctor.check import Check, Statuses, by_answer
+from node.command.output import CommandError
 from node.common.text.files import decode
 from node.config import Config
 from node.crypto.hook_keys import fingerprint
@@ -36,6 +39,17 @@ def same_hooks(statuses: Statuses) -> list[Check]:
             detail = f"the encoding of hook.key is part of the key on {nodes}{causes[key]}"
             return [Check("hook_key", "note", detail, "keep the file as it is: converting it would change all signatures")]
     return [Check("webhooks", "ok", f"the same targets and key on {nodes}") for key, nodes in running.items() if key]
+
+
+def secrets_readable(statuses: Statuses) -> list[Check]:
+    """Reports the hooks whose chosen secret cannot be decrypted, as after a restore without the old ``hook.key``."""
+    url = next((node.url for node, state in statuses.items() if state["ready"] and (state["health"] or {}).get("hook_key")), "")
+    with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer
+        hooks = answer.body["hooks"] if url and (answer := get(url, "/hooks")).ok else []
+        if names := [f"{each['name']} ({' '.join(each['repos'])})" for each in hooks if each["problem"] == SECRET_UNREADABLE]:
+            fix = "put the old hook.key on every node, or set each secret again through GitHub's API (docs/webhooks.md)"
+            return [Check("webhooks", "problem", f"hook.key cannot decrypt the secrets of {', '.join(names)}", fix)]
+    return []
 
 
 def _resaved(key: bytes) -> dict[str, str]:

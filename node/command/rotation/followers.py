@@ -49,7 +49,7 @@ def describe(kind: Kind, keys: Sequence[SharedKey], survey: Survey, files: Seque
         url = first_alive(survey.urls, local=False)
         if kind == "hook":
             hooks = _hooks(url, keys[-1].secret)
-            return {name: hooks}, [*lines, *(list(map(_hook_line, hooks)) or ["there are no hooks with a secret"])]
+            return {name: hooks}, [*lines, *(list(map(_hook_line, hooks)) or ["there are no hooks with a derived secret"])]
         clients = _clients(url, "keys" if kind == "ssh" else "tokens")
     except (CommandError, NodeSilent) as error:
         source = "POD" if survey.layout == "helm" else survey.holders[0].name
@@ -66,14 +66,14 @@ def _clients(url: str, field: str) -> list[str]:
 
 
 def _hooks(url: str, key: bytes) -> list[dict[str, str]]:
-    """Derives the hooks' secrets locally, so that no node has to send them. Skips Slack, which checks no signatures."""
+    """Derives the hooks' secrets locally, so that no node has to send them. Skips Slack hooks and chosen secrets."""
     answer = get(url, "/hooks")
     if not answer.ok:
         raise refuse(answer, "hooks cannot be listed")
     return [
         {**{field: each[field] for field in ("name", "target", "format", "by")}, "secret": _secret(each, key)}
         for each in answer.body["hooks"]
-        if each["format"] != "slack"
+        if each["format"] != "slack" and not each.get("chosen_secret")
     ]
 
 

@@ -106,7 +106,7 @@ class Rotation:
     def begin(self) -> None:
         """Gives every node the new key in addition to the old key. Resumes a rotation that is already in progress."""
         progress = self._checked()
-        keys = progress.keys if progress.rotating else (*progress.keys, new_key(self._kind))
+        keys = progress.keys if progress.rotating else (*progress.keys, new_key(self._kind, progress.keys))
         nodes = progress.lacking if progress.rotating else list(progress.holdings)
         done = f"the new {self._title} ({keys[-1].fingerprint}) is valid beside the old one"
         self._apply(keys, nodes, done, again=self._command)
@@ -135,7 +135,8 @@ class Rotation:
         has_one = any(each.keys or each.damage for each in self._progress.holdings.values())
         if has_one and not confirm(f"Replace the {self._title}? {followers.LOCKED_OUT[self._kind]}"):
             raise CommandError(f"the {self._title} is unchanged")
-        key, again = new_key(self._kind), self._copy_command(self._holders[0].name)
+        present = (key for each in self._progress.holdings.values() for key in each.keys)
+        key, again = new_key(self._kind, present), self._copy_command(self._holders[0].name)
         self._apply((key,), self._progress.holdings, f"the {self._title} is new ({key.fingerprint})", again)
 
     def copy_from(self, name: str) -> None:

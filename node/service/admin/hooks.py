@@ -1,12 +1,14 @@
-"""Adds, lists, tests and removes webhooks. A hook is an access record; ``node/hooks`` sends its events."""
+"""Adds, changes, lists, tests and removes webhooks. A hook is an access record; ``node/hooks`` sends its events."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 
+import msgspec
+
 from node.access.edit import Changed, HookAbsent, new_hook
-from node.access.hooks import OPERATOR, PREFIX, Format, Hook, HookName, check_pattern, hook_name
+from node.access.hooks import OPERATOR, PREFIX, SECRET_BYTES_MAX, Format, Hook, HookName, check_pattern, hook_name
 from node.access.records import Name, RecordRefused
 from node.access.rules import CLUSTER, SELF, Credential, Right, Ruling, Who, right_of
 from node.access.snapshot import Snapshot
@@ -56,8 +58,10 @@ class HookService:
         self._sender = sender
         self._testing: set[str] = set()
 
-    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None) -> NewHook:
-        """Adds a hook. Raises the errors of ``AccessEdits.edit``, and ``HookExists``."""
+    async def add(
+        self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None, **fields: object
+    ) -> NewHook:
+        """Adds a hook. ``update`` describes ``fields``. Raises the errors of ``AccessEdits.edit``, and ``HookExists``."""
         if self._access.open:
             raise RecordRefused('webhooks need access control, which this cluster does not use: set access = "tokens"')
         record, made = hook_name(name), list[Hook]()
@@ -66,15 +70,44 @@ class HookService:
         def wished(access: Snapshot, who: Who) -> Changed:
             maker = OPERATOR if who.holder == CLUSTER else who.holder
             now_ms = min(self._clock.wall_ms(), self._cluster.peers.heartbeats.wall_ms())  # the local clock may be ahead
-            made[:] = [new_hook(access, record, url, repos, maker, now_ms, format_)]
-            if obstacle := self._sender.delivery.obstacle(made[0]):
-                raise RecordRefused(f"{obstacle}: ask an operator to list it in node.toml on every node")
+            made[:] = [self._with_fields(new_hook(access, record, url, repos, maker, now_ms, format_), {"url": url, **fields})]
             return {record: made[0]}
 
         needed: dict[Name, Right] = {_name(check_pattern(pattern)): Right.ADMIN for pattern in repos}
         outcome = await self._edits.change(by, needed or {SELF: Right.ADMIN}, wished)
         assert outcome is not None, "a new hook is always a change"
         return NewHook(self._sender.delivery.secret(record, made[0]), made[0], outcome)
+
+    async def update(self, by: Credential, name: str, **fields: object) -> Outcome | None:
+        """Changes fields of a hook's record, and keeps its pending events. A ``secret`` is given as plain text.
+
+        Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``.
+        """
+        record, found = await self._find(by, name)
+
+        def wished(access: Snapshot, who: Who) -> Changed:
+            if (hook := access.hooks.get(record)) is None or hook.since != found.since:
+                raise HookAbsent(name)
+            changed = self._with_fields(hook, fields)
+            return {} if changed == hook else {record: changed}
+
+        needed: dict[Name, Right] = {_name(check_pattern(pattern)): Right.ADMIN for pattern in found.repos}
+        return await self._edits.change(by, needed | {record: Right.ADMIN}, wished)
+
+    def _with_fields(self, hook: Hook, fields: Mapping[str, object]) -> Hook:
+        """Returns the hook with these fields, after encrypting a new secret and checking the target of a new URL."""
+        delivery = self._sender.delivery
+        if secret := str(fields.get("secret", "")):
+            if len(secret.encode()) > SECRET_BYTES_MAX:
+                raise RecordRefused(f"a webhook's secret can have at most {SECRET_BYTES_MAX} bytes")
+            fields = {**fields, "secret": delivery.encrypted(secret)}
+        try:
+            changed = msgspec.convert(msgspec.to_builtins(hook) | fields, Hook)
+        except msgspec.ValidationError as error:
+            raise RecordRefused(str(error)) from error
+        if "url" in fields and (obstacle := delivery.unlisted(changed)):
+            raise RecordRefused(f"{obstacle}: ask an operator to list it in node.toml on every node")
+        return changed
 
     async def states(self, by: Credential) -> Sequence[HookState]:
         """Returns the states of the caller's own hooks, or of all hooks for a cluster admin."""

@@ -1,20 +1,23 @@
 """Signatures during a rotation of the webhook key, checked with the libraries that receivers use."""
 
 from datetime import UTC, datetime
+from unittest.mock import Mock
 
 from githubkit.webhooks import verify
 from standardwebhooks import Webhook
 
+from node.command.doctor.webhooks import secrets_readable
 from node.command.rotation import followers
 from node.command.rotation.holders import Survey
-from node.crypto.shared_keys import new_key
+from node.crypto.hook_keys import decrypt_secret, encrypt_secret
+from node.crypto.shared_keys import SharedKey, new_key
 from tests.support.fakes.hooks import KEY
 from tests.support.in_process.operated import operated
 from tests.unit.hooks.hook_cluster import TARGET, URL
 
 
 def test_the_old_secret_is_valid_only_until_the_rotation_ends(tmp_path):
-    new = new_key("hook")
+    new = new_key("hook", [SharedKey("", KEY)])
     with operated(tmp_path, hook_targets=(TARGET,)) as node:
         cluster = node.server.service.cluster
 
@@ -36,6 +39,8 @@ def test_the_old_secret_is_valid_only_until_the_rotation_ends(tmp_path):
 
         old = {"ci": add("ci", "gitquorum"), "hub": add("hub", "github")}
         add("chat", "slack")
+        own = {"kind": "hook", "url": URL, "repos": ["*"], "by": "operator", "since": 0, "format": "github"}
+        node.do("PATCH", "/access", {"hook:own": own | {"secret": encrypt_secret("chosen", [KEY])}})
         use(KEY, new.secret)
         late = {"late": add("late", "gitquorum"), "late-hub": add("late-hub", "github")}
         fields, _ = followers.describe("hook", [new], Survey([], urls=[node.url]), [])
@@ -47,3 +52,15 @@ def test_the_old_secret_is_valid_only_until_the_rotation_ends(tmp_path):
         use(new.secret)
         assert all(accepts(*each) for each in listed.items())
         assert not any(accepts(*each) for each in old.items())
+
+        statuses = {Mock(url=node.url): {"ready": True, "health": {"hook_key": new.fingerprint}}}
+        assert (accepts("own", "chosen"), secrets_readable(statuses)) == (True, [])
+        use(new_key("hook").secret)
+        assert [each.detail for each in secrets_readable(statuses)] == ["hook.key cannot decrypt the secrets of own (*)"]
+
+
+def test_a_retired_key_cannot_decrypt_later_secrets():
+    new = new_key("hook", [SharedKey("", KEY)]).secret
+    during, after = encrypt_secret("chosen", [KEY, new]), encrypt_secret("chosen", [new])
+    assert [decrypt_secret(box, [key]) for box in (during, after) for key in (KEY, new)] == ["chosen", "chosen", None, "chosen"]
+    assert KEY not in new

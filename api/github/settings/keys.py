@@ -1,0 +1,91 @@
+"""Deploy keys. A title that is a valid key name becomes the key's name. Any other title is stored beside a derived name."""
+
+import re
+from itertools import count
+from typing import Annotated
+
+from msgspec import Meta, Struct
+from starlette.responses import Response
+
+from api.github.request import ApiRequest
+from api.github.settings import fixed, records
+from api.problems import problem
+from node.access.records import RepositoryRecord
+from node.access.snapshot import Snapshot
+from node.access.ssh_keys import Key, public_key
+from node.hooks.github import number_of
+from node.workers.objects.shapes import Json, timestamp
+
+
+class _NewKey(Struct):
+    key: str
+    title: Annotated[str, Meta(max_length=255)] | None = None
+    read_only: bool | None = False
+
+
+async def index(req: ApiRequest) -> Response:
+    keys = (await records.current(req)).repository(req.register.repository).keys
+    return req.answer([_shown(req, name, keys[name]) for name in records.page(req, sorted(keys))])
+
+
+async def show(req: ApiRequest) -> Response:
+    return req.answer(_shown(req, *await _named(req)))
+
+
+async def create(req: ApiRequest) -> Response:
+    def still_unused(access: Snapshot) -> None:
+        if name in _names(access.repository(req.register.repository)):
+            raise problem("conflict", f"Another request has just added a credential named {name}. Try again.")
+
+    asked = fixed.decode(req, _NewKey, {})
+    try:
+        line = public_key(asked.key)
+    except ValueError as error:
+        raise fixed.invalid(f"Invalid key: {error}.") from error
+    if asked.title and not asked.title.isprintable():
+        raise fixed.invalid("Invalid title: must contain only printable characters.")
+    used = _names((await records.current(req)).repository(req.register.repository))
+    comment = " ".join(asked.key.split()[2:])
+    stem = re.sub(r"[^A-Za-z0-9._-]+", "-", asked.title or comment).lstrip("._-")[:60] or "key"
+    name = next(each for number in count(1) if (each := stem if number == 1 else f"{stem}-{number}") not in used)
+    key = Key(line, "read" if asked.read_only else "write", title="" if asked.title == name else asked.title or "")
+    await records.edit_repository(req, {"keys": {name: {"key": line, "may": key.may, "title": key.title}}}, still_unused)
+    return req.answer(_shown(req, name, key), 201)
+
+
+async def delete(req: ApiRequest) -> Response:
+    def still_there(access: Snapshot) -> None:
+        found = access.repository(req.register.repository).keys.get(name)
+        if found is None or found.key != key.key:
+            raise records.not_found()
+
+    name, key = await _named(req)
+    await records.edit_repository(req, {"keys": {name: None}}, still_there)
+    return req.answer(None, 204)
+
+
+async def _named(req: ApiRequest) -> tuple[str, Key]:
+    for name, key in (await records.current(req)).repository(req.register.repository).keys.items():
+        if str(_id(name, key)) == req.parts["key"]:
+            return name, key
+    raise records.not_found()
+
+
+def _names(settings: RepositoryRecord) -> set[str]:
+    return {*settings.keys, *settings.tokens, *settings.jobs}
+
+
+def _id(name: str, key: Key) -> int:
+    return number_of(f"{name} {key.fingerprint}")
+
+
+def _shown(req: ApiRequest, name: str, key: Key) -> Json:
+    return {
+        "id": _id(name, key),
+        "key": " ".join(key.key.split()[:2]),
+        "url": f"{req.api_url}/keys/{_id(name, key)}",
+        "title": key.title or name,
+        "verified": True,
+        "created_at": timestamp(0),
+        "read_only": key.may == "read",
+    }

@@ -1,0 +1,71 @@
+"""The routes for settings, with the rights that they need. The handlers of teams check the rights on the team themselves."""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from starlette.responses import Response
+
+from api.authorization import ANYBODY, Needs
+from api.github.request import ApiRequest
+from api.github.settings import collaborators, hooks, keys, protection, repository, teams
+from api.github.settings.records import constant, unsupported
+from api.web.addresses import ADMIN, FETCH
+
+Row = tuple[str, str, Needs, Callable[[ApiRequest], Awaitable[Response]]]
+
+_ONE = "/repos/{owner}/{repo}"
+_RULE = _ONE + "/branches/{ref:path}/protection"
+
+_OF_TEAM: tuple[Row, ...] = (
+    ("GET", "", ANYBODY, teams.show),
+    ("PATCH", "", ANYBODY, teams.update),
+    ("DELETE", "", ANYBODY, teams.delete),
+    ("GET", "/members", ANYBODY, teams.members),
+    ("GET", "/memberships/{account}", ANYBODY, teams.member),
+    ("PUT", "/memberships/{account}", ANYBODY, teams.set_member),
+    ("DELETE", "/memberships/{account}", ANYBODY, teams.remove_member),
+    ("GET", "/repos", ANYBODY, teams.repositories),
+    ("GET", _ONE, ADMIN, teams.repository),
+    ("PUT", _ONE, ADMIN, teams.add_repository),
+    ("DELETE", _ONE, ADMIN, teams.remove_repository),
+)
+
+ROUTES: tuple[Row, ...] = (
+    ("PATCH", _ONE, ADMIN, repository.update),
+    ("GET", _ONE + "/topics", FETCH, partial(constant, {"names": []})),
+    ("PUT", _ONE + "/topics", ADMIN, repository.replace_topics),
+    ("PUT", _ONE + "/vulnerability-alerts", ADMIN, partial(unsupported, "vulnerability alerts")),
+    ("DELETE", _ONE + "/vulnerability-alerts", ADMIN, partial(constant, None)),
+    ("GET", _ONE + "/keys", ADMIN, keys.index),
+    ("POST", _ONE + "/keys", ADMIN, keys.create),
+    ("GET", _ONE + "/keys/{key}", ADMIN, keys.show),
+    ("DELETE", _ONE + "/keys/{key}", ADMIN, keys.delete),
+    ("GET", _ONE + "/hooks", ADMIN, hooks.index),
+    ("POST", _ONE + "/hooks", ADMIN, hooks.create),
+    ("GET", _ONE + "/hooks/{hook}", ADMIN, hooks.show),
+    ("PATCH", _ONE + "/hooks/{hook}", ADMIN, hooks.update),
+    ("DELETE", _ONE + "/hooks/{hook}", ADMIN, hooks.delete),
+    ("POST", _ONE + "/hooks/{hook}/pings", ADMIN, hooks.ping),
+    ("GET", _ONE + "/collaborators", ADMIN, collaborators.index),
+    ("GET", _ONE + "/collaborators/{account}", ADMIN, collaborators.check),
+    ("PUT", _ONE + "/collaborators/{account}", ADMIN, collaborators.add),
+    ("DELETE", _ONE + "/collaborators/{account}", ADMIN, collaborators.remove),
+    ("GET", _ONE + "/collaborators/{account}/permission", ADMIN, collaborators.permission),
+    ("GET", _ONE + "/invitations", ADMIN, partial(constant, [])),
+    ("GET", _ONE + "/teams", ADMIN, teams.of_repository),
+    ("GET", _RULE, FETCH, protection.show),
+    ("PUT", _RULE, ADMIN, protection.update),
+    ("DELETE", _RULE, ADMIN, protection.delete),
+    ("GET", _RULE + "/required_signatures", ADMIN, protection.signatures),
+    ("POST", _RULE + "/required_signatures", ADMIN, partial(unsupported, "required signatures")),
+    ("DELETE", _RULE + "/required_signatures", ADMIN, partial(constant, None)),
+    ("DELETE", _RULE + "/required_pull_request_reviews", ADMIN, partial(constant, None)),
+    ("DELETE", _RULE + "/required_status_checks", ADMIN, partial(constant, None)),
+    ("GET", "/orgs/{org}/teams", ANYBODY, teams.index),
+    ("POST", "/orgs/{org}/teams", ANYBODY, teams.create),
+    *(
+        (method, team + path, needs, answer)
+        for team in ("/orgs/{org}/teams/{team}", "/organizations/{org_id}/team/{id}")
+        for method, path, needs, answer in _OF_TEAM
+    ),
+)

@@ -1,0 +1,192 @@
+"""Tests unmodified OpenTofu with GitHub's provider on four nodes. ``tools/terraform`` installs both programs."""
+
+import json
+import os
+import subprocess
+from urllib.parse import parse_qs
+
+import pytest
+from githubkit.webhooks import verify
+
+from node.command.client import request
+from tests import ROOT
+from tests.support.cluster.harness import UP_TIMEOUT_S, Cluster, free_port_range
+from tests.support.fakes.hooks import HttpReceiver
+from tests.support.github import file
+from tests.support.values.ssh import public_line
+from tests.support.waiting import wait
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.long]
+
+PREFIX = ROOT / ".venv/terraform"
+
+CONFIGURATION = """
+terraform {
+  required_providers {
+    github = { source = "registry.terraform.io/hashicorp/github" }
+  }
+}
+variable "url" {}
+variable "receiver" {}
+variable "key" {}
+variable "changed" { default = false }
+variable "issues" { default = false }
+variable "reviews" { default = false }
+
+provider "github" {
+  base_url       = var.url
+  owner          = "acme"
+  write_delay_ms = 1
+}
+resource "github_repository" "web" {
+  name        = "web"
+  description = var.changed ? "The shop" : "The site"
+  visibility  = var.changed ? "public" : "private"
+  auto_init   = true
+  has_issues  = var.issues
+}
+resource "github_repository_deploy_key" "flux" {
+  repository = github_repository.web.name
+  title      = "Flux (production)"
+  key        = var.key
+  read_only  = !var.changed
+}
+resource "github_repository_webhook" "ci" {
+  repository = github_repository.web.name
+  events     = ["push"]
+  configuration {
+    url          = "${var.receiver}/events"
+    content_type = var.changed ? "json" : null
+    secret       = var.changed ? "second secret" : "first secret"
+  }
+}
+resource "github_repository_collaborator" "bob" {
+  repository = github_repository.web.name
+  username   = "bob"
+  permission = var.changed ? "admin" : "pull"
+}
+resource "github_team" "platform" {
+  name        = "Platform Team"
+  description = var.changed ? "Runs the shop" : null
+}
+resource "github_team_membership" "eve" {
+  team_id  = github_team.platform.id
+  username = "eve"
+  role     = var.changed ? "maintainer" : "member"
+}
+resource "github_team_repository" "platform" {
+  team_id    = github_team.platform.id
+  repository = github_repository.web.name
+  permission = var.changed ? "admin" : "push"
+}
+resource "github_branch_protection_v3" "main" {
+  repository     = github_repository.web.name
+  branch         = "main"
+  enforce_admins = var.changed
+  restrictions {
+    users = ["ada"]
+    teams = [github_team.platform.slug]
+  }
+  dynamic "required_pull_request_reviews" {
+    for_each = var.reviews ? [1] : []
+    content {}
+  }
+}
+"""
+GRAPHQL_RULE = """
+resource "github_branch_protection" "release" {
+  repository_id = github_repository.web.node_id
+  pattern       = "release/*"
+}
+"""
+
+
+@pytest.fixture
+def receiver():
+    with HttpReceiver() as made:
+        yield made
+
+
+@pytest.fixture
+def nodes(tmp_path, receiver):
+    if not (PREFIX / "bin/tofu").exists():
+        pytest.skip("OpenTofu is missing: run tools/terraform")
+    made = Cluster(tmp_path, "direct", base_port=free_port_range(4))
+    env = {"GITQUORUM_ACCESS": "tokens", "GITQUORUM_HOOK_TARGETS": json.dumps([receiver.url]), "LOGNAME": "ada"}
+    try:
+        made.cli(
+            "up", "--nodes", "4", "--base-port", str(made.base_port), "--broker", "direct", env=env, timeout_s=UP_TIMEOUT_S
+        )
+        yield made
+    finally:
+        made.close()
+
+
+def test_opentofu_applies_changes_and_destroys_a_configuration(nodes, receiver, tmp_path):
+    def tofu(*arguments, code=0, **variables):
+        given = {"url": f"{nodes.url(outsider)}/", "receiver": receiver.url, "key": key, **variables}
+        env = {f"TF_VAR_{name}": str(value).lower() if isinstance(value, bool) else value for name, value in given.items()}
+        env |= {"PATH": os.environ["PATH"], "HOME": str(folder), "GITHUB_TOKEN": token, "TF_INPUT": "0"}
+        command = [PREFIX / "bin/tofu", *arguments, "-no-color"]
+        ran = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=180, check=False)
+        assert ran.returncode == code, ran.stdout + ran.stderr
+        return " ".join((ran.stdout + ran.stderr).split())
+
+    def apply(**variables):
+        tofu("apply", "-auto-approve", **variables)
+        assert "No changes" in tofu("plan", "-detailed-exitcode", **variables)
+        return records()
+
+    def records():
+        return nodes.get(1, "/access").body["records"]
+
+    def push(path, secret):
+        """Commits a file, and returns the body of the event after checking its signature."""
+        answer = request(nodes.url(2), "PUT", f"/api/v3/repos/acme/web/contents/{path}", body=file(), headers=bearer)
+        oid = answer.body["commit"]["sha"].encode()
+        wait(lambda: any(oid in each.body for each in receiver.posted), 60, "the event arrives")
+        posted = next(each for each in receiver.posted if oid in each.body)
+        assert verify(secret, posted.body, posted.headers["X-Hub-Signature-256"])
+        return posted.headers["Content-Type"], posted.body.decode()
+
+    accounts = {"bob": {"kind": "user"}, "eve": {"kind": "user"}, "acme": {"kind": "group"}}
+    assert request(nodes.url(1), "PATCH", "/access", body=accounts).ok
+    token = nodes.post(1, "/tokens", {"for": "ada", "name": "tofu", "may": "all"}).body["token"]
+    bearer, key, folder, outsider = {"Authorization": f"Bearer {token}"}, public_line(), tmp_path / "tofu", 4
+    folder.mkdir()
+    (folder / "main.tf").write_text(CONFIGURATION)
+    tofu("init", f"-plugin-dir={PREFIX / 'plugins'}")
+
+    assert "set has_issues to false" in tofu("apply", "-auto-approve", "-target=github_repository.web", code=1, issues=True)
+    assert nodes.get(1, "/repos/acme/web").status == 404
+
+    first, team = apply(), "acme-platform-team"
+    assert first["acme/web"]["grants"] == {"bob": "read", team: "write"}
+    assert first["acme/web"]["protect"] == {"refs/heads/main": {"push": [team, "ada", "admin"]}}
+    assert [each["may"] for each in first["acme/web"]["keys"].values()] == ["read"]
+    assert first[team]["members"] == {"eve": "read"}
+    kind, body = push("one", "first secret")
+    assert (kind, json.loads(parse_qs(body)["payload"][0])["ref"]) == ("application/x-www-form-urlencoded", "refs/heads/main")
+
+    (outsider,) = (node for node in range(1, 5) if not nodes.bare(node, "acme/web").exists())
+    second = apply(changed=True)
+    assert (second["acme/web"]["about"], second["acme/web"]["public"]) == ("The shop", True)
+    assert second["acme/web"]["grants"] == {"bob": "admin", team: "admin"}
+    assert second["acme/web"]["protect"] == {"refs/heads/main": {"push": [team, "ada"], "force": []}}
+    assert second[team]["members"] == {"eve": "admin"}
+    nodes.cli("hook", "rotate", "--now", "--yes")
+    kind, body = push("two", "second secret")
+    assert (kind, json.loads(body)["ref"]) == ("application/json", "refs/heads/main")
+
+    # A refused rule changes nothing, and the next plan still shows the rule as missing.
+    (folder / "graphql.tf").write_text(GRAPHQL_RULE)
+    said = tofu("apply", "-auto-approve", code=1, changed=True, reviews=True)
+    assert "does not support required_status_checks or required_pull_request_reviews" in said
+    assert "github_branch_protection.release" in said.partition("Error:")[2]
+    assert records() == second
+    assert "1 to add, 1 to change" in tofu("plan", "-detailed-exitcode", code=2, changed=True, reviews=True)
+    (folder / "graphql.tf").unlink()
+
+    tofu("destroy", "-auto-approve", changed=True)
+    assert records().keys() == {"ada", *accounts, team}
+    assert (records()[team], nodes.get(1, "/repos/acme/web").status) == ({"kind": "removed"}, 404)
