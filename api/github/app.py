@@ -140,7 +140,7 @@ class GitHubApi:
         given = request.headers.getlist
         fresh = freshness_of(given(CONSISTENCY_HEADER), given(MIN_VERSION_HEADER), self._backend.config)
         async with self._backend.open(request, fresh) as req:
-            if req.media in ("html", "patch"):
+            if req.media == "html":
                 raise problem("not-acceptable", f"gitquorum does not offer the {req.media} media type.")
             if route.answer is contents.archive and not req.signed_in:
                 self._rate_limiter.count_anonymous_archive(req.client)

@@ -13,6 +13,7 @@ from api.git.exchange import GitExchange
 from api.lfs.problems import lfs_problem
 from api.problems import problem
 from api.rate_limiter import RateLimiter
+from api.rest.bodies import as_utf8
 from node.access.rules import Credential, Right, Who
 from node.config import Config
 from node.ports.errors import RepositoryAbsent
@@ -56,7 +57,7 @@ class Call:
             raise problem("unsupported-media-type", f"send {MEDIA_TYPE.decode()}")
         body = b"".join([piece async for piece in self.exchange.body.pieces(JSON_BYTES_MAX, "the request")])
         try:
-            return msgspec.json.decode(body, type=shape)
+            return msgspec.json.decode(as_utf8(body), type=shape)
         except msgspec.ValidationError as error:
             raise problem("invalid-request", str(error)) from error
         except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
