@@ -9,11 +9,14 @@ from node.service.access.authorizer import Access
 
 _NATIVE = frozenset(f"/repos/{{owner}}/{{repo}}/{part}" for part in ("refs", "commits", "search", "conflicts"))
 _GITHUB = "/api/v3/repos/{owner}/{repo}/"
+_SETTINGS = ("keys", "hooks", "collaborators", "invitations", "teams", "topics", "vulnerability", "branches/{ref}/protection")
 _CONSISTENCY, _MIN_VERSION = CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode()
 
 
 def has_outpost_route(path: str) -> bool:
     """Whether an outpost may serve this REST route. Outposts serve refs and contents, not settings, history, locks or forks."""
+    if path.removeprefix(_GITHUB).startswith(_SETTINGS):
+        return False
     return path in _NATIVE or (path.startswith(_GITHUB) and path != f"{_GITHUB}forks")
 
 

@@ -14,6 +14,7 @@ from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, freshness_of
 from api.github import contents, graphql, refs, repositories, root
 from api.github.pushes import UNKNOWN
 from api.github.request import NOT_OFFERED, PREFIX, ApiRequest, Backend
+from api.github.settings.routes import ROUTES as SETTINGS
 from api.hosts import check_host
 from api.problems import DETAIL_LENGTH_MAX, Problem, problem, shortened
 from api.rate_limiter import RateLimiter
@@ -34,6 +35,7 @@ class Route:
 _ONE = "/repos/{owner}/{repo}"
 
 ROUTES = (
+    *(Route(*row) for row in SETTINGS),  # these come first, because the route of a branch also matches its protection
     Route("GET", "/", EVERYBODY, root.links),
     Route("GET", "/meta", EVERYBODY, root.meta),
     Route("GET", "/rate_limit", EVERYBODY, root.rate_limit),

@@ -14,6 +14,7 @@ from api.github import contents, listing
 from api.github.internal import call
 from api.github.pushes import require_committed
 from api.github.request import PREFIX, ApiRequest
+from api.github.settings import fixed
 from api.problems import problem
 from node.access.records import Group
 from node.access.rules import CLUSTER, Right
@@ -61,14 +62,15 @@ async def user(req: ApiRequest) -> Response:
 
 
 async def organization(req: ApiRequest) -> Response:
-    return req.answer(_organization(req, check_owner(req.parts["owner"].lower())))
+    return req.answer(organization_of(req, check_owner(req.parts["owner"].lower())))
 
 
 async def organizations(req: ApiRequest) -> Response:
-    """Lists the groups that the caller is a member of."""
-    groups, paging = req.service.access.snapshot.groups.get(req.who.holder, ()), req.paging()
+    """Lists the groups that the caller is a member of, except teams."""
+    access, paging = req.service.access.snapshot, req.paging()
+    groups = [each for each in access.groups.get(req.who.holder, ()) if not getattr(access.records[each], "team", None)]
     req.link(paging, len(groups))
-    return req.answer([_organization(req, each) for each in groups[paging.window]])
+    return req.answer([organization_of(req, each) for each in groups[paging.window]])
 
 
 async def index(req: ApiRequest) -> Response:
@@ -113,6 +115,7 @@ async def show(req: ApiRequest, status: int = 200) -> Response:
 
 async def create(req: ApiRequest) -> Response:
     """Creates a repository. Unlike on GitHub, the repository is private by default."""
+    fixed.check_creation(req)
     asked = req.decode_body(_NewRepository)
     name = RepositoryName.new(f"{req.parts.get('owner') or _own_name(req)}/{asked.name}")
     new = _created(req, name, await req.service.names.create(name, by=req.by, head=None, key=None))
@@ -165,7 +168,7 @@ def owner_of(req: ApiRequest, login: str) -> Json:
     return github.owner(_config(req), login, req.service.access.snapshot)
 
 
-def _organization(req: ApiRequest, login: str) -> Json:
+def organization_of(req: ApiRequest, login: str) -> Json:
     url = f"{req.site_url}{PREFIX}/orgs/{login}"
     return {
         **github.organization(_config(req), login),
@@ -186,6 +189,7 @@ def summary(req: ApiRequest, register: Register) -> Json:
         "url": f"{req.site_url}{PREFIX}/repos/{name}",
         "owner": owner_of(req, name.partition("/")[0]),
         "permissions": permissions,
+        **fixed.REPOSITORY,
         "disabled": False,
         "size": sum(each.pack.size_bytes for each in register.packs.values()) // 1024,
         **dict.fromkeys(("subscribers_count", "network_count"), 0),

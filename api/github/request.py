@@ -217,7 +217,9 @@ class ApiRequest(PageRequest):
             return Response(None, status, headers)
         if self.reads:
             headers.setdefault("etag", etag_of(result.body + headers.get("link", "").encode()))
-            if is_cached(self.request, headers["etag"]):
+            # Terraform's provider stores refused settings as if they were applied, and a 304 would confirm that mistake.
+            from_terraform = "stone-crop-preview" in self.request.headers.get("accept", "")
+            if is_cached(self.request, headers["etag"]) and not from_terraform:
                 return Response(None, 304, headers)
         if result.compressed:
             return StreamingResponse(inflated(result.body), status, headers, media_type)

@@ -182,7 +182,9 @@ def _needs_cluster_admin(before: Record | None, after: Record | None) -> bool:
     if quota_of(before) != quota_of(after):
         return True
     match before, after:
-        case (Group(), Group()) | (Hook(), None):
+        case Group(team=old), Group(team=new):  # a group with a team's name would receive the grants meant for that team
+            return (old and (old.organization, old.name)) != (new and (new.organization, new.name))
+        case Hook(), None:
             return False
         case User(), User() if (before.admin, before.disabled) != (after.admin, after.disabled):
             return True

@@ -9,16 +9,17 @@ from collections import Counter
 from datetime import datetime
 from functools import partial
 from typing import NamedTuple, Protocol
+from urllib.parse import urlencode
 
 import msgspec
 
 from node.access import rules
-from node.access.hooks import PREFIX, Hook, patterns_of, split_url
+from node.access.hooks import PREFIX, SECRET_UNREADABLE, Hook, patterns_of, split_url
 from node.access.rules import Credential, Right, Ruling
 from node.access.snapshot import Snapshot
 from node.common.bounded_dict import BoundedDict
 from node.common.offload import offloaded
-from node.crypto.hook_keys import fingerprint
+from node.crypto.hook_keys import decrypt_secret, encrypt_secret, fingerprint
 from node.hooks import commits, github, signatures, slack
 from node.hooks.backlog import id_of
 from node.hooks.events import NAMES_MAX, EventHistory, Movement
@@ -86,11 +87,21 @@ class Delivery:
         return fingerprint(self._edges.keys()[0])
 
     def secret(self, name: str, hook: Hook) -> str:
-        """Returns the hook's secret: the new one during a rotation, except in GitHub's format, which has only one signature."""
+        """Returns the hook's secret. During a rotation, a derived secret is the new one, except in GitHub's format."""
+        if hook.secret:
+            return decrypt_secret(hook.secret, self._edges.keys()) or ""
         return signatures.secret_of(self._edges.keys()[0 if hook.format == "github" else -1], id_of(name, hook))
+
+    def encrypted(self, secret: str) -> str:
+        return encrypt_secret(secret, self._edges.keys())
 
     def obstacle(self, hook: Hook) -> str:
         """Returns why this node cannot send events to this hook, or an empty string."""
+        unreadable = hook.secret and decrypt_secret(hook.secret, self._edges.keys()) is None
+        return self.unlisted(hook) or (SECRET_UNREADABLE if unreadable else "")
+
+    def unlisted(self, hook: Hook) -> str:
+        """Returns an error message if ``hook_targets`` does not allow the hook's URL, or an empty string."""
         config = self._config
         return "" if hook.target in config.hook_targets else f"the target {hook.target} is not in hook_targets of {config.me}"
 
@@ -109,6 +120,8 @@ class Delivery:
         Raises:
             Superseded, NodeError: nothing was sent.
         """
+        if not hook.active:
+            return DeliveryResult(Reception(204, "the hook is inactive"), version)
         past = EventHistory(self._storage.journal, repository)
         start = taken or await past.version_at(hook.since, version)
         if start >= version or not self._may_read(hook, repository):
@@ -223,7 +236,11 @@ class Delivery:
         if obstacle := self.obstacle(hook):
             return Reception(0, obstacle)
         at_s = self._cluster.peers.heartbeats.wall_ms() // 1000
+        as_form = hook.content_type != "json"
+        body = urlencode({"payload": body}).encode() if as_form else body
         headers = signatures.headers_of(self._edges.keys(), id_of(name, hook), event, at_s, body)
+        if as_form:
+            headers["Content-Type"] = "application/x-www-form-urlencoded"
         if hook.format == "github":
             headers |= github.headers_of(self.secret(name, hook), id_of(name, hook), kind, event, body)
         return await self._edges.receivers.post("".join(split_url(hook.url)), headers, body)

@@ -96,9 +96,9 @@ def ping(config: Config, hook_id: str, hook: Hook) -> Json:
         "type": "Repository",
         "id": number,
         "name": "web",
-        "active": True,
+        "active": hook.active,
         "events": ["push"],
-        "config": {"content_type": "json", "insecure_ssl": "0", "url": hook.target},
+        "config": {"content_type": hook.content_type or "form", "insecure_ssl": "0", "url": hook.target},
         "created_at": made,
         "updated_at": made,
     }

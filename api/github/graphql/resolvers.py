@@ -27,9 +27,10 @@ PAGE_MAX, CALLS_MAX, CALLS_AT_ONCE, BYTES_MAX = 100, 500, 2, 32 * 1024**2
 """``CALLS_MAX`` limits the REST requests of a query, where a list of repositories counts as ``PAGE_MAX`` requests."""
 
 _LACKING = """hasIssuesEnabled hasWikiEnabled hasProjectsEnabled hasDiscussionsEnabled hasVulnerabilityAlertsEnabled isTemplate
-    isMirror mergeCommitAllowed rebaseMergeAllowed squashMergeAllowed autoMergeAllowed deleteBranchOnMerge"""
+    isMirror autoMergeAllowed deleteBranchOnMerge"""
 _REPOSITORY = """id:node_id databaseId:id name:name nameWithOwner:full_name description:description url:html_url sshUrl:ssh_url
-    homepageUrl:homepage isPrivate:private isArchived:archived stargazerCount:stargazers_count"""
+    homepageUrl:homepage isPrivate:private isArchived:archived stargazerCount:stargazers_count
+    mergeCommitAllowed:allow_merge_commit rebaseMergeAllowed:allow_rebase_merge squashMergeAllowed:allow_squash_merge"""
 _DETAILS = "createdAt:created_at updatedAt:updated_at pushedAt:pushed_at isFork:fork diskUsage:size"
 _RELEASE = """id:node_id databaseId:id name:name tagName:tag_name url:html_url description:body isDraft:draft
     isPrerelease:prerelease createdAt:created_at publishedAt:published_at"""
@@ -113,8 +114,19 @@ class Query:
             )
             return self._list(wanted, first, after)
 
-        shown = owner_of(self._req, login)
-        return _renamed(shown, "__typename:type id:node_id login:login name:name url:html_url") | {"repositories": repositories}
+        shown, fields = owner_of(self._req, login), {"repositories": repositories, "team": partial(self._team, login)}
+        return _renamed(shown, "__typename:type id:node_id login:login name:name url:html_url") | fields
+
+    async def _team(self, organization: str, slug: str) -> Json | None:
+        async def members(first: int, after: str | None = None) -> Json:
+            window, total = _window(first, after), shown["members_count"]
+            pages = range(1, min(window.stop, total) // PAGE_MAX + 2)
+            found = [each for page in pages for each in await self._get(f"{path}/members", per_page=PAGE_MAX, page=page) or ()]
+            return _connection([self._owner(each["login"]) for each in found[window]], window, total) | {"totalCount": total}
+
+        path = f"/orgs/{organization}/teams/{slug}"
+        shown: Any = None if "/" in slug else await self._get(path)
+        return {"slug": shown["slug"], "members": members} if shown else None
 
     async def _search(self, query: str, first: int, after: str | None = None, **_: str) -> Json:
         """Supports the qualifiers that ``gh repo list`` sends. As on GitHub, forks are omitted unless they are requested."""

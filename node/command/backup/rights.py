@@ -116,6 +116,8 @@ class Rights:
             yield "the SSH host key is not in a backup: clients report a changed key unless every node has the old ssh.key"
             if any(name.startswith(PREFIX) for name in self._saved):
                 yield "webhook secrets are not in a backup: signatures change unless every node has the old hook.key"
+            if any(name.startswith(PREFIX) and record.get("secret") for name, record in self._saved.items()):
+                yield "the key for chosen webhook secrets: those hooks send nothing unless every node has the old hook.key"
 
     def _leave_out_taken_keys(self) -> list[str]:
         """Skips SSH keys that already have another owner. The new cluster's admin may have reused an old account's key (S3)."""

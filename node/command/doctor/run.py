@@ -158,7 +158,7 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check]) -> list[Ch
     found += (way_out := recovery.way_out(available, blocked=blocked or bool(full)))
     may_drain = len(full) == 1 and not (problems or way_out)
     found += [recovery.full_disk(available, name, reason, may_drain=may_drain) for name, reason in full.items()]
-    return found + lfs.never_uploaded(statuses)  # these findings must not hold back the recovery advice
+    return found + lfs.never_uploaded(statuses) + webhooks.secrets_readable(statuses)  # these must not delay a recovery
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:

@@ -114,8 +114,10 @@ class AccessEdits:
         self._turns: WeakValueDictionary[Name, asyncio.Lock] = WeakValueDictionary()
         self._waiting: Counter[str] = Counter()
 
-    async def edit(self, by: Credential, patch: Patch) -> Outcome | None:
+    async def edit(self, by: Credential, patch: Patch, expect: Callable[[Snapshot], None] | None = None) -> Outcome | None:
         """Changes accounts, groups and rights (``access/edit.py``). Returns ``None`` if the patch changes nothing.
+
+        ``expect`` is called with the records to which the patch is about to be applied, and may raise to cancel the edit.
 
         Raises:
             AccessRefused, RecordRefused, NameRefused, RepositoryAbsent, ReadUnavailable, Busy: nothing was changed.
@@ -123,6 +125,8 @@ class AccessEdits:
 
         def wished(access: Snapshot, who: Who) -> Changed:
             self._judge_all(by, dict.fromkeys(names, right_for(access, by, patch)))  # the token may have been replaced since
+            if expect:
+                expect(access)
             cluster_admin = right_of(access, who, CLUSTER) >= Right.ADMIN
             try:
                 changed = stamped(access, edited(access, patch), who.name, cluster_admin=cluster_admin)

@@ -15,6 +15,7 @@ import requests
 from github import Auth, BadCredentialsException, Github, InputGitAuthor, InputGitTreeElement, UnknownObjectException
 
 from api.github.app import ROUTES
+from api.github.settings.routes import ROUTES as SETTINGS
 from node.command.client import request
 from tests import ROOT
 from tests.longruns.clients import counter
@@ -55,6 +56,7 @@ MODELS = {
 def unused(monkeypatch):
     """Validates every JSON response, and returns the set of routes that have not yet answered successfully."""
     routes, send = set(ROUTES) - {each for each in ROUTES if each.path.endswith("/graphql")}, requests.Session.send
+    routes -= set(ROUTES[: len(SETTINGS)])  # tests/integration/api/github/test_settings.py calls these
 
     def checked(session, prepared, **options):
         answer, path = send(session, prepared, **options), unquote(urlsplit(prepared.url).path)

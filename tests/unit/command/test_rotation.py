@@ -29,7 +29,7 @@ from node.command.local.init import init
 from node.command.output import Exit
 from node.command.rotation.rotate import Rotation
 from node.config import Config
-from node.crypto.hook_keys import HookKeys
+from node.crypto.hook_keys import HookKeys, decrypt_secret, encrypt_secret
 from node.crypto.key_exchange import KeyAnswer, KeyRequest
 from node.crypto.keys import KeyRefused, Keyring, public_text, read_private
 from node.crypto.shared_keys import KINDS, KeyChange, KeyFiles, new_key
@@ -347,3 +347,12 @@ def test_rotating_the_ca_of_a_helm_release_also_replaces_its_tls_key(tmp_path, c
         for each in (old, keys)
     ]
     assert names[0] == names[1]
+
+
+def test_a_chosen_webhook_secret_survives_every_kind_of_rotation(machines):
+    keys = HookKeys(machines.folders[2] / "hook.key")
+    box = encrypt_secret("chosen", first := keys.current())
+    for step in ("", "--finish --yes", "--now --yes"):
+        assert machines.run(1, f"hook rotate {step}") == Exit.OK
+        assert keys.current() != first
+        assert decrypt_secret(box, keys.current()) == "chosen"

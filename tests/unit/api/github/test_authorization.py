@@ -16,6 +16,8 @@ from tests.unit.api.test_authorization import (
     three_repositories,
 )
 
+RULE = "~/branches/{ref}/protection"
+TEAMS = ("/orgs/{org}/teams/{team}", "/organizations/{org_id}/team/{id}")
 ROWS = (
     (EVERYBODY, "GET", "/ /meta /rate_limit /repositories/{id}"),
     (ANYBODY, "POST", "/graphql"),
@@ -33,6 +35,19 @@ ROWS = (
     (WRITERS, "PATCH", "~/git/refs/{ref}"),
     (WRITERS, "DELETE", "~/contents/{path} ~/git/refs/{ref}"),
     (ADMINS, "DELETE", "~"),
+    (READERS, "GET", f"~/topics {RULE}"),
+    (ADMINS, "GET", f"~/keys ~/keys/{{key}} ~/hooks ~/hooks/{{hook}} ~/invitations ~/teams {RULE}/required_signatures"),
+    (ADMINS, "GET", "~/collaborators ~/collaborators/{account} ~/collaborators/{account}/permission"),
+    (ADMINS, "POST", f"~/keys ~/hooks ~/hooks/{{hook}}/pings {RULE}/required_signatures"),
+    (ADMINS, "PUT", f"~/topics ~/vulnerability-alerts ~/collaborators/{{account}} {RULE}"),
+    (ADMINS, "PATCH", "~ ~/hooks/{hook}"),
+    (ADMINS, "DELETE", f"~/vulnerability-alerts ~/keys/{{key}} ~/hooks/{{hook}} ~/collaborators/{{account}} {RULE}"),
+    (ADMINS, "DELETE", f"{RULE}/required_signatures {RULE}/required_pull_request_reviews {RULE}/required_status_checks"),
+    *((ANYBODY, method, "/orgs/{org}/teams") for method in ("GET", "POST")),
+    *((ANYBODY, method, team) for team in TEAMS for method in ("GET", "PATCH", "DELETE")),
+    *((ANYBODY, "GET", f"{team}/members {team}/repos") for team in TEAMS),
+    *((ANYBODY, method, f"{team}/memberships/{{account}}") for team in TEAMS for method in ("GET", "PUT", "DELETE")),
+    *((ADMINS, method, f"{team}~") for team in TEAMS for method in ("GET", "PUT", "DELETE")),
 )
 TABLE = {
     (method, "/api/v3" + path.replace("~", "/repos/{owner}/{repo}")): row
