@@ -1,0 +1,91 @@
+"""A repository has one object format, which its creation or its first push chooses."""
+
+import msgspec
+import pytest
+
+from node.access.records import RecordRefused
+from node.access.rules import Credential
+from node.protocol.consensus.batch import Pending, form
+from node.protocol.events import Submitted
+from node.protocol.messages import HistoryEntry, SnapshotPage
+from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.object_format import ObjectFormat
+from node.protocol.model.register import Register
+from node.protocol.recovery.snapshot import Snapshot, proved
+from node.service.write.command import Command
+from tests.support.in_process.levels import at_level_1
+from tests.support.in_process.runtime import NAME, A, simulated, stream
+from tests.support.values.journal import MEMBERS, REPO
+
+SHA1, SHA256 = ObjectFormat
+
+
+def submitted(kind, txn, **fields):
+    name = REPO if kind is ChangeKind.CREATE else ""
+    return Pending.of(Submitted(kind, Request(txn, "ada", A, 0, **fields), 1, name=name))
+
+
+def push(txn, object_format):
+    oid = "1" * object_format.oid_digits
+    pack = PackRef(f"pack-{oid}", "2" * 64, 100, "3" * 64, 1100)
+    return submitted(ChangeKind.UPDATE, txn, updates=(RefUpdate(f"refs/heads/{txn}", ZERO_OID, oid),), packs=(pack,))
+
+
+def after(register, *pending):
+    return register.applied(form(register, pending).change)
+
+
+def created(**fields):
+    return after(Register(REPO, MEMBERS), submitted(ChangeKind.CREATE, "create", **fields))
+
+
+def test_the_empty_tree_has_the_id_that_git_gives_it():
+    assert SHA1.empty_tree == "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
+    assert SHA256.empty_tree == "6ef19b41225c5369f1c104d45d8d85efa9b057b53b14b4b9b939dd74decc5321"
+
+
+@pytest.mark.parametrize(("first", "second"), [(SHA1, SHA256), (SHA256, SHA1)])
+def test_the_earlier_of_two_first_pushes_chooses_the_format(first, second):
+    register, winner, loser = created(), push("winner", first), push("loser", second)
+    batch = form(register, [winner, loser])
+    assert (batch.included, batch.left) == ([winner], [loser])
+    mixed = Change(REPO, register.position, ChangeKind.UPDATE, (winner.submitted.request, loser.submitted.request))
+    assert "object format" in register.refuses(mixed)
+
+    register = register.applied(batch.change)
+    assert (register.object_format, register.takes_any_format) == (first, False)
+    assert f"--object-format {second.value}" in form(register, [loser]).rejected[0][1]
+
+
+@pytest.mark.parametrize(("chosen", "other"), [(SHA1, SHA256), (SHA256, SHA1)])
+def test_a_format_chosen_at_creation_lasts_until_the_repository_is_created_again(chosen, other):
+    register = created(object_format=chosen)
+    assert form(register, [push("other", other)]).change is None
+    assert register.value != created().value
+    register = after(after(register, submitted(ChangeKind.DELETE, "delete")), submitted(ChangeKind.CREATE, "again"))
+    assert register.takes_any_format
+
+
+@pytest.mark.parametrize("object_format", ObjectFormat)
+def test_a_snapshot_carries_the_format_only_if_it_is_not_sha1(object_format):
+    change = form(register := created(), [push("first", object_format)]).change
+    register = register.applied(change)
+    encoded = msgspec.json.encode(Snapshot(register, HistoryEntry(change, None, 0)).page(0))
+    assert (b"format" in encoded) == (object_format is SHA256)
+    page = msgspec.json.decode(encoded, type=SnapshotPage)
+    assert proved(REPO, [page], lambda *_: None, [register.position]).register == register
+
+
+@simulated
+async def test_a_sha256_repository_needs_level_3():
+    async with at_level_1() as cluster:
+        service, advice = cluster[A].service, "needs cluster level 3"
+        with pytest.raises(RecordRefused, match=advice):
+            await service.names.create(NAME, by=Credential(), head=None, key=None, object_format=SHA256)
+        await service.names.create(NAME, by=Credential(), head=None, key=None, object_format=SHA1)
+        outcome = await service.pushes.push(
+            NAME, [Command("refs/heads/main", ZERO_OID, "1" * 64)], stream(b""), by=Credential()
+        )
+        assert advice in outcome.reason
+        assert (await cluster.read(A)).takes_any_format
