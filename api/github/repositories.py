@@ -45,6 +45,7 @@ class _NewRepository(Struct):
 class _NewFork(Struct):
     organization: str | None = None
     name: str | None = None
+    default_branch_only: bool | None = False
 
 
 async def user(req: ApiRequest) -> Response:
@@ -71,6 +72,12 @@ async def organizations(req: ApiRequest) -> Response:
     groups = [each for each in access.groups.get(req.who.holder, ()) if not getattr(access.records[each], "team", None)]
     req.link(paging, len(groups))
     return req.answer([organization_of(req, each) for each in groups[paging.window]])
+
+
+async def public_organizations(req: ApiRequest) -> Response:
+    """Lists a user's public memberships, as GitHub does. Every membership is private in gitquorum."""
+    check_owner(req.parts["owner"].lower())
+    return req.answer([])
 
 
 async def index(req: ApiRequest) -> Response:
@@ -134,6 +141,8 @@ async def create(req: ApiRequest) -> Response:
 async def fork(req: ApiRequest) -> Response:
     """Forks a repository. The status is 202 even though the fork is complete, because clients expect that status."""
     asked = req.decode_body(_NewFork | None) or _NewFork()  # type: ignore[arg-type]
+    if asked.default_branch_only:
+        raise problem("invalid-request", "default_branch_only is not supported: a fork has all branches of its parent.")
     owner = asked.organization or req.query("organization") or req.query("org")
     name = RepositoryName.new(f"{owner or _own_name(req)}/{asked.name or req.parts['repo']}")
     new = _created(req, name, (await req.service.forks.fork(await req.target(), name, by=req.by, key=None)).outcome)

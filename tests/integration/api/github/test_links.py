@@ -17,7 +17,7 @@ EXCLUDED = """assignees comments contributors deployments downloads events follo
     issue_events issues labels languages milestones notifications pulls received_events stargazers starred subscribers
     subscription subscriptions"""
 """The links to features that gitquorum lacks."""
-UNFINISHED = "collaborators hooks keys organizations protection releases statuses teams members public_members"
+UNFINISHED = "collaborators hooks keys protection releases statuses teams members public_members"
 
 
 def links_in(value, field=""):

@@ -66,6 +66,7 @@ async def test_bad_input_is_explained_and_changes_nothing(tmp_path):
             ("POST", "git/refs", {"ref": "refs/heads/main/x", "sha": first}, 422, "cannot create"),
             ("PATCH", "git/refs/heads/main", {"sha": other}, 422, "not a fast forward"),
             ("DELETE", "git/refs/heads/main", None, 422, "current branch"),
+            ("POST", "forks", {"organization": "o", "default_branch_only": True}, 422, "default_branch_only"),
             ("POST", "merges", {"base": "main", "head": "topic"}, 409, "Merge conflict: d/a"),
             ("POST", NATIVE, files({"x": ""}, expected_head=first), 409, "stale"),
             ("POST", NATIVE, files({"x": ""}, expected_head=None), 409, "stale"),

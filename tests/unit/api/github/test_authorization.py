@@ -23,7 +23,7 @@ ROWS = (
     (ANYBODY, "POST", "/graphql"),
     (ANYBODY, "GET", "/user /user/repos /user/orgs"),
     (ANYBODY, "POST", "/user/repos /orgs/{owner}/repos"),
-    (EVERYBODY, "GET", "/users/{owner} /users/{owner}/repos /orgs/{owner} /orgs/{owner}/repos"),
+    (EVERYBODY, "GET", "/users/{owner} /users/{owner}/orgs /users/{owner}/repos /orgs/{owner} /orgs/{owner}/repos"),
     (READERS, "GET", "~ ~/contents ~/contents/{path} ~/readme ~/readme/{path} ~/branches ~/branches/{ref} ~/tags"),
     (READERS, "GET", "~/commits ~/commits/{rev} ~/compare/{rev}"),
     (READERS, "GET", "~/git/blobs/{rev} ~/git/trees/{rev} ~/git/commits/{rev} ~/git/tags/{rev}"),
