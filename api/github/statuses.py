@@ -1,0 +1,117 @@
+"""Commit statuses, and the combined status of a commit."""
+
+from collections.abc import Sequence
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta, Struct
+from starlette.responses import Response
+
+from api.github import contents, repositories
+from api.github.pushes import require_committed
+from api.github.request import ApiRequest
+from api.problems import problem
+from api.web.contents import run_page
+from node.common.offload import INLINE_MAX
+from node.hooks import github
+from node.service.metadata import statuses
+from node.service.metadata.statuses import State, Status
+from node.service.read.reads import Consistency
+from node.workers.objects.shapes import Json, timestamp
+from node.workers.revisions import FULL_ID
+
+
+class _NewStatus(Struct):
+    state: State
+    context: Annotated[str, Meta(max_length=255)] | None = None
+    description: Annotated[str, Meta(max_length=1024)] | None = None
+    target_url: Annotated[str, Meta(max_length=2048, pattern=r"(?i)^(https?://[^\x00-\x1f]+)?\Z")] | None = None
+
+
+async def create(req: ApiRequest) -> Response:
+    """A commit that this node already knows needs no read from a majority, because the write is a compare-and-set."""
+    asked, word, name = req.decode_body(_NewStatus), req.parts["rev"], await req.target()
+    req.found = await req.service.reads.read(name, Consistency.LOCAL)
+    if not (FULL_ID.fullmatch(word) and await _is_known_commit(req, commit := word.lower())):
+        await req.read_repository()
+        if not (commit := await commit_of(req, word)):
+            raise problem("invalid-request", f"No commit found for SHA: {word}")
+    status = Status(commit, asked.state, asked.context or "default", asked.description, asked.target_url or None, req.login)
+    outcome, line = await req.service.metadata.write(name, statuses.adding(status), by=req.by)
+    require_committed(req, outcome)
+    req.headers["location"] = f"{req.api_url}/statuses/{commit}"
+    return req.answer(_with_creator(req, msgspec.json.decode(line, type=Status)), 201)
+
+
+async def index(req: ApiRequest) -> Response:
+    if _names_a_ref(req, "statuses"):
+        return await contents.commit(req)
+    paging, (_, found) = req.paging(), await _statuses(req)
+    req.link(paging, len(found))
+    return req.answer([_with_creator(req, status) for status in found[paging.window]])
+
+
+async def combined(req: ApiRequest) -> Response:
+    if _names_a_ref(req, "status"):
+        return await contents.commit(req)
+    paging, (commit, found) = req.paging(), await _statuses(req)
+    current, url = statuses.latest(found), f"{req.api_url}/commits/{commit}"
+    req.link(paging, len(current))
+    shown = {
+        "state": statuses.combined_state(current),
+        "statuses": [_shown(req, status) for status in current[paging.window]],
+        "sha": commit,
+        "total_count": len(current),
+        "repository": repositories._shown(req, req.register),
+        "commit_url": url,
+        "url": f"{url}/status",
+    }
+    return req.answer(shown)
+
+
+async def commit_of(req: ApiRequest, word: str) -> str:
+    """Returns the full ID of the commit that a revision names, or an empty string."""
+    rev = req.rev(word)
+    return rev.oid and (rev.oid if await _is_known_commit(req, rev.oid) else (await run_page(req, "archive", rev)).oid)
+
+
+def user_of(req: ApiRequest, login: str) -> Json:
+    return github.user(repositories._config(req), login)
+
+
+async def _is_known_commit(req: ApiRequest, oid: str) -> bool:
+    """Recognizes most commits without a worker: those that have a status, and the tips of branches."""
+    if await statuses.has_statuses(req.service.metadata, req.register, oid):
+        return True
+    refs = req.register.refs
+    return len(refs) <= INLINE_MAX and any(ref.oid == oid and name.startswith("refs/heads/") for name, ref in refs.items())
+
+
+def _names_a_ref(req: ApiRequest, last: str) -> bool:
+    """Whether the path asks for the commit of a ref such as ``fix/status``. If so, the whole name becomes the revision."""
+    word = req.parts["rev"]
+    if not req.request.url.path.endswith(f"/{last}") or req.rev(word).oid or not req.rev(f"{word}/{last}").oid:
+        return False
+    req.parts = {**req.parts, "rev": f"{word}/{last}"}
+    return True
+
+
+async def _statuses(req: ApiRequest) -> tuple[str, Sequence[Status]]:
+    if not (commit := await commit_of(req, req.parts["rev"])):
+        raise problem("content-absent", f"No commit found for SHA: {req.parts['rev']}")
+    return commit, (await statuses.of_commits(req.service.metadata, req.register, [commit]))[commit]
+
+
+def _shown(req: ApiRequest, status: Status) -> Json:
+    return {
+        "url": f"{req.api_url}/statuses/{status.commit}",
+        "avatar_url": None,
+        "id": status.id,
+        "node_id": f"SC_{status.id}",
+        **{name: getattr(status, name) for name in ("state", "description", "target_url", "context")},
+        **dict.fromkeys(("created_at", "updated_at"), timestamp(status.at_ms // 1000)),
+    }
+
+
+def _with_creator(req: ApiRequest, status: Status) -> Json:
+    return _shown(req, status) | {"creator": user_of(req, status.creator)}

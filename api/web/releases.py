@@ -1,0 +1,68 @@
+"""The pages of releases, and the downloads of their assets. Only viewers who may write see drafts."""
+
+from markupsafe import Markup
+from starlette.responses import RedirectResponse
+from starlette.types import ASGIApp
+
+from api.problems import problem
+from api.web.contents import PAGES_MAX, run_page
+from api.web.downloads import download
+from api.web.page_request import Page, PageRequest
+from api.web.revisions import rev_of
+from node.access.rules import Right
+from node.service.metadata.releases import Asset, Release, latest_of, read_releases
+
+SHOWN = 10
+
+
+async def visible_releases(req: PageRequest) -> list[Release]:
+    sees_drafts = req.may(Right.WRITE, req.register.repository)
+    return [each for each in await read_releases(req.service.metadata, req.register) if sees_drafts or not each.draft]
+
+
+async def index(req: PageRequest) -> Page:
+    releases, page = await visible_releases(req), req.number("page", 1, PAGES_MAX)
+    shown = releases[(page - 1) * SHOWN : page * SHOWN]
+    return await _page(req, "Releases", shown, latest_of(releases), page=page, more=len(releases) > page * SHOWN)
+
+
+async def one(req: PageRequest) -> Page | ASGIApp:
+    releases = await visible_releases(req)
+    if not (release := _named(req, releases)):
+        return _absent(req, "This release does not exist.")
+    if not req.parts["tag"]:
+        return RedirectResponse(req.links.release(release.address), 302)
+    return await _page(req, f"Release {release.name or release.tag}", [release], latest_of(releases), page=1, more=False)
+
+
+async def asset(req: PageRequest) -> Page | ASGIApp:
+    release = _named(req, await visible_releases(req))
+    if found := release and next((each for each in release.assets if each.name == req.parts["name"]), None):
+        return await download_asset(req, found)
+    return _absent(req, "This release or its file does not exist.")
+
+
+async def download_asset(req: PageRequest, asset: Asset) -> ASGIApp:
+    """Serves the asset as an attachment, whatever type its uploader has declared."""
+    if not (listed := req.register.files.get(asset.sha256)):
+        raise problem("content-absent", "The file of this asset is lost. Delete the asset, and upload it again.")
+    return await download(req, listed.file, "application/octet-stream", asset.name)
+
+
+def _named(req: PageRequest, releases: list[Release]) -> Release | None:
+    """Returns the release in the path. A path without a tag names the latest release."""
+    tag = req.parts["tag"]
+    return next((each for each in releases if each.address == tag), None) if tag else latest_of(releases)
+
+
+def _absent(req: PageRequest, message: str) -> Page:
+    return req.page("trouble.html", "Not found", status=404, tab="releases", message=message, sign_in=False, command="")
+
+
+async def _page(req: PageRequest, title: str, shown: list[Release], latest: Release | None, *, page: int, more: bool) -> Page:
+    notes = {}
+    for release in shown:
+        rev = rev_of(req.register, release.target if release.draft else f"refs/tags/{release.tag}")
+        html = (await run_page(req, "notes", rev, text=release.body)).html if release.body else b""
+        notes[release.id] = Markup(html.decode())
+    return req.page("releases.html", title, tab="releases", releases=shown, notes=notes, latest=latest, page=page, more=more)

@@ -1,0 +1,32 @@
+"""Shows commit statuses on pages. Workers' pages are cached, so they contain placeholders that this module replaces.
+
+<!--status OID-->       a symbol for the commit's combined status
+<!--statuses OID-->     a table with the latest status of each context
+"""
+
+import re
+
+from api.web.page_request import PageRequest, templates
+from node.ports.errors import NodeError
+from node.service.metadata.statuses import combined_state, latest, of_commits
+
+_PLACEHOLDER = re.compile(rb"<!--(status|statuses) ([0-9a-f]+)-->")
+
+
+async def with_statuses(req: PageRequest, html: bytes) -> bytes:
+    """If the statuses cannot be read, the page is shown without them."""
+    if not (commits := {oid.decode() for _, oid in _PLACEHOLDER.findall(html)}):
+        return html
+    try:
+        found = await of_commits(req.service.metadata, req.register, commits)
+    except NodeError:
+        found = {}
+    template = templates().get_template("statuses.html")
+
+    def rendered(placeholder: re.Match[bytes]) -> bytes:
+        if not (current := latest(found.get(placeholder[2].decode(), ()))):
+            return b""
+        values = {"current": current, "state": combined_state(current), "links": req.links}
+        return template.render(table=placeholder[1] == b"statuses", **values).encode()
+
+    return _PLACEHOLDER.sub(rendered, html)

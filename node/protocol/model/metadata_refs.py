@@ -1,0 +1,41 @@
+"""The hidden refs that store a repository's commit statuses and releases. To the protocol they are ordinary refs.
+
+    refs/home/metadata/statuses/9f      the statuses of the commits whose IDs begin with 9f
+    refs/home/metadata/releases         all releases
+
+No release of gitquorum has let clients write below ``refs/home/``, and no ref advertisement includes it. A node at level 2
+would lose these refs in a restore or a recovery, so they need level 3.
+"""
+
+from collections.abc import Iterable
+
+from node.protocol.model.change import RefUpdate, Request
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import HIDDEN_PREFIX
+from node.protocol.model.refs import RefTable
+
+METADATA_LEVEL = 3
+METADATA_PREFIX = f"{HIDDEN_PREFIX}metadata/"
+STATUSES_PREFIX, RELEASES_REF = f"{METADATA_PREFIX}statuses/", RefName(f"{METADATA_PREFIX}releases")
+RESTORE_OPTION = b"restore-metadata"
+"""The push option with which ``gitquorum restore``, run by a cluster admin, creates these refs."""
+
+
+def is_metadata(ref: str) -> bool:
+    return ref.startswith(METADATA_PREFIX)
+
+
+def count_without_metadata(refs: RefTable) -> int:
+    return len(refs) - int(refs.folders.get(RefName(METADATA_PREFIX.removesuffix("/")), 0))
+
+
+def shown_updates(updates: Iterable[RefUpdate]) -> tuple[RefUpdate, ...]:
+    """Omits the updates of metadata refs, because a reader who knew their object IDs could fetch draft releases."""
+    return tuple(update for update in updates if not is_metadata(update.ref))
+
+
+def metadata_written(request: Request) -> str:
+    """Describes a request that writes metadata. Returns an empty string for any other request."""
+    if not (request.updates and is_metadata(ref := request.updates[0].ref)):
+        return ""
+    return "releases changed" if ref == RELEASES_REF else "commit statuses added"

@@ -1,0 +1,1 @@
+"""Commit statuses and releases, which are stored in hidden refs."""
