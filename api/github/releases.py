@@ -197,7 +197,7 @@ async def _ensure_tag(req: ApiRequest, release: Release) -> None:
         return CallResult(oid=oid)
 
     ref = _tag_ref(release)
-    if any(each.in_use for each in req.service.outposts.of(req.register.repository)):  # a second tag would be a conflict
+    if req.service.outposts.of(req.register.repository):  # a new tag could conflict with a tag that is still at an outpost
         for _ in range(TAG_POLLS):
             if ref in req.register.refs:
                 return
@@ -215,7 +215,9 @@ def _check(req: ApiRequest, release: Release, others: list[Release]) -> None:
     """Raises ``Problem`` if the release is invalid. A client may change a release only if it could create the release's tag."""
     access, register = req.service.access, req.register
     creation = RefUpdate(_tag_ref(release), ZERO_OID, Oid("1" * len(ZERO_OID)))
-    refused = {} if access.open else protect.refused(access.snapshot, req.who, register.repository, register.head, [creation])[0]
+    refused = (
+        {} if access.open else protect.refused(access.snapshot, req.who, register.repository, register.head, [creation])[0]
+    )
     if refused:
         raise problem("forbidden", f"The tag {release.tag} is {refused[creation.ref]}.")
     try:
@@ -239,7 +241,9 @@ def _problem_of(error: EditRefused) -> Problem:
     if isinstance(error, AlreadyExists):
         duplicate = {"resource": error.resource, "code": "already_exists", "field": error.field}
         return problem("invalid-request", f"Validation Failed: {error}.", errors=[duplicate])
-    return problem("content-absent", "Not Found") if isinstance(error, ReleaseAbsent) else problem("invalid-request", f"{error}.")
+    return (
+        problem("content-absent", "Not Found") if isinstance(error, ReleaseAbsent) else problem("invalid-request", f"{error}.")
+    )
 
 
 def _encoded(req: ApiRequest, releases: list[Release]) -> bytes:

@@ -1,4 +1,4 @@
-"""Stores a release's asset as a large file. Git LFS needs the file's hash before its content, so the upload is spooled first."""
+"""Stores an asset as a large file. Git LFS needs the file's hash before its content, so the upload is spooled first."""
 
 import os
 from collections.abc import AsyncIterator

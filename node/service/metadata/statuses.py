@@ -46,9 +46,9 @@ _DECODER = msgspec.json.Decoder(Status)
 
 def adding(status: Status) -> Edit:
     def line(text: bytes, register: Register, now_ms: int) -> bytes:
-        if text.count(_beginning(status.commit)) >= CONTEXTS_MAX:
-            if len(latest([status, *_of_commit(text, status.commit, now_ms)])) > CONTEXTS_MAX:
-                raise EditRefused(f"a commit may have at most {CONTEXTS_MAX:,} contexts")
+        may_be_full = text.count(_beginning(status.commit)) >= CONTEXTS_MAX
+        if may_be_full and len(latest([status, *_of_commit(text, status.commit, now_ms)])) > CONTEXTS_MAX:
+            raise EditRefused(f"a commit may have at most {CONTEXTS_MAX:,} contexts")
         last_ms = _DECODER.decode(text[text.rfind(b"\n", 0, -1) + 1 :]).at_ms if text else 0
         return _encoded([structs.replace(status, id=max(now_ms, last_ms + 1) << 8 | int(status.commit[:2], 16))])
 

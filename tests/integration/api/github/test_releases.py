@@ -1,0 +1,158 @@
+"""Releases and assets: GitHub's answers, rights, quotas, the pages, and everything that they must survive."""
+
+import random
+from hashlib import sha256
+
+from structlog.testing import capture_logs
+
+from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
+from node.protocol.model.metadata_refs import is_metadata
+from node.protocol.model.names import RepositoryName
+from node.replica import applier
+from node.service.read.reads import Consistency
+from node.storage.git.packs import repacker
+from tests.support.github import WEB, Api, validate
+from tests.support.in_process.forwarding import forwarding_site
+from tests.support.in_process.operator_terminal import OperatorTerminal
+from tests.support.in_process.outposts import world
+from tests.support.in_process.runtime import OPERATOR
+from tests.support.in_process.site import site
+from tests.support.waiting import until
+
+BINARY = {"accept": "application/octet-stream"}
+
+
+async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
+    async with site(tmp_path) as here:
+        ada, eve = await here.account("ada"), await here.account("eve")
+        await here.edit({"acme": {"kind": "group", "members": {"ada": "write", "eve": "read"}}})
+        api, reader = Api(here, token=ada.token), Api(here, token=eve.token)
+        tip = await here.create(WEB, {"NEWS": "1"}, protect={"refs/tags/stable/*": {"push": []}})
+        assert "There are no releases" in await eve.reads(f"/{WEB}/releases")
+        await api("GET", "releases/latest", status=404)
+
+        notes = "## Fixes\nSee [the news](NEWS). <script>alert(1)</script>"
+        draft = (await api("POST", "releases", {"tag_name": "app/v1", "body": notes, "draft": True}, 201)).json
+        one = f"releases/{draft['id']}"
+        asset = (await api("POST", f"{one}/assets?name=my%20app.html&label=App", b"<p>", 201, content_type="text/html")).json
+        validate("Release", draft)
+        validate("ReleaseAsset", asset)
+        assert (asset["name"], asset["size"], asset["digest"]) == ("my.app.html", 3, f"sha256:{sha256(b'<p>').hexdigest()}")
+        assert (await reader.get("releases"), await api.get("tags")) == ([], [])
+        for path in (one, f"{one}/assets", f"releases/assets/{asset['id']}", "releases/tags/app/v1"):
+            await reader("GET", path, status=404)
+        download = f"/{WEB}/releases/download/untagged-{draft['id']}/my.app.html"
+        assert [(await each.get(download)).status for each in (ada, eve)] == [200, 404]
+
+        published = (await api("PATCH", one, {"draft": False, "name": "One"})).json
+        validate("Release", published)
+        assert (await api.get("git/ref/tags/app/v1"))["object"]["sha"] == tip
+        for path in (one, "releases/latest", "releases/tags/app%2Fv1"):
+            assert await reader.get(path) == published
+        assert (await reader("GET", f"releases/assets/{asset['id']}", **BINARY)).body == b"<p>"
+        for path in ("download/app/v1", "latest/download"):
+            served = await eve.get(f"/{WEB}/releases/{path}/my.app.html")
+            assert (served.body, served.headers["content-type"]) == (b"<p>", "application/octet-stream")
+        assert (await eve.get(f"/{WEB}/releases/latest")).headers["location"] == f"/{WEB}/releases/tag/app/v1"
+        assert "One latest app/v1 · ada" in await eve.reads(f"/{WEB}/releases/tag/app/v1")
+        page = (await eve.get(f"/{WEB}/releases")).body
+        assert b'href="/acme/web/files/refs/tags/app/v1:NEWS"' in page
+        assert b"<script>alert" not in page
+
+        for tag, more in ("v2-rc", {"prerelease": True}), ("v0", {"make_latest": "false"}):
+            last = (await api("POST", "releases", {"tag_name": tag, "target_commitish": tip, **more}, 201)).json
+            assert (await api.get("releases/latest"))["tag_name"] == "app/v1"
+        await api("PATCH", f"releases/{last['id']}", {"make_latest": "true"})
+        assert (await api.get("releases/latest"))["tag_name"] == "v0"
+        assert [each["tag_name"] for each in await reader.get("releases")] == ["v0", "v2-rc", "app/v1"]
+
+        for path, body, status, said in (
+            ("releases", {"tag_name": "v0"}, 422, "already_exists"),
+            ("releases", {"name": "x"}, 422, "tag_name"),
+            ("releases", {"tag_name": "a..b"}, 422, "ref name"),
+            ("releases", {"tag_name": "v3", "target_commitish": "absent"}, 422, "target_commitish"),
+            ("releases", {"tag_name": "v3", "generate_release_notes": True}, 422, "generate"),
+            ("releases", {"tag_name": "stable/1", "draft": True}, 403, "protected"),
+            (f"{one}/assets?name=my.app.html", b"x", 422, "already_exists"),
+            (f"{one}/assets?name=..", b"x", 422, "name"),
+            (f"{one}/assets?name=empty", b"", 411, "Content-Length"),
+        ):
+            assert said in (await api("POST", path, body, status)).body.decode()
+        assert len(await api.get("tags")) == 3
+
+        await here.edit({WEB: {"quota_bytes": 1}})
+        await api("POST", f"{one}/assets?name=more", b"more", 413)
+        await api("POST", f"statuses/{tip}", {"state": "success"}, 413)
+        await api("DELETE", f"releases/{last['id']}", status=204)
+        await here.edit({WEB: {"quota_bytes": None}})
+        validate("ReleaseAsset", (await api("PATCH", f"releases/assets/{asset['id']}", {"name": "app"})).json)
+        assert [(each["name"], each["label"]) for each in await api.get(f"{one}/assets")] == [("app", "App")]
+        await api("DELETE", f"releases/assets/{asset['id']}", status=204)
+        assert [each["assets"] for each in await api.get("releases")] == [[], []]
+
+        fork = RepositoryName.parse("acme/fork")
+        await here.service.forks.fork(RepositoryName.parse(WEB), fork, by=OPERATOR, key=None)
+        assert await api.get("/api/v3/repos/acme/fork/releases") == []
+
+
+async def test_statuses_and_releases_survive_a_move_a_rename_a_sweep_and_a_restore(tmp_path, capsys, monkeypatch):
+    for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"), (obsolete_packs, "SYNC_POLL_S"):
+        monkeypatch.setattr(module, name, 0.02)
+    monkeypatch.setattr(repacker, "NICE", 0)
+    content, notes = random.randbytes(300_000), random.randbytes(60_000).hex()  # the notes do not fit into a small pack
+    with capture_logs():
+        async with forwarding_site(tmp_path, replaced_packs_keep_s=0.05) as here:
+            tip = await here.create(WEB, {"a": "1"})
+            outsider, (first, _, leaver) = await here.places(WEB)
+            shell = OperatorTerminal(here, outsider, (await here.account("ada", admin=True)).token, capsys)
+            api = Api(here, outsider, shell.token)
+            status = (await api("POST", f"statuses/{tip}", {"state": "success"}, 201)).json
+            release = (await api("POST", "releases", {"tag_name": "v1", "body": notes}, 201)).json
+            kept, deleted = [
+                (await api("POST", f"releases/{release['id']}/assets?name={name}", body, 201)).json["id"]
+                for name, body in (("kept", content), ("deleted", b"secret"))
+            ]
+            await api("DELETE", f"releases/assets/{deleted}", status=204)
+
+            async def check(name):
+                path = f"/api/v3/repos/{name}"
+                assert [each["id"] for each in await api.get(f"{path}/commits/main/statuses")] == [status["id"]]
+                found = await api.get(f"{path}/releases/tags/v1")
+                assert (found["body"], [each["id"] for each in found["assets"]]) == (notes, [kept])
+                assert (await api("GET", f"{path}/releases/assets/{kept}", **BINARY)).body == content
+
+            await here.cluster.drain(leaver, first)
+            await here.cluster.rebalanced(first, 60)
+            assert (await here.places(WEB))[0] == leaver
+            await check(WEB)
+            await shell.run(f"repo rename {WEB} acme/shop")
+            await shell.run("repo sweep acme/shop --now --yes")
+            service = here.cluster[outsider].service
+            register = await service.reads.read(RepositoryName.parse(WEB), Consistency.LINEARIZABLE)
+            assert list(register.files) == [sha256(content).hexdigest()]
+            service.metadata._cache.clear()
+            await check("acme/shop")
+
+            await shell.run(f"backup {tmp_path / 'saved'}")
+            for _ in range(2):
+                await shell.run(f"restore {tmp_path / 'saved'} --only acme/shop --as acme/back")
+            for node in here.cluster.nodes:
+                here.cluster[node].service.metadata._cache.clear()
+            await check("acme/back")
+            await api("POST", f"/api/v3/repos/acme/back/statuses/{tip}", {"state": "failure"}, 201)
+
+
+async def test_a_region_with_an_outpost_writes_statuses_and_releases_at_home(tmp_path, monkeypatch):
+    monkeypatch.setattr("api.github.releases.TAG_POLLS", 1)
+    async with world(tmp_path) as regions:
+        await regions.add_outpost()
+        await regions.equal("eu")
+        api = Api(regions.site, regions.nodes("eu")[0], regions.tokens["bob"])
+        await api("POST", f"statuses/{regions.first}", {"state": "success"}, 201)
+        assert (await api.get("commits/main/status"))["state"] == "success"
+        await api("POST", "releases", {"tag_name": "v1"}, 409)
+        await api("POST", "git/refs", {"ref": "refs/tags/v1", "sha": regions.first}, 201)
+        await until(lambda: "refs/tags/v1" in regions.refs(), 40, 0.02)
+        await api("POST", "releases", {"tag_name": "v1"}, 201)
+        await regions.equal("eu")
+        assert [sum(map(is_metadata, regions.register(region).refs)) for region in ("us", "eu")] == [2, 0]

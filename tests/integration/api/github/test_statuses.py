@@ -1,0 +1,174 @@
+"""Commit statuses: GitHub's answers, concurrent writers, expiry, the pages, and the hidden refs that store them."""
+
+import asyncio
+
+import pytest
+
+from node.ports.errors import AccessRefused
+from node.ports.objects import EMPTY_PACK
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.levels import Levels
+from node.protocol.model.ids import ZERO_OID, Digest
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.metadata_refs import RELEASES_REF, RESTORE_OPTION, STATUSES_PREFIX
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.object_format import ObjectFormat
+from node.service.metadata import chains, statuses
+from node.service.metadata.chains import Chain, LogKind, PackBuilder
+from node.service.metadata.statuses import Status
+from node.service.metadata.store import EditRefused
+from node.service.read.reads import Consistency
+from node.service.write.command import Command
+from tests.support.asgi import ask
+from tests.support.github import WEB, Api, validate
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import OPERATOR, A, B, C, stream
+from tests.support.in_process.site import site
+
+NAME = RepositoryName.parse(WEB)
+DAY_MS = 86_400_000
+
+
+async def test_statuses_are_listed_combined_and_shown_on_pages(tmp_path):
+    async with site(tmp_path) as here:
+        ada = await here.account("ada", admin=True)
+        api, first = Api(here, token=ada.token), await here.create(WEB, {"a": "1"})
+        tip = await here.commit(WEB, {"a": "2"}, "Second")
+        await here.commit(WEB, {"a": "3"}, branch="fix/status", onto=tip)
+        empty = await api.get("commits/main/status?per_page=0")
+        assert (empty["state"], empty["sha"], empty["total_count"], empty["repository"]["full_name"]) == (
+            "pending",
+            tip,
+            0,
+            WEB,
+        )
+        assert (await api.get("commits/fix/status"))["parents"][0]["sha"] == tip
+
+        hostile = {"description": "<b>slow</b>", "target_url": 'https://ci.example/1"><b>'}
+        for body, state in (
+            ({"state": "pending", "context": "ci/Test"}, "pending"),
+            ({"state": "success", "context": "ci/test"}, "success"),
+            ({"state": "error", **hostile}, "failure"),
+        ):
+            validate("Status", (await api("POST", f"statuses/{tip}", body, 201)).json)
+            combined = await api.get("commits/main/status")
+            assert combined["state"] == state
+        validate("CombinedCommitStatus", combined)
+        assert [each["context"] for each in combined["statuses"]] == ["ci/test", "default"]
+        validate("Status", listed := await api.get(f"statuses/{tip}"))
+        assert [(each["state"], each["creator"]["login"]) for each in listed[::2]] == [("error", "ada"), ("pending", "ada")]
+        assert await api.get("commits/main/statuses?per_page=2&page=2") == listed[2:]
+        await api("POST", f"statuses/{first[:8]}", {"state": "success"}, 201)
+
+        tree = (await api.get(f"git/commits/{tip}"))["tree"]["sha"]
+        for rev, body in (
+            *((rev, {"state": "success"}) for rev in (tree, "1" * len(tip), "absent")),
+            *((tip, {"state": "success"} | bad) for bad in ({"state": "fine"}, {"target_url": "javascript:x"})),
+        ):
+            await api("POST", f"statuses/{rev}", body, 422)
+        await api("GET", "commits/absent/status", status=404)
+
+        assert "✗" in await ada.reads(f"/{WEB}")
+        assert "main✗" in await ada.reads(f"/{WEB}/refs")
+        assert f"✓{first[:7]}" in await ada.reads(f"/{WEB}/log")
+        assert "error default <b>slow</b> ada" in await ada.reads(f"/{WEB}/commit/main")
+        assert b"<b>" not in (await ada.get(f"/{WEB}/commit/main")).body
+        assert (await ada.reads(f"/{WEB}/pushes")).count("commit statuses added") == 1
+
+        register = await here.service.reads.read(NAME, Consistency.LINEARIZABLE)
+        ref = STATUSES_PREFIX + tip[:2]
+        hidden = register.refs[ref].oid
+        headers = {"Authorization": f"Bearer {ada.token}"}
+        advertised = f"/{WEB}.git/info/refs?service=git-upload-pack"
+        for path in (
+            advertised,
+            f"/api/v3/repos/{WEB}/git/refs",
+            *(f"/repos/{WEB}/{at}" for at in ("refs", "history", "reflog")),
+        ):
+            body = (await ask(api.app, "GET", path, headers=headers)).body.decode()
+            assert tip in body
+            assert hidden not in body
+        assert (await ask(api.app, "GET", f"/api/v3/repos/{WEB}/commits/{ref}", headers=headers)).status in (404, 422)
+
+        async def push(command, by=OPERATOR, options=(RESTORE_OPTION,)):
+            return (await here.service.pushes.push(NAME, [command], stream(EMPTY_PACK), by=by, options=options)).kind
+
+        assert await push(Command(RELEASES_REF, ZERO_OID, tip), options=()) is OutcomeKind.REJECTED
+        assert await push(Command(ref, hidden, tip)) is OutcomeKind.REJECTED
+        assert await push(Command("refs/heads/other", ZERO_OID, tip)) is OutcomeKind.REJECTED
+        bob = await here.account("bob")
+        await here.edit({WEB: {"grants": {"bob": "admin"}}})
+        owner = await here.service.access.credential(bob.token)
+        with pytest.raises(AccessRefused):
+            await push(Command(RELEASES_REF, ZERO_OID, tip), owner)
+
+        levels = here.cluster[A].journal.levels
+        levels.current = Levels(3, 2, 2, 2)
+        assert "cluster level 3" in (await api("POST", f"statuses/{tip}", {"state": "success"}, 409)).json["message"]
+
+
+async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkeypatch):
+    monkeypatch.setattr(chains, "DEPTH_MAX", 3)
+    async with site(tmp_path, (A, B, C), access="open") as here:
+        commits = [await here.create(WEB, {"a": "1"}), await here.commit(WEB, {"a": "2"}, branch="topic")]
+        before = (await here.service.reads.read(NAME, Consistency.LINEARIZABLE)).position.version
+
+        async def write(number):
+            api, path = Api(here, (A, B, C)[number % 3]), f"statuses/{commits[number % 2]}"
+            return [(await api("POST", path, {"state": each, "context": str(number)})).json for each in ("pending", "success")]
+
+        written = [each["id"] for pair in await asyncio.gather(*map(write, range(30))) for each in pair]
+        listed = [each["id"] for commit in commits for each in await Api(here, C).get(f"statuses/{commit}?per_page=100")]
+        assert sorted(listed) == sorted(set(written))
+        assert len(listed) == 60
+        assert (await Api(here, B).get("commits/main/status"))["state"] == "success"
+        register = await here.service.reads.read(NAME, Consistency.LINEARIZABLE)
+        assert register.position.version - before < 60, "waiting writers share a change"
+        folder = (await here.service.contents.folder(register)).path
+        assert int(git("rev-list", "--count", STATUSES_PREFIX + commits[0][:2], cwd=folder)) <= 3
+        git("fsck", "--strict", cwd=folder)
+
+
+def log_of(*entries):
+    """Takes a commit, a context and a day for each status."""
+    text = b""
+    for commit, context, day in entries:
+        text += statuses.adding(Status(commit, "success", context, None, None, "ada")).line(text, None, day * DAY_MS)
+    return text
+
+
+def contexts(text, commit, day):
+    return [each.context for each in statuses._of_commit(text, commit, day * DAY_MS)]
+
+
+def test_the_statuses_of_a_commit_expire_together():
+    text = log_of(("aa1", "old", 1), ("aa2", "other", 2), ("aa1", "new", 300), ("aa2", "again", 500))
+    assert contexts(text, "aa1", 700) == ["new", "old"]
+    assert contexts(text, "aa1", 701) == []
+    assert contexts(text, "aa2", 701) == ["again"]
+    assert statuses._compacted(text, 701 * DAY_MS) == text.splitlines(keepends=True)[-1]
+
+
+def test_a_full_log_drops_whole_commits_and_keeps_every_context(monkeypatch):
+    monkeypatch.setattr(statuses, "HISTORY_MAX", 2)
+    text = log_of(("aa1", "x", 1), ("aa1", "y", 1), *(("aa2", context, 2) for context in "abbbb"))
+    assert contexts(statuses._compacted(text, 0), "aa2", 2) == ["b", "b", "a"]
+    monkeypatch.setattr(statuses, "LOG_BYTES_MAX", len(text) * 6 // 7)
+    assert [contexts(statuses._compacted(text, 0), commit, 2) for commit in ("aa1", "aa2")] == [[], ["b", "b", "a"]]
+    monkeypatch.setattr(statuses, "CONTEXTS_MAX", 2)
+    log_of(*(("aa1", context, 1) for context in "abAB"))
+    with pytest.raises(EditRefused, match="contexts"):
+        log_of(*(("aa1", context, 1) for context in "abc"))
+
+
+@pytest.mark.parametrize("object_format", ObjectFormat)
+def test_git_builds_the_same_index_for_a_pack_of_metadata(tmp_path, object_format):
+    kind = LogKind(lambda text, _: text, 1000, lambda _: [LargeFile(Digest(digit * 64), 7) for digit in "ba"])
+    builder = PackBuilder(object_format, DAY_MS)
+    chain = builder.extend(builder.extend(Chain(), b"one\n" * 99, kind, compact=False), "twö\n".encode(), kind, compact=False)
+    ref, content = builder.finish()
+    git("init", "--quiet", "--bare", f"--object-format={object_format.value}", str(tmp_path))
+    git("index-pack", "--strict", "--stdin", cwd=tmp_path, stdin=content.pack)
+    assert (tmp_path / f"objects/pack/{ref.name}.idx").read_bytes() == content.index
+    output = git("log", "-z", f"--format={chains.LOG_FORMAT}", chain.tip, cwd=tmp_path)
+    assert chains.parse_chains(output, [chain.tip]) == {chain.tip: chain}
