@@ -114,7 +114,7 @@ def compare_git(server, folder, rounds):
 
 
 def pack_files(cluster):
-    return sum(1 for _ in cluster.home.path.glob(f"**/bench/{FULL}*.git/objects/pack/*.pack"))
+    return sum(1 for _ in cluster.home.folder.glob(f"**/bench/{FULL}*.git/objects/pack/*.pack"))
 
 
 def main():

@@ -62,7 +62,7 @@ async def combined(req: ApiRequest) -> Response:
         "statuses": [_shown(req, status) for status in current[paging.window]],
         "sha": commit,
         "total_count": len(current),
-        "repository": repositories._shown(req, req.register),
+        "repository": repositories.summary(req, req.register),
         "commit_url": url,
         "url": f"{url}/status",
     }
