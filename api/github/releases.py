@@ -25,7 +25,7 @@ from api.web.revisions import default_branch
 from node.access import protect
 from node.ports.errors import DiskFull, FileRefused
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName
+from node.protocol.model.ids import ZERO_OID, Digest, RefName
 from node.protocol.model.names import check_writable_ref
 from node.service.metadata.releases import AlreadyExists, Asset, Release, ReleaseAbsent, changing, check_release, latest_of
 from node.service.metadata.store import EditRefused
@@ -214,7 +214,7 @@ def _tag_ref(release: Release) -> RefName:
 def _check(req: ApiRequest, release: Release, others: list[Release]) -> None:
     """Raises ``Problem`` if the release is invalid. A client may change a release only if it could create the release's tag."""
     access, register = req.service.access, req.register
-    creation = RefUpdate(_tag_ref(release), ZERO_OID, Oid("1" * len(ZERO_OID)))
+    creation = RefUpdate(_tag_ref(release), ZERO_OID, register.object_format.empty_tree)
     refused = (
         {} if access.open else protect.refused(access.snapshot, req.who, register.repository, register.head, [creation])[0]
     )
@@ -242,7 +242,9 @@ def _problem_of(error: EditRefused) -> Problem:
         duplicate = {"resource": error.resource, "code": "already_exists", "field": error.field}
         return problem("invalid-request", f"Validation Failed: {error}.", errors=[duplicate])
     return (
-        problem("content-absent", "Not Found") if isinstance(error, ReleaseAbsent) else problem("invalid-request", f"{error}.")
+        problem("content-absent", "Not Found")
+        if isinstance(error, ReleaseAbsent)
+        else problem("invalid-request", f"Validation Failed: {error}.")
     )
 
 

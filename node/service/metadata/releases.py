@@ -94,6 +94,8 @@ def changing(start: Release, change: Callable[[Release, int], Release], *, remov
     and a time in milliseconds that is greater than every ID in use."""
 
     def line(text: bytes, register: Register, now_ms: int) -> bytes:
+        if not register.refs:  # the first push may still choose the object format
+            raise EditRefused("the repository is empty; push a commit first")
         releases = _current(text)
         now_ms = max(now_ms, max((each.updated_ms for each in releases), default=0) + 1)
         old = next((each for each in releases if each.id == start.id), None) if start.id else structs.replace(start, id=now_ms)

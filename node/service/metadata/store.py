@@ -25,7 +25,6 @@ from node.protocol.model.change import ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId, TxnId
 from node.protocol.model.metadata_refs import METADATA_LEVEL
 from node.protocol.model.names import RepositoryName
-from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.replica.parts import Environment, Storage
@@ -224,7 +223,7 @@ def _build(
     register: Register, old: Mapping[RefName, Chain], batch: Sequence[_Write], now_ms: int
 ) -> tuple[Mapping[RefName, Chain], PackBuilder]:
     """Builds each write's line, or records its refusal. Returns the new chains and their objects."""
-    builder, new = PackBuilder(ObjectFormat.SHA1, now_ms), {}
+    builder, new = PackBuilder(register.object_format, now_ms), {}
     for ref, chain in old.items():
         writes, lines = [write for write in batch if write.edit.ref == ref], b""
         for write in writes:

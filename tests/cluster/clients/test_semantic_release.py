@@ -31,7 +31,9 @@ def test_semantic_release_tags_a_version_and_publishes_its_notes_and_files(tmp_p
         url = cluster.node(1).url
         assert request(url, "PATCH", "/access", body={"ada": {"kind": "user"}}).ok
         token = request(url, "POST", "/tokens", body={"for": "ada", "name": "ci", "may": "write"}).body["token"]
-        voters = {each["node_id"] for each in request(url, "GET", f"/repos/{cluster.create('ada/app')}/replicas").body["replicas"]}
+        voters = {
+            each["node_id"] for each in request(url, "GET", f"/repos/{cluster.create('ada/app')}/replicas").body["replicas"]
+        }
         (url,) = (node.url for node in cluster.nodes if node.id not in voters)
         remote, work = f"{url}/ada/app.git", tmp_path / "app"
         git("init", "--initial-branch=main", str(work), cwd=tmp_path)

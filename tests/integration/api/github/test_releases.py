@@ -90,6 +90,8 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
         await api("DELETE", f"releases/assets/{asset['id']}", status=204)
         assert [each["assets"] for each in await api.get("releases")] == [[], []]
 
+        await here.create("acme/empty")
+        await api("POST", "/api/v3/repos/acme/empty/releases", {"tag_name": "v1", "draft": True}, 422)
         fork = RepositoryName.parse("acme/fork")
         await here.service.forks.fork(RepositoryName.parse(WEB), fork, by=OPERATOR, key=None)
         assert await api.get("/api/v3/repos/acme/fork/releases") == []
