@@ -16,6 +16,8 @@ from node.service.lfs.archives import LargeFileArchives
 from node.service.lfs.files import LargeFileService
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
+from node.service.metadata.assets import AssetUploads
+from node.service.metadata.store import MetadataStore
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
 from node.service.read.directory import Directory
@@ -53,6 +55,8 @@ class Service:
     missing_files: MissingFiles
     archives: LargeFileArchives
     locks: LockService
+    metadata: MetadataStore
+    assets: AssetUploads
     names: NameService
     forks: Forks
     snapshots: NodeSnapshots

@@ -11,7 +11,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.authorization import ANYBODY, EVERYBODY, Authorizer, Needs, On
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, freshness_of
-from api.github import contents, graphql, refs, repositories, root
+from api.github import contents, graphql, refs, releases, repositories, root, statuses
 from api.github.pushes import UNKNOWN
 from api.github.request import NOT_OFFERED, PREFIX, ApiRequest, Backend
 from api.github.settings.routes import ROUTES as SETTINGS
@@ -63,6 +63,21 @@ ROUTES = (
     Route("GET", _ONE + "/branches", FETCH, refs.branches),
     Route("GET", _ONE + "/branches/{ref:path}", FETCH, refs.branch),
     Route("GET", _ONE + "/tags", FETCH, refs.tags),
+    Route("POST", _ONE + "/statuses/{rev:path}", WRITE, statuses.create),
+    Route("GET", _ONE + "/statuses/{rev:path}", FETCH, statuses.index),
+    Route("GET", _ONE + "/commits/{rev:path}/statuses", FETCH, statuses.index),
+    Route("GET", _ONE + "/commits/{rev:path}/status", FETCH, statuses.combined),
+    Route("GET", _ONE + "/releases", FETCH, releases.index),
+    Route("POST", _ONE + "/releases", WRITE, releases.create),
+    Route("GET", _ONE + "/releases/tags/{tag:path}", FETCH, releases.show),
+    Route("GET", _ONE + "/releases/assets/{asset}", FETCH, releases.show_asset),
+    Route("PATCH", _ONE + "/releases/assets/{asset}", WRITE, releases.update_asset),
+    Route("DELETE", _ONE + "/releases/assets/{asset}", WRITE, releases.delete_asset),
+    Route("GET", _ONE + "/releases/{release}", FETCH, releases.show),  # the ID, or "latest"
+    Route("PATCH", _ONE + "/releases/{release}", WRITE, releases.update),
+    Route("DELETE", _ONE + "/releases/{release}", WRITE, releases.delete),
+    Route("GET", _ONE + "/releases/{release}/assets", FETCH, releases.assets),
+    Route("POST", _ONE + "/releases/{release}/assets", WRITE, releases.upload_asset),
     Route("GET", _ONE + "/commits", FETCH, contents.log),
     Route("GET", _ONE + "/commits/{rev:path}", FETCH, contents.commit),
     Route("GET", _ONE + "/compare/{rev:path}", FETCH, contents.compare),
@@ -142,7 +157,7 @@ class GitHubApi:
             raise problem("invalid-request", "The query string must not contain a control character.")
         given = request.headers.getlist
         fresh = freshness_of(given(CONSISTENCY_HEADER), given(MIN_VERSION_HEADER), self._backend.config)
-        async with self._backend.open(request, fresh) as req:
+        async with self._backend.open(request, fresh, streams=route.answer is releases.upload_asset) as req:
             if req.media == "html":
                 raise problem("not-acceptable", f"gitquorum does not offer the {req.media} media type.")
             if route.answer is contents.archive and not req.signed_in:

@@ -78,7 +78,7 @@ class Backend:
         self._budget = Budget(BODY_BYTES_MAX, waiting_max=128)
 
     @asynccontextmanager
-    async def open(self, request: Request, fresh: Freshness = LATEST) -> AsyncIterator["ApiRequest"]:
+    async def open(self, request: Request, fresh: Freshness = LATEST, *, streams: bool = False) -> AsyncIterator["ApiRequest"]:
         """Prepares an authorized request. For a write, reads the request body. For a read, looks up the repository."""
         if self.workers is None:
             raise problem("no-such-path", "This node does not serve the contents of repositories.")
@@ -87,7 +87,9 @@ class Backend:
         req.client = client_of(self.service.access, req.who, request.scope)
         size = BODY_BYTES_MAX if "transfer-encoding" in request.headers else int(request.headers.get("content-length", "0"))
         with Share(self._budget, BODY_COPIES * size) as share:
-            if not req.reads:
+            if streams:
+                pass  # the handler reads the body, which may be large
+            elif not req.reads:
                 await share.charge(size if size <= BODY_BYTES_MAX else 0)  # read_body refuses a larger body without reading it
                 req.body = await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self.config.body_timeout_s)
                 req.body = await offloaded(req.body, partial(as_utf8, req.body))

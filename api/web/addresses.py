@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from starlette.types import ASGIApp
 
 from api.authorization import ANYBODY, EVERYBODY, Needs, On
-from api.web import account, cluster, contents, downloads, new, pushes, repositories, settings, sign_in, trash, undo
+from api.web import account, cluster, contents, downloads, new, pushes, releases, repositories, settings, sign_in, trash, undo
 from api.web.page_request import Page, PageRequest
 from node.access.rules import Right
 
@@ -65,6 +65,9 @@ ADDRESSES = (
     _of("/(?:refs|branches|tags)", FETCH, contents.refs),
     _of("/settings", ADMIN, settings.show),
     _of("/settings", ADMIN, settings.change, "POST"),
+    _of("/releases/?", FETCH, releases.index),
+    _of("/releases/(?:latest|tag/(?P<tag>.+))", FETCH, releases.one),
+    _of("/releases/(?:latest/download|download/(?P<tag>.+))/(?P<name>[^/]+)", FETCH, releases.asset, download=True),
     _of("/pushes", READ, pushes.of_repository),
     _of("/restore", WRITE, undo.ask),
     _of("/restore", WRITE, undo.restore, "POST"),

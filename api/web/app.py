@@ -19,6 +19,7 @@ from api.rest import ssh
 from api.web import addresses, authorization, error_pages, go_import, sign_in, static
 from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
+from api.web.statuses import with_statuses
 from node.config import Config
 from node.service.routing import Elsewhere
 from node.services import Service
@@ -94,6 +95,8 @@ class Web:
             rest = quote(path.removeprefix(f"/{req.parts['repository']}"), safe="/:")
             return RedirectResponse(f"{req.links()}{rest}?{query}".removesuffix("?"), 302)
         answer = await address.answer(req)
+        if req.found is not None and isinstance(answer, Page):
+            answer.html = await with_statuses(req, answer.html)
         if req.found is not None and req.request.method != "POST":  # access may have been revoked during rendering
             await authorization.require_visible(req, req.name)
         return answer

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import groupby
 from typing import Any
 from urllib.parse import urlencode
 
@@ -17,12 +18,13 @@ from node.protocol.consensus.outcome import Base
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import ChangeKind, RefUpdate
 from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.metadata_refs import metadata_written
 from node.protocol.model.names import BadIdentifier, RepositoryName, check_txn_id
 from node.service.cluster.overview import Push
 from node.service.read.reads import Consistency
 from node.workers.links import Links
 
-CHANGES_SHOWN = 30
+CHANGES_SHOWN, SEARCHED_MAX = 30, 1000
 ROWS_MAX = 136
 """The list ends once it has this many rows. Its last change is shown in full, and may contain up to 64 pushes."""
 REFS_SHOWN = 100
@@ -35,7 +37,7 @@ async def of_repository(req: PageRequest) -> Page:
     until = req.number("until", 0, newest) or newest
     pushes: list[Push] = []
     older = 0
-    for entry in reversed(await _entries(req, until, admin)):
+    for entry in reversed(await _listed(req, until, admin)):
         if len(pushes) < ROWS_MAX:
             change, older = entry.change, entry.change.base.version
             if change.kind is not ChangeKind.UPLOAD:
@@ -63,6 +65,22 @@ def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
     if archived or register.repository == REGISTER.key or not req.may(Right.WRITE, register.repository):
         return ""
     return f"{req.links('restore')}?{urlencode({'ref': update.ref, 'to': update.old})}"
+
+
+async def _listed(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
+    """Like ``_entries``, but keeps one change from each run of statuses or releases, and searches further back for pushes."""
+
+    def run_of(entry: HistoryEntry) -> object:
+        kinds = set(map(metadata_written, entry.change.requests))
+        return entry.change.base if "" in kinds else kinds
+
+    entries = found = await _entries(req, until, admin)
+    while True:
+        listed = [next(run) for _, run in groupby(entries, run_of)]
+        if not found or len(listed) == len(entries) or len(listed) >= CHANGES_SHOWN or len(entries) >= SEARCHED_MAX:
+            return listed
+        found = await _entries(req, entries[0].change.base.version, admin)
+        entries = [*found, *entries]
 
 
 async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:

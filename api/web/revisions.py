@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from node.common.bounded_dict import BoundedDict
 from node.protocol.model.ids import Position, RefName, RepoId
+from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.register import Register
 from node.workers.revisions import FULL_ID, link_name, resolve
 
@@ -35,7 +36,7 @@ def rev_of(register: Register, word: str) -> Rev:
         return Rev(word, word.lower())
     if word == "HEAD":
         return _of_ref(register, register.head)
-    if name := resolve(word, register.refs):
+    if (name := resolve(word, register.refs)) and not name.startswith(HIDDEN_PREFIX):
         return Rev(word, _of_ref(register, name).oid)
     return Rev(word, word.lower() if _SHORT.fullmatch(word) else "")
 

@@ -6,6 +6,7 @@ Only ``_post`` contacts a receiver, and it checks ``hook_targets`` each time.
 import heapq
 import secrets
 from collections import Counter
+from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from typing import NamedTuple, Protocol
@@ -26,6 +27,7 @@ from node.hooks.events import NAMES_MAX, EventHistory, Movement
 from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges, Reception
 from node.protocol.model.ids import ZERO_OID, RepoId
+from node.protocol.model.metadata_refs import count_without_metadata
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader
@@ -149,13 +151,15 @@ class Delivery:
             raise Superseded
         if not moved.is_event or not self._may_read(hook, repository):
             return None
+        if not replace(moved, changes_left_out=0).is_event and moved.exists:  # a long run of statuses is no event
+            return DeliveryResult(Reception(204, "there was nothing to send"), version - moved.changes_left_out)
         if hook.format == "github":  # this format cannot flag omitted changes, so they are sent later
             return DeliveryResult(await self._send_each_ref(name, hook, register, moved), version - moved.changes_left_out)
         shown, url = self._cluster.catalog.lists.shown(register), self._config.client_url
         body = (
             slack.message(slack.line(moved, shown, url))
             if hook.format == "slack"
-            else moved.body(repository, shown, url, len(register.refs), register.object_format)
+            else moved.body(repository, shown, url, count_without_metadata(register.refs), register.object_format)
         )
         return DeliveryResult(await self._send(name, hook, f"{register.name} {moved.start} {moved.end}", body), version)
 

@@ -73,6 +73,8 @@ class Log:
     format: str
     paths: bool = False
     """Whether to add ``--name-status``."""
+    more_tips: tuple[Oid, ...] = ()
+    """Further commits whose history is included."""
 
 
 @dataclass(frozen=True, slots=True)

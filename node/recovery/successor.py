@@ -17,6 +17,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import PACKS_PER_REQUEST_MAX, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, RepoId
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LargeFile, LfsUpdate
+from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
@@ -64,7 +65,7 @@ class Successors:
         return len((await self._locator.find(new_id)).voters.nodes) >= len(self._catalog.wanted(new_id))
 
     async def _fill(self, actor: str, old: Register, new_id: RepoId, missing: Collection[LargeFile]) -> None:
-        """Copies everything except the hidden refs. The missing receipt ref tells an outpost that its home was recovered."""
+        """Copies everything except outposts' refs. The missing receipt ref tells an outpost that its home was recovered."""
 
         async def submit(kind: ChangeKind, **parts: Any) -> None:
             txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()
@@ -80,7 +81,8 @@ class Successors:
         files = [each.file for name, each in old.files.items() if name not in new.files and each.file not in missing]
         for first in range(0, len(files), FILES_PER_REQUEST_MAX):
             await submit(ChangeKind.UPLOAD, lfs=LfsUpdate(adds=tuple(files[first : first + FILES_PER_REQUEST_MAX])))
-        refs = sorted((ref for ref in visible(old.refs) if ref not in new.refs), key=lambda ref: ref == old.head)
+        wanted = (*visible(old.refs), *filter(is_metadata, old.refs))
+        refs = sorted((ref for ref in wanted if ref not in new.refs), key=lambda ref: ref == old.head)
         if not refs:
             return
         packs = tuple(pack for pack in old.needs(0).packs if pack.name not in new.packs)

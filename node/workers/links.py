@@ -38,6 +38,9 @@ class Links:
     def compare(self, base: str, topic: str) -> str:
         return f"{self.root}/{self.repository}/compare/{quote(base)}...{quote(topic)}"
 
+    def release(self, tag: str, asset: str = "") -> str:
+        return self(f"releases/download/{quote(tag)}/{quote(asset)}" if asset else f"releases/tag/{quote(tag)}")
+
     def archive(self, form: str = "tar.gz") -> str:
         return f"{self.root}/{self.repository}/archive/{quote(self.rev)}.{form}"
 

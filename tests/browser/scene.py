@@ -83,7 +83,22 @@ def arrange(cluster: Lab, folder: Path) -> Scene:
     assert request(cluster.node(1).url, "DELETE", "/repos/ada/old").ok
     edit(cluster, {"ada/web": {"public": True, "about": "The shop's front end"}, HOSTILE.lower(): {"about": SCRIPT + "W" * 90}})
     push = ada.push(_ordinary().write(folder / "web"), "ada/web").transaction
+    _publish(cluster)
     return Scene(cluster, ada, push, mallory.push(_hostile().write(folder / "hostile"), HOSTILE).transaction)
+
+
+def _publish(cluster: Lab) -> None:
+    """Adds statuses, and a release with an asset, to ``ada/web``."""
+
+    def post(path: str, body: dict[str, object]) -> dict[str, object]:
+        answer = request(cluster.node(1).url, "POST", f"/api/v3/repos/ada/web/{path}", body=body, timeout_s=60)
+        assert answer.ok, answer
+        return answer.body
+
+    post("statuses/main", {"state": "success", "context": "ci/test", "description": "412 tests passed"})
+    post("statuses/topic", {"state": "failure", "context": "ci/test", "description": "1 test failed"})
+    release = post("releases", {"tag_name": "v1.0", "name": "The first release", "body": "## Features\n- A shopping cart"})
+    post(f"releases/{release['id']}/assets?name=web.tar.gz", {"any": "content"})
 
 
 def _ordinary() -> History:

@@ -38,6 +38,8 @@ VISITS = {
     "commit": RequestLogEntry("/ada/web/commit/main", "A number said too little."),
     "compare": RequestLogEntry("/ada/web/compare/main...topic", "1 commit ahead"),
     "refs": RequestLogEntry("/ada/web/refs", "v1.0"),
+    "releases": RequestLogEntry("/ada/web/releases", "The first release"),
+    "release": RequestLogEntry("/ada/web/releases/tag/v1.0", "web.tar.gz"),
     "find": RequestLogEntry("/ada/web/find/main:?q=pkt", "src/pkt.py"),
     "blame": RequestLogEntry("/ada/web/blame/main:src/pkt.py", "Name the third step"),
     "cluster": RequestLogEntry("/-/cluster", "node-3"),

@@ -45,6 +45,7 @@ OF_A_REPOSITORY = (
     *("", "/files/main:", "/files/main:drill.txt", "/files/main:none", "/blob/main/drill.txt", "/raw/main:drill.txt", "/log"),
     *("/commit/main", "/commit/main.patch", "/compare/main...main", "/refs", "/pushes", "/settings", "/find/main:?q=e"),
     *("/blame/main:drill.txt", "/archive/main.tar.gz", "/restore"),
+    *("/releases", "/releases/latest", "/releases/download/v1/app.zip"),
 )
 
 

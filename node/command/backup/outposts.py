@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from node.protocol.model.ids import RefName
+from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import CONFLICTS_PREFIX, NODE_PREFIXES
 from node.protocol.model.outpost_refs import conflict_refs, is_unsent, receipt_ref, recovered_ref
 from node.protocol.model.refs import Ref
@@ -17,7 +18,7 @@ from node.protocol.model.register import Register
 def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
     """Adds the unsent refs of ``outposts`` (keyed by region) to ``home``. If the receipts of home and an outpost differ, home's
     snapshot may be outdated. In that case, every ref that differs between the outpost and home is added."""
-    refs: dict[RefName, Ref | None] = {ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES)}
+    refs: dict[RefName, Ref | None] = {ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES) and not is_metadata(ref)}
     refs |= {recovered_ref(ref): home.refs[ref] for ref in refs if ref.startswith(CONFLICTS_PREFIX)}
     packs, files = home.packs, home.files
     for region, outpost in outposts.items():

@@ -43,6 +43,7 @@ from node.command.writes import settled
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import RepoId
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
+from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.protocol.model.register import Register
@@ -246,6 +247,8 @@ class Run:
             sender.missing_files = True  # the large files follow the refs
             if refs and size >= LARGE_BYTES:
                 sender.mark()
+            # Statuses and releases come first, so that no new status is written to a ref that is still to be restored.
+            sender.write({ref: refs.pop(ref) for ref in list(filter(is_metadata, refs))}, None)
             sender.write({ref: oid for ref, oid in refs.items() if ref not in sender.refs}, wanted.head, unfinished=bool(files))
         whole = {str(sha256): self._folder.path / file for sha256, file in files.items() if self._is_intact(name, file)}
         upload_all(self._source.url, wanted.name, whole, self._output)

@@ -20,6 +20,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import LFS, MAINTENANCE, Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Digest, NodeId, RefName, RepoId, TxnId
+from node.protocol.model.metadata_refs import metadata_written, shown_updates
 from node.protocol.model.quorum import VoterSet
 from node.replica.parts import ClusterView, Environment, NodeActivity
 from node.replica.registry import Registry
@@ -59,7 +60,7 @@ class Push:
     took_ms: float | None = None
     """How long the request took. It is known only on the node that received the request."""
     label: str = ""
-    """For a label, a description of what it records."""
+    """A description of a label, or of a write of statuses or releases."""
 
     @classmethod
     def of(cls, name: str, change: Change, request: Request, updates_max: int = UPDATES_KEPT) -> "Push":
@@ -72,10 +73,10 @@ class Push:
             request.node,
             request.at_ms,
             version=change.base.version + 1,
-            updates=request.updates[:updates_max],
-            update_count=request.update_count,
+            updates=shown_updates(request.updates[:updates_max]),
+            update_count=0 if metadata_written(request) else request.update_count,
             head=request.head,
-            label=str(Event.of(request.label.text)) if request.label else "",
+            label=str(Event.of(request.label.text)) if request.label else metadata_written(request),
         )
 
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from node.access.records import REGISTER
-from node.access.rules import Credential
+from node.access.rules import Credential, Right
 from node.catalog.repositories import Resolved
 from node.maintenance.housekeeping.gc_roots import STORED_PREFIX
 from node.maintenance.repair.read_repair import ReadRepair
@@ -33,7 +33,8 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.levels import too_low
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
-from node.protocol.model.ids import Digest, Oid, RefName, TxnId
+from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName, TxnId
+from node.protocol.model.metadata_refs import METADATA_LEVEL, METADATA_PREFIX, RESTORE_OPTION, is_metadata
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import FORMAT_LEVEL, ObjectFormat
 from node.protocol.model.register import MARKED_MEANWHILE, Register, other_format
@@ -51,7 +52,7 @@ from node.service.write.bad_refs import select
 from node.service.write.command import Command
 from node.service.write.lfs_pointers import OPTION, Adopter, lacking_files, looks_like_a_move, refusal, warning
 from node.service.write.protection import Protector, Refusals
-from node.service.write.pusher import ClientPusher, Pusher
+from node.service.write.pusher import ClientPusher, InternalPusher, Pusher
 from node.service.write.quotas import QuotaService
 from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Writes
@@ -184,7 +185,21 @@ class Pushes:
         if isinstance(name, Resolved) and name.outpost and self._storage.journal.levels.current.active >= ACCESS_VERSION_LEVEL:
             version = self._catalog.version  # there must be no await between the access check and this line
         request = PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores, version)
+        if RESTORE_OPTION in options:
+            return await self._restore_metadata(request, by, txn)
         return await self.run(replace(request, by=by, say=say), pusher, txn)
+
+    async def _restore_metadata(self, request: PushRequest, by: Credential, txn: TxnId | None) -> Outcome:
+        """Lets ``gitquorum restore`` create the refs of statuses and releases. It cannot move or delete them."""
+        admit, active = partial(self._access.require, by, Right.ADMIN), self._storage.journal.levels.current.active
+        actor, reason = (await admit()).name, ""
+        if active < METADATA_LEVEL:
+            reason = too_low("restoring statuses and releases", METADATA_LEVEL, active)
+        elif not all(is_metadata(command.ref) and command.old == ZERO_OID for command in request.commands):
+            reason = f"a push with the option {RESTORE_OPTION.decode()} may only create refs below {METADATA_PREFIX}"
+        if reason:
+            return _rejected(txn or self._env.entropy.txn_id(), {RefName(each.ref): reason for each in request.commands})
+        return await self.run(request, InternalPusher(actor, admit), txn)
 
     async def run(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
         """Runs a push whose ``pusher`` has already passed the first access check."""

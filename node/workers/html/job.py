@@ -44,6 +44,8 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     page: int = 1
     query: str = ""
     names_only: bool = False
+    text: str = ""
+    """The notes of a release."""
     source: bool = False
     """Show the source of a document or an SVG image."""
     base: str = ""

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 
 from node.workers.git import Absent, Git, TooMuch
-from node.workers.html import blame, commits, downloads, files, refs, search
+from node.workers.html import blame, commits, downloads, files, notes, refs, search
 from node.workers.html.job import PageJob, PageResult
 from node.workers.html.rendering import render
 from node.workers.jobs import PARTIAL_CACHE_S, RESULT_BYTES_MAX
@@ -16,6 +16,7 @@ PAGES: Mapping[str, Callable[[Git, PageJob], PageResult]] = {
     "refs": refs.show,
     "find": search.show,
     "blame": blame.show,
+    "notes": notes.show,
     "blob": downloads.blob,
     "patch": downloads.patch,
     "archive": downloads.archive,

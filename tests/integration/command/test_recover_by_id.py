@@ -37,10 +37,11 @@ async def test_a_trashed_repository_is_checked_saved_and_recovered_by_id(tmp_pat
                 await ask(here.apps[survivor], "PUT", f"/{WEB}.git/info/lfs/objects/{sha256}", b"large", auth)
             ).status == 200
             await shell.run(f"backup {tmp_path / 'saved'}")
+            status = await shell.rest("POST", f"/api/v3/repos/{WEB}/statuses/{tip}", {"state": "success"})
             await shell.run(f"repo delete {WEB} --yes")
             await shell.run(f"repo create {WEB}")
             checked = json.loads((await shell.run(f"verify --id {WEB} --json")).out)["repositories"][0]
-            assert [each["version"] for each in checked["replicas"]] == [4, 4, 4], "its namesake is at version 1"
+            assert [each["version"] for each in checked["replicas"]] == [5, 5, 5], "its namesake is at version 1"
             assert "not damaged" in (await shell.run(f"repair --id {WEB} --node {survivor}")).out
             for command in ("verify", "repo where", "repo recover", "repo mirror", f"repair --node {survivor}"):
                 await shell.run(f"{command} --id acme/none", code=3)
@@ -60,6 +61,8 @@ async def test_a_trashed_repository_is_checked_saved_and_recovered_by_id(tmp_pat
             assert (tmp_path / "old.git/lfs/objects" / sha256[:2] / sha256[2:4] / sha256).read_bytes() == b"large"
             await shell.run(re.search("gitquorum (repo undelete .*)", done)[1] + " --as acme/back")
             assert await tip_of(shell.remote("acme/back"), tmp_path) == tip
+            combined = await shell.rest("GET", "/api/v3/repos/acme/back/commits/main/status")
+            assert [each["id"] for each in combined.body["statuses"]] == [status.body["id"]]
             assert "nothing was changed" in (await shell.run("repo recover --all")).out
             await shell.run("repo recover --all --accept-loss")
             await here.cluster.rebalanced(outsider, 60)

@@ -7,9 +7,11 @@ import pytest
 from standardwebhooks import Webhook
 
 from node.hooks import events
-from node.protocol.model.ids import RefName
+from node.protocol.model.ids import ZERO_OID, RefName
+from node.protocol.model.metadata_refs import RESTORE_OPTION, STATUSES_PREFIX
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.runtime import A, B, oid, simulated
+from node.service.write.command import Command
+from tests.support.in_process.runtime import OPERATOR, A, B, oid, simulated, stream
 from tests.unit.hooks.hook_cluster import ADA, BOB, URL, HookCluster
 
 
@@ -139,6 +141,21 @@ async def test_excess_refs_and_changes_are_omitted_and_counted(monkeypatch: pyte
         counts = [(len(each["refs"]), each["refs_left_out"], each["changes_left_out"]) for each in world.receiver.events]
         assert counts == [(100, 3, 0), (0, 1, 5)]
         assert world.spans()[-1] == ("bob/web", 2, 77)
+
+
+@simulated
+async def test_statuses_produce_no_event_and_do_not_hide_a_later_push(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(events, "CHANGES_MAX", 3)
+    async with HookCluster() as world:
+        await world.make("bob/web")
+        await world.hook("bob/*")
+        for number in range(8):
+            command, name = Command(f"{STATUSES_PREFIX}0{number}", ZERO_OID, oid(1)), RepositoryName.parse("bob/web")
+            outcome = await world.service.pushes.push(name, [command], stream(b""), by=OPERATOR, options=[RESTORE_OPTION])
+            assert outcome.position
+        await world.move("bob/web")
+        await world.settle(30)
+        assert [[ref["ref"] for ref in each["refs"]] for each in world.receiver.events] == [["refs/heads/main"]]
 
 
 @simulated

@@ -17,6 +17,7 @@ from api.git.report_status import ATOMIC_FAILED
 from node.command.client import NodeSilent, authorization
 from node.command.output import CommandError, Exit, Output
 from node.command.transfers import Connection
+from node.protocol.model.metadata_refs import RESTORE_OPTION, is_metadata
 from node.protocol.model.object_format import ObjectFormat, is_zero
 
 CAPABILITIES = "report-status side-band-64k atomic agent=gitquorum-import"
@@ -102,8 +103,9 @@ class _Body:
 def _commands(refs: Mapping[str, str], old: Mapping[str, str], object_format: ObjectFormat, *, missing_files: bool) -> bytes:
     zero = object_format.zero
     lines = [f"{old.get(ref, zero)} {oid} {ref}".encode() for ref, oid in refs.items()]
-    lines[0] += f"\0{CAPABILITIES} object-format={object_format.value}{' push-options' * missing_files}".encode()
-    return b"".join(map(pkt, lines)) + FLUSH_PKT + (pkt(b"missing-files") + FLUSH_PKT) * missing_files
+    options = pkt(b"missing-files") * missing_files + pkt(RESTORE_OPTION) * all(map(is_metadata, refs))
+    lines[0] += f"\0{CAPABILITIES} object-format={object_format.value}{' push-options' * bool(options)}".encode()
+    return b"".join(map(pkt, lines)) + FLUSH_PKT + (options and options + FLUSH_PKT)
 
 
 def _finish(answer: BaseHTTPResponse, output: Output) -> None:

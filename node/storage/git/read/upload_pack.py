@@ -84,6 +84,7 @@ def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | 
     elif isinstance(wanted, Log):
         paths = ["--name-status", "--no-renames", "--diff-merges=first-parent"] if wanted.paths else []
         revisions = [wanted.tip] if wanted.known == ZERO_OID else [wanted.tip, f"^{wanted.known}"]
+        revisions = [*revisions, *wanted.more_tips]
         order = ["--topo-order"] if wanted.count > 1 else []
         arguments = ["log", "-z", f"-{wanted.count}", f"--format={wanted.format}", *order, *paths, *revisions, "--"]
     elif wanted.form == "blob":

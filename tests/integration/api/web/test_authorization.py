@@ -29,6 +29,9 @@ OPEN = {
     "/commit/main.patch": 200,
     "/compare/main...topic": 200,
     "/refs": 200,
+    "/releases": 200,
+    "/releases/latest": 404,
+    "/releases/download/v1/app.zip": 404,
     "/archive/main.tar.gz": 200,
 }
 """The pages of a public repository that an anonymous visitor may see."""
