@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 from api.git.pkt import FLUSH_PKT, pkt
 from node.ports.objects import EMPTY_PACK
+from node.protocol.model.object_format import ObjectFormat
 
 ZERO = "0" * 40
 CAPABILITIES = "report-status side-band-64k object-format=sha1 agent=by-hand/1"
@@ -88,8 +89,12 @@ def push(
 
 
 def push_body(commands: Iterable[tuple[str, str, str]], pack: bytes = EMPTY_PACK, capabilities: str = CAPABILITIES) -> bytes:
-    """Builds the body of a push request. Each command is a tuple (old, new, ref)."""
-    lines = [f"{old} {new} {ref}" for old, new, ref in commands]
+    """Builds the body of a push request. Each command is a tuple (old, new, ref). ``ZERO`` and the capabilities are adapted
+    to the object format of the first command."""
+    commands = list(commands)
+    object_format = ObjectFormat.of(max(commands[0][:2], key=len))
+    capabilities = capabilities.replace("object-format=sha1", f"object-format={object_format.value}")
+    lines = [f"{object_format.spelled(old)} {object_format.spelled(new)} {ref}" for old, new, ref in commands]
     lines[0] += f"\0 {capabilities}"
     return b"".join(pkt(line.encode()) for line in lines) + FLUSH_PKT + pack
 

@@ -21,7 +21,7 @@ from dulwich.repo import Repo
 
 from tests.cluster import over
 from tests.support.cluster.harness import NODES, Cluster, Work, git, refs_of
-from tests.support.values.git import history, pack_of
+from tests.support.values.git import pack_of
 from tests.support.wire import ZERO, push
 
 pytestmark = pytest.mark.cluster
@@ -267,10 +267,10 @@ def test_compressed_requests_are_accepted_for_fetch_and_push(cluster: Cluster, p
         )
         assert "content-encoding: gzip" in ran.err.lower()
         assert copy.tip("FETCH_HEAD") == oid
-    things = history(3, b"compressed\n")
-    report = push(cluster.url(2), pushed, [(ZERO, things[-1].oid, "refs/heads/gzip")], pack_of(*things), compressed=True)
+    new = work.commit("compressed")
+    report = push(cluster.url(2), pushed, [(ZERO, new, "refs/heads/gzip")], work.pack(new, oid), compressed=True)
     assert (report.unpack, report.refs) == ("ok", {"refs/heads/gzip": "ok"})
-    assert same_everywhere(cluster, pushed)["refs/heads/gzip"] == things[-1].oid
+    assert same_everywhere(cluster, pushed)["refs/heads/gzip"] == new
 
 
 # ---------------------------------------------------------------- refusals

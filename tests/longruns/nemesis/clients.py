@@ -14,9 +14,9 @@ from typing import Any
 
 import aiohttp
 
-from api.git.pkt import pkt
 from tests.longruns.nemesis.history import History, Kind, Operation, Outcome, Update, Value, refs
-from tests.support.regions.git_session import PUSH_CAPABILITIES, TIMEOUT_S
+from tests.support.regions.commits import format_of
+from tests.support.regions.git_session import PUSH_CAPABILITIES, TIMEOUT_S, ls_refs
 from tests.support.wire import PUSH_TYPE, bands_of, packets, push_body, report_of
 
 LOCAL = {"X-Gitquorum-Consistency": "local"}
@@ -101,7 +101,9 @@ class Client:
         await self._session.close()
 
     async def create(self, node: int, repository: str) -> Operation:
-        return await self._do(Kind.CREATE, repository, node, "POST", "/repos", _of_rest, json={"repo_id": repository})
+        """Creates a repository. Even-numbered nodes are told its object format, and otherwise the first push chooses it."""
+        body = {"repo_id": repository} | ({} if node % 2 else {"object_format": format_of(repository).value})
+        return await self._do(Kind.CREATE, repository, node, "POST", "/repos", _of_rest, json=body)
 
     async def delete(self, node: int, repository: str) -> Operation:
         return await self._do(Kind.DELETE, repository, node, "DELETE", f"/repos/{repository}", _of_rest)
@@ -129,7 +131,7 @@ class Client:
             f"/{repository}.git/git-upload-pack",
             _of_ls_refs,
             via="raw",
-            data=pkt(b"command=ls-refs\n") + pkt(b"object-format=sha1") + b"0001" + b"0000",
+            data=ls_refs(repository),
             headers={"Content-Type": "application/x-git-upload-pack-request", "Git-Protocol": "version=2", **headers},
         )
 

@@ -11,6 +11,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
+from node.protocol.model.object_format import ObjectFormat
 from tests.longruns.nemesis.checks import replicas
 from tests.longruns.nemesis.checks.chains import Fault, Violation, check_chains, check_histories
 from tests.longruns.nemesis.checks.linearizability import CONFIGURATIONS_MAX, Finding, Verdict, check
@@ -21,6 +22,7 @@ from tests.longruns.nemesis.history import History, Kind, Operation, Outcome
 from tests.longruns.nemesis.members import unfinished_moves
 from tests.longruns.nemesis.plan import Tally, chosen, strike
 from tests.longruns.nemesis.workload import GitUser, Person, Repositories, sweep, write_branches
+from tests.support.regions.commits import SHA256_SUFFIX, format_of
 from tests.support.regions.ledger import Ledger
 
 PROGRESS_S = 15.0
@@ -40,7 +42,7 @@ MAINTENANCE = {
 """For each maintenance event, the run length in seconds after which it must have been logged at the normal pace."""
 FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "900"}
 """Settings for slow-paced runs, in which nearly every push would otherwise rebuild a bitmap on every replica."""
-OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), "outposts/cut-off": ("cut-off", "keep-both")}
+OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), f"outposts/cut-off{SHA256_SUFFIX}": ("cut-off", "keep-both")}
 Say = Callable[[str], None]
 
 
@@ -54,6 +56,8 @@ class Summary:
     attempts: int = 0
     acknowledged: int = 0
     acknowledged_over_ssh: int = 0
+    pushes_by_format: dict[str, int] = field(default_factory=dict)
+    """The number of acknowledged pushes in each object format."""
     aborted: int = 0
     rejected: int = 0
     unknown: int = 0
@@ -194,7 +198,7 @@ def _is_ours(line: str) -> bool:
 
 async def _make_outposts(cluster: FaultyCluster) -> list[Ledger]:
     for name, (writes, policy) in OUTPOSTS.items():
-        await cluster.insist("POST", "/repos", {"repo_id": name}, (201, 409))
+        await cluster.insist("POST", "/repos", {"repo_id": name, "object_format": format_of(name).value}, (201, 409))
         await cluster.insist("PUT", f"/repos/{name}/outposts/{FAR}", {"writes": writes, "policy": policy})
     return [Ledger(name, cluster.authorization) for name in OUTPOSTS]
 
@@ -295,6 +299,8 @@ def _count(summary: Summary, recorder: Recorder, tally: Tally, kinds: Sequence[A
     summary.attempts = sum(writes.values())
     summary.acknowledged = writes[Outcome.COMMITTED]
     summary.acknowledged_over_ssh = sum(o.writes and o.via == "ssh" and o.outcome is Outcome.COMMITTED for o in operations)
+    pushed = Counter(format_of(each.repository) for each in operations if each.updates and each.outcome is Outcome.COMMITTED)
+    summary.pushes_by_format = {each.value: pushed[each] for each in ObjectFormat}
     summary.aborted = writes[Outcome.ABORTED]
     summary.rejected = writes[Outcome.REJECTED]
     summary.unknown = writes[Outcome.UNKNOWN]

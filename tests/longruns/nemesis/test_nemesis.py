@@ -22,4 +22,5 @@ async def test_nothing_is_lost_under_a_handful_of_faults() -> None:
     summary = await run(RunOptions(folder, SECONDS, seed=7, faults=FAULTS), said.append)
     print("\n".join(said), json.dumps(summary.json(), indent=2), sep="\n")  # noqa: T201  # pytest shows it with a failure
     assert summary.good, f"data kept in {folder}:\n" + "\n".join(summary.bad)
+    assert all(summary.pushes_by_format.values()), summary.pushes_by_format
     shutil.rmtree(folder)

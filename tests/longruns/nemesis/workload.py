@@ -17,7 +17,7 @@ from tests.longruns.nemesis.clients import Client, Recorder
 from tests.longruns.nemesis.faulty_cluster import FaultyCluster
 from tests.longruns.nemesis.git_client import GitClient
 from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Update
-from tests.support.regions.commits import Commits
+from tests.support.regions.commits import SHA256_SUFFIX, Commits, format_of
 from tests.support.regions.git_session import GitSession
 from tests.support.regions.ledger import Ledger
 
@@ -73,7 +73,7 @@ class Repository:
 
 
 class Repositories:
-    """All repositories of a run."""
+    """All repositories of a run. Every second repository uses SHA-256."""
 
     def __init__(self) -> None:
         self.living: list[Repository] = []
@@ -87,7 +87,7 @@ class Repositories:
 
     def _new(self, owner: str, operations: int) -> Repository:
         number = len(self.all) + 1
-        name = f"{owner}/{NAME_PREFIXES[number % len(NAME_PREFIXES)]}{number}"
+        name = f"{owner}/{NAME_PREFIXES[number % len(NAME_PREFIXES)]}{number}{'' if number % 2 else SHA256_SUFFIX}"
         self.all.append(Repository(name, owner == "churn", operations))
         return self.all[-1]
 
@@ -146,7 +146,7 @@ class Person:
 
     async def _push(self, repository: Repository, node: int, olds: Mapping[str, str]) -> Operation:
         size = LARGE_BYTES if self._rng.random() < 0.03 else 60
-        commits = self._commits.on(list(olds.values()), size)
+        commits = self._commits.on(list(olds.values()), size, format_of(repository.name))
         updates = tuple(Update(ref, old, commit.oid) for (ref, old), commit in zip(olds.items(), commits, strict=True))
         return await self.client.push(node, repository.name, updates, commits[-1].pack)
 

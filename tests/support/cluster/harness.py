@@ -52,6 +52,7 @@ UP_TIMEOUT_S = 300.0
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 
 GIT = os.environ.get("GITQUORUM_TEST_GIT", "git")
+OBJECT_FORMAT = os.environ.get("GITQUORUM_TEST_OBJECT_FORMAT", "sha1")
 """The git executable that clients use. The nodes use the git on ``PATH``."""
 
 
@@ -139,6 +140,7 @@ def git_environment(**more: str) -> dict[str, str]:
         "GIT_CONFIG_NOSYSTEM": "1",
         "GIT_CONFIG_GLOBAL": os.devnull,
         "GIT_TERMINAL_PROMPT": "0",
+        "GIT_DEFAULT_HASH": OBJECT_FORMAT,
         "GIT_AUTHOR_NAME": "Ada",
         "GIT_AUTHOR_EMAIL": "ada@example.org",
         "GIT_COMMITTER_NAME": "Ada",
@@ -466,7 +468,9 @@ class Cluster:
     def create(self, node: int = 1, label: str = "r") -> str:
         """Creates an empty repository; returns its name."""
         name = f"{label}/{self.broker}-{next(_numbers)}"
-        answer = self.post(node, "/repos", {"repo_id": name})
+        answer = self.post(
+            node, "/repos", {"repo_id": name} | ({} if OBJECT_FORMAT == "sha1" else {"object_format": OBJECT_FORMAT})
+        )
         assert answer.status == 201, answer
         return name
 

@@ -3,13 +3,15 @@
 Every commit contains a counter and random bytes, so no two pushes write the same object ID.
 """
 
-import hashlib
 import zlib
 from dataclasses import dataclass
 from itertools import count
 from random import Random
 
+from node.protocol.model.object_format import ObjectFormat
 from tests.support.wire import ZERO
+
+SHA256_SUFFIX = "-sha256"
 
 _TYPES = {"commit": 1, "tree": 2, "blob": 3}
 _WHO = b"Ada <ada@example.org> 1700000000 +0000"
@@ -31,34 +33,35 @@ class Commits:
         self._rng = rng
         self._numbers = count(1)
 
-    def on(self, parents: list[str], size_bytes: int = 60) -> list[Commit]:
+    def on(self, parents: list[str], size_bytes: int = 60, object_format: ObjectFormat = ObjectFormat.SHA1) -> list[Commit]:
         """Builds a commit on each of ``parents`` (``ZERO`` for a root). They all share one pack."""
         objects: list[tuple[str, bytes]] = []
         oids = []
         for parent in parents:
             text = f"{self._author} {next(self._numbers)}\n"
             blob = text.encode() + self._rng.randbytes(size_bytes)
-            tree = b"100644 file\0" + bytes.fromhex(oid_of("blob", blob))
-            lines = [b"tree " + oid_of("tree", tree).encode()]
+            tree = b"100644 file\0" + bytes.fromhex(object_format.oid_of(b"blob", blob))
+            lines = [b"tree " + object_format.oid_of(b"tree", tree).encode()]
             lines += [b"parent " + parent.encode()] if parent != ZERO else []
             commit = b"\n".join([*lines, b"author " + _WHO, b"committer " + _WHO, b"", text.encode()])
             objects += [("blob", blob), ("tree", tree), ("commit", commit)]
-            oids.append(oid_of("commit", commit))
-        pack = pack_of(objects)
+            oids.append(object_format.oid_of(b"commit", commit))
+        pack = pack_of(objects, object_format)
         return [Commit(oid, pack) for oid in oids]
 
 
-def oid_of(kind: str, content: bytes) -> str:
-    return hashlib.sha1(f"{kind} {len(content)}\0".encode() + content).hexdigest()
+def format_of(repository: str) -> ObjectFormat:
+    """Returns the object format that the clients of a long run use for a repository's name or URL."""
+    return ObjectFormat.SHA256 if repository.removesuffix(".git").endswith(SHA256_SUFFIX) else ObjectFormat.SHA1
 
 
-def pack_of(objects: list[tuple[str, bytes]]) -> bytes:
+def pack_of(objects: list[tuple[str, bytes]], object_format: ObjectFormat) -> bytes:
     """Builds a version 2 pack without deltas, as in gitformat-pack(5)."""
     parts = [b"PACK", (2).to_bytes(4, "big"), len(objects).to_bytes(4, "big")]
     for kind, content in objects:
         parts += [_entry_header(_TYPES[kind], len(content)), zlib.compress(content, 1)]
     body = b"".join(parts)
-    return body + hashlib.sha1(body).digest()
+    return body + object_format.hasher(body).digest()
 
 
 def _entry_header(kind: int, size: int) -> bytes:

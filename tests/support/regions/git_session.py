@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import aiohttp
 
 from api.git.pkt import pkt
-from tests.support.regions.commits import Commit
+from tests.support.regions.commits import Commit, format_of
 from tests.support.wire import PUSH_TYPE, Report, packets, push_body, report_of
 
 TIMEOUT_S = 15.0
@@ -21,6 +21,12 @@ FAILURES = (aiohttp.ClientError, OSError, AssertionError)
 class Listing:
     refs: dict[str, str]
     headers: Mapping[str, str]
+
+
+def ls_refs(repository: str, *arguments: str) -> bytes:
+    """Builds the v2 request that lists refs."""
+    head = pkt(b"command=ls-refs\n") + pkt(f"object-format={format_of(repository).value}".encode())
+    return head + b"0001" + b"".join(pkt(f"{each}\n".encode()) for each in arguments) + b"0000"
 
 
 class GitSession:
@@ -41,7 +47,7 @@ class GitSession:
         await self._session.close()
 
     async def list(self, url: str, prefix: str = "refs/heads/", consistency: str = "") -> Listing:
-        body = pkt(b"command=ls-refs\n") + b"0001" + pkt(f"ref-prefix {prefix}\n".encode()) + b"0000"
+        body = ls_refs(url, f"ref-prefix {prefix}")
         headers = {"Content-Type": "application/x-git-upload-pack-request", "Git-Protocol": "version=2"}
         headers |= {"X-Gitquorum-Consistency": consistency} if consistency else {}
         data, answered = await self._post(f"{url}/git-upload-pack", body, headers)

@@ -13,7 +13,7 @@ from pathlib import Path
 from random import Random
 
 from tests.support.cluster.harness import git
-from tests.support.regions.commits import Commits
+from tests.support.regions.commits import Commits, format_of
 from tests.support.regions.git_session import FAILURES, GitSession
 from tests.support.wire import ZERO
 
@@ -39,7 +39,7 @@ class Ledger:
         """Adds a commit to the branch, and returns the outcome."""
         try:
             old = (await session.list(self.at(url), ref)).refs.get(ref, ZERO)
-            (commit,) = self._commits.on([old])
+            (commit,) = self._commits.on([old], object_format=format_of(self.repository))
             report = await session.push(self.at(url), ref, old, commit)
         except FAILURES:
             outcome = "failed"

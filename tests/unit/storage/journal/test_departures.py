@@ -65,6 +65,18 @@ async def test_the_stored_voters_and_label_match_the_register(journal):
     assert register.labeled == 7
 
 
+async def test_the_stored_object_format_matches_the_register(journal):
+    ref, inline = pack(1)
+    ref = replace(ref, name=f"pack-{'1' * 64}")
+    register = Register(REPO, MEMBERS).applied(await write(journal, created := replace(create(), voters=MEMBERS)))
+    pushed = update(created, "push", packs=(ref,))
+    deleted = delete(moved := handover(pushed.position, MEMBERS, WITH_ME), "delete")
+    for change in (pushed, moved, deleted, replace(create("again", deleted.position), voters=WITH_ME)):
+        register = register.applied(await write(journal, change, packs=[inline] if change.packs else []))
+        assert (await journal.load(REPO, MEMBERS)).register.value == register.value
+        assert register.takes_any_format == (change.kind is ChangeKind.CREATE)
+
+
 async def test_a_departure_leaves_only_a_promise_and_the_new_voters(journal):
     ref, inline = pack(1)
     pushed = await write(journal, update(await write(journal, create()), "push", point(), packs=(ref,)), packs=[inline])
