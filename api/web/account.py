@@ -1,5 +1,6 @@
 """The account page: the viewer's identity, groups, tokens and keys. A new token's secret is shown only once."""
 
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Literal
 
 from starlette.responses import Response
@@ -16,7 +17,7 @@ from node.service.admin.access_edits import TokenRequest
 MAY: dict[Literal["read", "write", "all"], str] = {
     "read": "read",
     "write": "read and push",
-    "all": "use all your permissions",
+    "all": "use all permissions of the account",
 }
 DAYS = {"7": "a week", "30": "30 days", "90": "90 days", "365": "a year", "never": "until it is revoked"}
 
@@ -51,40 +52,46 @@ async def change(req: PageRequest) -> Page | Response:
         with forms.refusals(req, "name"):
             if req.service.access.open or not req.service.access.snapshot.user(req.who.holder):
                 raise NotDone("Not done: sign in with an account to create or revoke tokens.", 403)
-            if (what := fields.get("do", "")) in keys.CHANGES:
-                asked = await keys.CHANGES[what](req, req.who.holder, fields)
-                return asked or forms.redirect(f"{req.root}/-/account?done={what}#{what}")
-            return await (_revoke if fields.get("do") == "revoke" else _create)(req, fields)
+            what = what if (what := fields.get("do", "")) in CHANGES else "make"
+            return await CHANGES[what](req, req.who.holder, fields) or forms.redirect(f"{req.here}?done={what}#{what}")
     except NotDone as why:
         return await show(req, SubmittedForm(fields, why))
 
 
-async def _create(req: PageRequest, fields: Fields) -> Page:
+async def _create(req: PageRequest, holder: str, fields: Fields) -> Page:
     """Creates a token and shows it without a redirect, so the secret is never stored. Resubmitting creates no second token."""
     name, days = fields.get("name", "").strip(), fields.get("days", "")
     may = next((each for each in MAY if each == fields.get("may")), None)
     if may is None or days not in DAYS:
         raise NotDone("Not done: choose a scope and a lifetime for the token.")
     forms.check_token(req, fields)
-    wish = TokenRequest(req.who.holder, check_token_name(name), may, int(days) if days.isdigit() else None, rotate=False)
+    wish = TokenRequest(holder, check_token_name(name), may, int(days) if days.isdigit() else None, rotate=False)
     try:
         made = await req.service.edits.create_token(req.by, wish)
     except TokenExists:
-        message = f"Not done: you already have a token named {name}. Choose another name, or revoke it if you never saw it."
+        has = "you already have" if holder == req.who.holder else f"{holder} already has"
+        message = f"Not done: {has} a token named {name}. Choose another name, or revoke it if you never saw it."
         raise NotDone(message, 409, "name") from None
     forms.check(req, made.outcome, then=f"If {name} appears in the list, revoke it: its secret was never shown.")
-    page = req.page("token.html", "Your new token", status=201, tab="account", made=made, MAY=MAY)
+    title, tab = ("Your new token", "account") if holder == req.who.holder else (f"New token for {holder}", "admin")
+    page = req.page("token.html", title, status=201, tab=tab, made=made, MAY=MAY)
     page.secret = True
     return page
 
 
-async def _revoke(req: PageRequest, fields: Fields) -> Page | Response:
+async def _revoke(req: PageRequest, holder: str, fields: Fields) -> Page | Response | None:
     """Revokes a token. Like the CLI, it also revokes the token's predecessor if the token was rotated."""
     name = check_token_name(fields.get("name", ""))
-    own = req.who.name.rpartition("/")[2] in (name, f"{name}~")
+    own = req.who.name in (f"{holder}/{name}", f"{holder}/{name}~")
     message = "Clients that use it lose access. That cannot be undone."
     message += " You are signed in with it: you need another token to come back." if own else ""
-    if asked := forms.question(req, fields, f"Revoke {name}", message):
-        return asked
-    forms.check(req, await req.service.edits.edit(req.by, {req.who.holder: {"tokens": {name: None, f"{name}~": None}}}))
-    return await sign_in.end(req) if own else forms.redirect(f"{req.root}/-/account?done=revoke#revoke")
+    asked = await forms.edit(req, fields, {holder: {"tokens": {name: None, f"{name}~": None}}}, f"Revoke {name}", message)
+    return asked or (await sign_in.end(req) if own else None)
+
+
+CHANGES: Mapping[str, Callable[[PageRequest, str, Fields], Awaitable[Page | Response | None]]] = {
+    "make": _create,
+    "revoke": _revoke,
+    **keys.CHANGES,
+}
+"""The forms for the tokens and keys of a given account. The administration pages use them too."""

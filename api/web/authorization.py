@@ -43,7 +43,7 @@ async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLim
     req.client = client_of(access, req.who, scope)
     log_entry_of(scope).account = req.who.name
     rate_limiter.count(req.client)
-    if address is None:
+    if address is None or (access.open and scope["path"].startswith("/-/admin/")):  # an open cluster has no access records
         raise NotFound
     right, on = address.needs
     if on is On.REPOSITORY:

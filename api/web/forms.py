@@ -3,7 +3,7 @@ that can widen access require re-entering the token. The authorizer has already 
 decides whether the action is allowed.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from urllib.parse import unquote
@@ -16,7 +16,7 @@ from api.rest.outcomes import note
 from api.server.middleware import noted
 from api.web.page_request import Page, PageRequest
 from node.access.records import RecordRefused, RepositoryRecord
-from node.access.rules import Ruling
+from node.access.rules import Credential, Ruling
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import AccessRefused, Busy, QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -57,6 +57,34 @@ class SubmittedForm:
         return self.why.status if self.why else 200
 
 
+Change = Callable[[PageRequest, Fields], Awaitable[Page | Response | None]]
+"""Handles one form. It returns ``None`` if the change is done and the form's page should be shown again."""
+
+
+async def submit(
+    req: PageRequest, changes: Mapping[str, Change], show: Callable[[PageRequest, SubmittedForm], Awaitable[Page]]
+) -> Page | Response:
+    """Runs the change that the field ``do`` selects. If the change is refused, ``show`` renders the page with the reason."""
+    fields = await req.form()
+    if (what := fields.get("do", "")) not in changes:
+        raise problem("invalid-request", "The form data is invalid. Reload the page and try again.")
+    try:
+        with refusals(req):
+            return await changes[what](req, fields) or redirect(f"{req.here}?done={what}#{what}")
+    except NotDone as why:
+        return await show(req, SubmittedForm(fields, why))
+
+
+async def edit(
+    req: PageRequest, fields: Fields, patch: Mapping[str, object], title: str, message: str, *, opens: bool = False
+) -> Page | None:
+    """Returns a confirmation page, or applies the patch to the access records once the user has confirmed."""
+    if asked := question(req, fields, title, message, opens=opens):
+        return asked
+    check(req, await req.service.edits.edit(req.by, patch))
+    return None
+
+
 @contextmanager
 def refusals(req: PageRequest, at: str = "") -> Iterator[None]:
     """Converts errors that the user can fix or retry to ``NotDone``. ``at`` is the field to blame for an invalid value."""
@@ -85,10 +113,15 @@ def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
 
 
 def check_token(req: PageRequest, fields: Fields) -> None:
-    """Requires the token that started this session, so a stolen cookie cannot widen access even with another valid token."""
+    """Requires the token that started this session, so a stolen cookie cannot widen access even with another valid token.
+    A session that began at an issuer has no token, and requires a repeated sign-in instead."""
+    if req.login_words:
+        if not req.confirmed:
+            raise NotDone(f"Not done: confirm with {req.login_words[0]} first, and then send the form again.", 403)
+        return
     secret = unquote(fields.get("token", "").rpartition("#")[2].strip())  # an operator may paste the whole address
     shown = req.service.access.signing_in(secret)
-    if not (shown.operator if req.by.operator else shown == req.by):
+    if not (shown.operator if req.by.operator else shown == Credential(req.by.sha256)):
         wanted = "an address that gitquorum open printed in the last minute" if req.by.operator else f"the token {req.who.name}"
         raise NotDone(f"Not done: the value you entered is not {wanted}.", 403, "token")
 
@@ -106,8 +139,8 @@ def question(req: PageRequest, fields: Fields, title: str, message: str, *, open
         else:
             return None
     kept = {name: value for name, value in fields.items() if name not in ("account", "token", "sure")}
-    tab = "settings" if req.found else "" if back else "account"
-    back = back or (req.links("settings") if req.found else f"{req.root}/-/account")
+    tab = "settings" if req.found else "" if back else "admin" if "/-/admin/" in req.here else "account"
+    back = back or (req.links("settings") if req.found else req.here)
     return req.page(
         "question.html", title, status=typed.status, tab=tab, message=message, opens=opens, kept=kept, back=back, typed=typed
     )

@@ -1,11 +1,11 @@
 """An authorized request to the web UI, and the results that its handler can return."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 from typing import Any
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, quote, urlsplit
 
 from jinja2 import Environment
 from starlette.requests import Request
@@ -13,8 +13,9 @@ from starlette.requests import Request
 from api.problems import problem
 from api.rest.bodies import read_body
 from api.sub_path import root_of
+from node.access import sessions
 from node.access.records import Name
-from node.access.rules import ANONYMOUS, Credential, Right, Who, right_of
+from node.access.rules import ANONYMOUS, CLUSTER, Credential, Right, Who, right_of
 from node.config import Config
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
@@ -25,6 +26,9 @@ from node.workers.pool import Workers
 
 FORM_BYTES_MAX = 16 * 1024
 FIELDS_MAX = 64
+PAGE_ROWS = 50
+
+CONFIRMATION_COOKIE = "gitquorum-confirmed"
 
 
 @cache
@@ -50,6 +54,16 @@ class Page:
     secret: bool = False
     """Whether the page shows a secret, and so must be neither cached nor compressed."""
     headers: dict[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Paged:
+    """One page of a list that has ``count`` rows in all."""
+
+    rows: Sequence[object]
+    count: int
+    page: int
+    more: bool
 
 
 @dataclass(slots=True, eq=False)
@@ -97,6 +111,33 @@ class PageRequest:
         return root_of(self.config)
 
     @property
+    def here(self) -> str:
+        """The address of the requested page, without its query."""
+        return self.root + quote(self.request.scope["path"])
+
+    @property
+    def site_url(self) -> str:
+        """The URL to which an issuer sends the browser back: ``public_url``, or else the host that the browser has used."""
+        own = urlsplit(self.config.client_url)
+        return self.config.public_url or f"{own.scheme}://{self.request.headers.get('host', own.netloc)}"
+
+    @property
+    def login_words(self) -> list[str]:
+        """The issuer and subject of a session that began at an issuer. The list is empty for any other session."""
+        return [self.by.login.issuer, self.by.login.subject] if self.by.login and not self.by.sha256 else []
+
+    @property
+    def confirmed(self) -> bool:
+        """Whether the viewer has just repeated the sign-in at the issuer."""
+        cookie = self.request.cookies.get(CONFIRMATION_COOKIE, "")
+        return self.service.access.unseal(sessions.CONFIRMATION, cookie) == self.login_words
+
+    @property
+    def is_admin(self) -> bool:
+        """Whether the viewer is a cluster admin or an operator of a cluster that has accounts."""
+        return not self.service.access.open and self.may(Right.ADMIN, CLUSTER)
+
+    @property
     def from_browser(self) -> bool:
         """Whether the client is a browser. Java's HTTP client also accepts HTML, so it is excluded by its user agent."""
         accept, agent = (self.request.headers.get(name, "") for name in ("accept", "user-agent"))
@@ -124,6 +165,11 @@ class PageRequest:
         """Returns an integer query parameter, clamped to the range. Returns ``least`` if the parameter is not a number."""
         text = self.query(name)
         return min(max(int(text), least), most) if text.isascii() and text.isdigit() and len(text) < 10 else least
+
+    def paged(self, rows: Sequence[object]) -> Paged:
+        """Returns the rows that the query parameter ``page`` selects."""
+        page = self.number("page", 1, max(1, -(-len(rows) // PAGE_ROWS)))
+        return Paged(rows[(page - 1) * PAGE_ROWS : page * PAGE_ROWS], len(rows), page, len(rows) > page * PAGE_ROWS)
 
     async def form(self) -> Mapping[str, str]:
         """Returns the fields of a POST. The authorizer has already checked its origin. Raises ``Problem``."""

@@ -10,15 +10,14 @@ from itertools import islice
 from starlette.responses import Response
 
 from api.problems import problem, shortened
-from api.web import forms, keys
+from api.web import forms, keys, roles
+from api.web.admin.hooks import remove as remove_hook
 from api.web.forms import ROWS_MAX, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
-from node.access.edit import HookAbsent
-from node.access.hooks import hook_name, patterns_of
+from node.access.hooks import patterns_of
 from node.access.protect import ALWAYS, full_pattern
 from node.access.records import SYSTEM, Protection, RepositoryRecord
-from node.access.rules import CLUSTER, Right, Ruling, roles_of
-from node.ports.errors import AccessRefused
+from node.access.rules import CLUSTER, Right, roles_of
 from node.protocol.model.names import RepositoryName
 
 HEADS = "refs/heads/"
@@ -30,7 +29,7 @@ async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
     hooks = await req.service.hooks.states(req.by)  # this asks a majority for the newest records
     await access.require(req.by, Right.ADMIN, key)
     snapshot, now, refs = access.snapshot, access.now, req.register.refs
-    roles = await asyncio.to_thread(lambda: list(islice(roles_of(snapshot, key, now), ROWS_MAX + 1)))
+    holders = await asyncio.to_thread(lambda: list(islice(roles_of(snapshot, key, now), ROWS_MAX + 1)))
     branches = sorted(islice((ref.removeprefix(HEADS) for ref in refs if ref.startswith(HEADS)), ROWS_MAX + 1))
     return req.page(
         "settings.html",
@@ -43,7 +42,7 @@ async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
         branches=branches,
         always=ALWAYS,
         rules={**ALWAYS, **snapshot.repository(key).protect},
-        roles=roles,
+        roles=holders,
         hooks=[each for each in hooks if set(each.hook.repos) & set(patterns_of(_record(req)))][:ROWS_MAX],
         all_hooks=req.may(Right.ADMIN, CLUSTER),
         trash_days=_trash_days(req),
@@ -64,6 +63,10 @@ async def change(req: PageRequest) -> Page | Response:
         return await show(req, SubmittedForm(fields, why))
     if what == "delete" and not asked:
         return forms.redirect(f"{req.root}/-/trash")
+    if what in roles.ACTIONS and not asked:
+        await req.service.access.try_refresh()
+        if not req.may(Right.ADMIN, req.name.key):  # the viewer has given up the role that this page needs
+            return forms.redirect(f"{req.root}/")
     return asked or forms.redirect(f"{req.links('settings')}?done={what}#{what}")
 
 
@@ -136,19 +139,16 @@ async def _unprotect(req: PageRequest, fields: Fields) -> Page | None:
     return None
 
 
-async def _end_hook(req: PageRequest, fields: Fields) -> Page | None:
-    name = fields.get("name", "")
-    hook_name(name)
-    message = "It is removed from all its repositories. Pending events are discarded."
-    if asked := forms.question(req, fields, f"Remove the webhook {name}", message):
-        return asked
-    try:
-        forms.check(req, await req.service.hooks.remove(req.by, name))
-    except AccessRefused as refused:
-        if refused.decision.answer is Ruling.HIDDEN:  # another request has already removed it
-            raise HookAbsent(name) from refused
-        raise
-    return None
+async def _set_visibility(req: PageRequest, fields: Fields) -> Page | None:
+    public = fields.get("to") == "public"
+    title = f"Make {req.name} {'public' if public else 'private'}"
+    who = "Anyone who can reach this server" if public else "Only those who are listed under Permissions"
+    patch = {_record(req): {"public": public}}
+    return await forms.edit(req, fields, patch, title, f"{who} can then read its files and history.", opens=public)
+
+
+async def _change_grant(req: PageRequest, fields: Fields) -> Page | None:
+    return await roles.change(req, _record(req), fields)
 
 
 async def _change_keys(req: PageRequest, fields: Fields) -> Page | None:
@@ -171,6 +171,8 @@ _CHANGES = {
     "delete": _delete,
     "protect": _protect,
     "unprotect": _unprotect,
-    "hook": _end_hook,
+    "visibility": _set_visibility,
+    "hook": remove_hook,
+    **dict.fromkeys(roles.ACTIONS, _change_grant),
     **dict.fromkeys(keys.CHANGES, _change_keys),
 }

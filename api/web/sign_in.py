@@ -1,4 +1,4 @@
-"""Signing in and out. The form accepts the token that git uses as its password, or the secret from ``gitquorum open``."""
+"""Signing in and out. The form accepts a token or JWT that git uses as its password, or the secret from ``gitquorum open``."""
 
 import re
 from urllib.parse import urlsplit
@@ -6,10 +6,12 @@ from urllib.parse import urlsplit
 from starlette.responses import RedirectResponse, Response
 
 from api.authorization import refusal
+from api.request_log import log_entry_of
 from api.web.page_request import Page, PageRequest
-from node.access import sessions
-from node.access.rules import SELF, Right, Ruling
+from node.access import logins, sessions
+from node.access.rules import SELF, Credential, Right, Ruling
 from node.ports.errors import AccessRefused
+from node.service.access.code_flow import IssuerUnavailable, SignInRefused
 
 COOKIE = "gitquorum"
 
@@ -19,39 +21,64 @@ _OWN = re.compile(r"/(?![/\\])[!-~]{0,2000}")
 
 async def ask(req: PageRequest) -> Page | Response:
     """Shows the form. ``next`` defaults to the referrer, so that pages need not embed their URL and all 404s are identical."""
-    back = _own(req.query("next") or _referrer(req))
+    back = own_path(req.query("next") or _referrer(req))
     return RedirectResponse(req.root + back, 303) if req.service.access.open else _form(req, back)
 
 
 async def begin(req: PageRequest) -> Page | Response:
     access, form = req.service.access, await req.form()
-    back, secret = _own(form.get("next", "")), form.get("token", "").strip()
+    back, secret = own_path(form.get("next", "")), form.get("token", "").strip()
     if not secret:
         return _form(req, back, "Paste your token.")
+    if logins.is_jwt(secret) and not access.open:
+        try:
+            return with_session(req, back, await req.service.sign_ins.pasted(secret))
+        except SignInRefused as refused:
+            return _form(req, back, _sentence(refused))
     by = access.signing_in(secret)
     decision = await access.decide(by, Right.FETCH, SELF)
     if decision.answer is Ruling.UNKNOWN:
         raise AccessRefused(decision)
     if decision.answer is not Ruling.ALLOWED:
         return _form(req, back, refusal(decision).detail)
-    return _with_cookie(req, back, access.begin_session(by), sessions.lifetime_s(by))
+    return with_session(req, back, by)
 
 
 async def end(req: PageRequest) -> Response:
-    return _with_cookie(req, "/", "", 0)
+    return with_session(req, "/", None)
+
+
+def refused_page(req: PageRequest, back: str, error: Exception) -> Page:
+    """Shows the form again after a sign-in through an issuer has failed."""
+    log_entry_of(req.request.scope).record("refused", str(error))
+    status = 503 if isinstance(error, IssuerUnavailable) else 422
+    return req.page("sign_in.html", "Sign in", status=status, tab="sign-in", back=back, problem="", failure=_sentence(error))
+
+
+def with_session(req: PageRequest, to: str, by: Credential | None) -> Response:
+    """Redirects to a path on this server, and starts a session for ``by``. With ``None``, it ends the session."""
+    answer = RedirectResponse(req.root + to, 303, {"cache-control": "no-store"})
+    if req.root:  # also delete a cookie from before public_url had a path; otherwise the user would stay signed in
+        answer.delete_cookie(COOKIE)
+    value, for_s = (req.service.access.begin_session(by), sessions.lifetime_s(by)) if by else ("", 0)
+    return set_cookie(req, answer, COOKIE, value, for_s)
+
+
+def set_cookie(req: PageRequest, answer: Response, name: str, value: str, for_s: int) -> Response:
+    site = req.request.headers["origin"] if req.request.method == "POST" else req.site_url
+    secure = site.lower().startswith("https:")
+    answer.set_cookie(name, value, max_age=for_s, path=req.root or "/", httponly=True, samesite="lax", secure=secure)
+    return answer
 
 
 def _form(req: PageRequest, back: str, problem: str = "") -> Page:
-    return req.page("sign_in.html", "Sign in", status=422 if problem else 200, tab="sign-in", back=back, problem=problem)
+    status = 422 if problem else 200
+    return req.page("sign_in.html", "Sign in", status=status, tab="sign-in", back=back, problem=problem, failure="")
 
 
-def _with_cookie(req: PageRequest, to: str, value: str, for_s: int) -> Response:
-    answer = RedirectResponse(req.root + to, 303, {"cache-control": "no-store"})
-    secure = req.request.headers["origin"].lower().startswith("https:")
-    if req.root:  # also delete a cookie from before public_url had a path; otherwise the user would stay signed in
-        answer.delete_cookie(COOKIE)
-    answer.set_cookie(COOKIE, value, max_age=for_s, path=req.root or "/", httponly=True, samesite="lax", secure=secure)
-    return answer
+def _sentence(error: Exception) -> str:
+    """Returns the message without a final period, which would become part of a command at its end."""
+    return f"Not signed in: {error}"
 
 
 def _referrer(req: PageRequest) -> str:
@@ -64,5 +91,5 @@ def _referrer(req: PageRequest) -> str:
     return f"{parts.path.removeprefix(req.root)}?{parts.query}".rstrip("?") if here else ""
 
 
-def _own(address: str) -> str:
+def own_path(address: str) -> str:
     return address if _OWN.fullmatch(address) and not address.startswith("/-/sign-") else "/"

@@ -25,10 +25,11 @@ Keys = Mapping[str, jwt.PyJWK]
 
 
 class Claimed(NamedTuple):
-    """The unverified issuer and key id of a JWT."""
+    """The unverified issuer, key id and claims of a JWT."""
 
     issuer: object
     key_id: str
+    claims: Mapping[str, Any]
 
 
 def is_jwt(secret: str) -> bool:
@@ -42,7 +43,7 @@ def claimed(secret: str) -> Claimed | None:
         parts = jwt.decode_complete(secret, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError, RecursionError):
         return None
-    return Claimed(parts["payload"].get("iss"), parts["header"].get("kid", ""))
+    return Claimed(parts["payload"].get("iss"), parts["header"].get("kid", ""), parts["payload"])
 
 
 def usable(key_set: Iterable[Mapping[str, Any]]) -> Keys:

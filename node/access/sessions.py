@@ -2,28 +2,50 @@
 
 Every node can verify a session, and no node stores it. The cookie contains only the token's SHA-256, because browsers send
 cookies to all ports of a host. The token is looked up on every request, so revoking it ends the session on all nodes.
+The cookie of a company login contains the issuer and the subject, whose account is also looked up on every request.
 """
 
-from node.access.rules import Credential
+from urllib.parse import quote, unquote
+
+from node.access.logins import CLOCKS_S
+from node.access.rules import Credential, Login
 from node.access.signed import Form, Sign, Verify
 from node.protocol.model.ids import NodeId
 
 ACCOUNT_S = 30 * 86_400
 OPERATOR_S = 3600
+LOGIN_S = 12 * 3600
+"""This lifetime is short, because only a new sign-in reveals that the issuer has removed a person or changed their groups."""
+LOGIN_LEVEL = 3
+"""The lowest cluster level at which every node accepts the session of a company login."""
+
+ATTEMPT, ATTEMPT_S = Form("sign-in", 7), 600
+"""A sign-in that has been sent to an issuer (``api/web/company_login.py``), and how long it may take."""
+CONFIRMATION, CONFIRMATION_S = Form("confirmation", 2), 300
+"""The issuer and subject of a repeated sign-in, and how long it confirms forms that widen access."""
 
 _FORM = Form("session", 2)
+_LOGIN = Form("login", 3)
 
 
 def lifetime_s(credential: Credential) -> int:
-    return OPERATOR_S if credential.operator else ACCOUNT_S
+    return OPERATOR_S if credential.operator else LOGIN_S if credential.login else ACCOUNT_S
 
 
 def begin(credential: Credential, cluster: str, node: NodeId, now_s: int, sign: Sign) -> str:
-    """Returns the session cookie for a token or an operator. ``sign`` uses the key of ``node``."""
-    return _FORM.seal((credential.sha256, credential.operator or ""), cluster, node, now_s + lifetime_s(credential), sign)
+    """Returns the session cookie for a token, a login or an operator. ``sign`` uses the key of ``node``."""
+    ends_s = now_s + lifetime_s(credential)
+    if (login := credential.login) is None:
+        return _FORM.seal((credential.sha256, credential.operator or ""), cluster, node, ends_s, sign)
+    if credential.sha256:  # the JWT was pasted, and its session must not outlive it
+        ends_s = min(ends_s, int(float(dict(login.claims)["exp"])) + CLOCKS_S)
+    return _LOGIN.seal((credential.sha256, login.issuer, quote(login.subject)), cluster, node, ends_s, sign)
 
 
 def credential(cookie: str, cluster: str, now_s: int, verify: Verify) -> Credential:
     """Returns the credential that the cookie refers to. A forged or expired cookie yields an anonymous credential."""
-    sha256, operator = _FORM.open(cookie, cluster, now_s, verify) or ("", "")
-    return Credential(operator=NodeId(operator)) if operator else Credential(sha256)
+    if words := _FORM.open(cookie, cluster, now_s, verify):
+        return Credential(operator=NodeId(words[1])) if words[1] else Credential(words[0])
+    if words := _LOGIN.open(cookie, cluster, now_s, verify):
+        return Credential(words[0], login=Login(words[1], unquote(words[2]), frozenset()))
+    return Credential()

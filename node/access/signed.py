@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import check_node_id
 
-LENGTH_MAX = 1024
+LENGTH_MAX = 4096
 
 Sign = Callable[[bytes], bytes]
 Verify = Callable[[NodeId, bytes, bytes], bool]

@@ -11,12 +11,13 @@ If the query fails, the node answers "unknown" instead of refusing the client, b
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import islice
 from math import isinf
+from urllib.parse import quote, unquote
 
 import structlog
 
@@ -24,6 +25,7 @@ from node.access import logins, operators, rules, sessions
 from node.access import tickets as lfs_tickets
 from node.access.records import REGISTER
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Target, Who
+from node.access.signed import Form
 from node.access.snapshot import Snapshot
 from node.catalog.repositories import ENABLED_TAG, ENTRY_PREFIX, LIST_PREFIXES, Resolved
 from node.common.bounded_dict import BoundedDict
@@ -90,7 +92,7 @@ class Access:
         self._reader = Reader(env, cluster)
         self.open = env.config.access == "open"
         self._tasks = Tasks()
-        self._issuers = Issuers(env.config.issuers, env.clock, self._tasks)
+        self.issuers = Issuers(env.config.issuers, env.clock, self._tasks)
         self._now = float("-inf"), datetime.fromtimestamp(0, UTC)
         self._loaded = 0, 0
         """The incarnation in which the records were read, and their version."""
@@ -123,7 +125,7 @@ class Access:
             called = request.via if (request := current()) and request.via else config.me
             return operators.credential(secret, config.cluster, called, self._wall_ms // 1000, signer.verify)
         if logins.is_jwt(secret):
-            return await self._issuers.credential(secret, self._wall_ms // 1000)
+            return await self.issuers.credential(secret, self._wall_ms // 1000)
         return Credential.of(secret)
 
     def ticket(self, credential: Credential, repository: RepoId, right: Right) -> str:
@@ -148,7 +150,18 @@ class Access:
         """Returns a cookie's credential. A forged or expired cookie is anonymous. Only the web UI accepts cookies."""
         if not cookie:
             return Credential()
-        return sessions.credential(cookie, self._env.config.cluster, self._wall_ms // 1000, self._env.signer.verify)
+        config = self._env.config
+        by = sessions.credential(cookie, config.cluster, self._wall_ms // 1000, self._env.signer.verify)
+        return Credential() if by.login and all(each.name != by.login.issuer for each in config.issuers) else by
+
+    def seal(self, form: Form, words: Sequence[str], lifetime_s: int) -> str:
+        """Returns a cookie with these words, which every node can read with ``unseal`` until the lifetime ends."""
+        config, ends_s = self._env.config, self._wall_ms // 1000 + lifetime_s
+        return form.seal([quote(word) for word in words], config.cluster, config.me, ends_s, self._env.signer.sign)
+
+    def unseal(self, form: Form, cookie: str) -> list[str] | None:
+        words = form.open(cookie, self._env.config.cluster, self._wall_ms // 1000, self._env.signer.verify)
+        return words and [unquote(word) for word in words]
 
     async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
         """Resolves a requested name to the repository's current name, with its ID as ``key``. Every entry point must call this

@@ -1,11 +1,11 @@
 """Loads the keys of the issuers that sign company and CI logins, and verifies logins with those keys (``access/logins.py``).
 
-The node contacts only the issuer URLs in ``node.toml``, and the key URLs that those issuers publish. If it lacks the keys, it
+The node contacts only the issuer URLs in ``node.toml``, and the URLs that those issuers publish. If it lacks the keys, it
 reports that it cannot verify the login instead of refusing it, because git forgets a login that was refused.
 """
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, TypeVar
 
 import aiohttp
@@ -39,15 +39,19 @@ class KeysUnknown(Exception):
     """The issuer may have a key that this node has not been able to fetch."""
 
 
-class _BadAnswer(Exception):
+class BadAnswer(Exception):
     """An issuer's answer cannot be used."""
 
 
-class _Metadata(msgspec.Struct):
+class Metadata(msgspec.Struct):
     """OpenID Connect Discovery 1.0, section 3."""
 
     issuer: str
     jwks_uri: str
+    authorization_endpoint: str | None = None
+    token_endpoint: str | None = None
+    userinfo_endpoint: str | None = None
+    token_endpoint_auth_methods_supported: tuple[str, ...] | None = None
 
 
 class _KeySet(msgspec.Struct):
@@ -63,31 +67,37 @@ class Issuers:
         """``tasks`` owns the key downloads, and cancels them at shutdown."""
         self._by_url = {issuer.url: (issuer, IssuerKeys(issuer, clock, tasks)) for issuer in issuers}
 
-    async def credential(self, secret: str, now_s: int) -> Credential:
-        """Verify a JWT, and return the credential that it represents."""
+    async def metadata(self, issuer: Issuer) -> Metadata:
+        """Returns the issuer's discovery document. Raises ``KeysUnknown``."""
+        return await self._by_url[issuer.url][1].metadata()
+
+    async def credential(self, secret: str, now_s: int, *, id_token_of: Issuer | None = None) -> Credential:
+        """Verifies a JWT, and returns its credential. An ID token must come from the given issuer, and name its client."""
         claimed = logins.claimed(secret)
         if claimed is None:
             return Credential(flaw="this is neither a token nor a login: copy all of it")
         if not isinstance(claimed.issuer, str) or claimed.issuer not in self._by_url:
             return Credential(flaw="this login is from an issuer that is not in this node's configuration: use a token")
-        issuer, keys = self._by_url[claimed.issuer]
+        issuer, keys = self._by_url[id_token_of.url if id_token_of else claimed.issuer]
         try:
             key = await keys.find(claimed.key_id)
         except KeysUnknown:
             return Credential(unsure=f"this node does not have the keys of {issuer.name} now: try again in a minute")
         if key is None:
             return Credential(flaw=f"this login was not signed with a current key of {issuer.name}: sign in again")
-        return logins.credential(secret, issuer.name, issuer.url, issuer.audience, key, now_s)
+        audience = issuer.client_id if id_token_of else issuer.audience
+        return logins.credential(secret, issuer.name, issuer.url, audience, key, now_s)
 
 
 class IssuerKeys:
-    """The keys of one issuer, loaded on demand."""
+    """The keys and the discovery document of one issuer, loaded on demand."""
 
     def __init__(self, issuer: Issuer, clock: Clock, tasks: Tasks) -> None:
         self._issuer = issuer
         self._clock = clock
         self._tasks = tasks
         self._keys: logins.Keys = {}
+        self._metadata: Metadata | None = None
         self._loaded_at = self._tried_at = float("-inf")
         self._loading: asyncio.Task[None] | None = None
 
@@ -101,6 +111,13 @@ class IssuerKeys:
             raise KeysUnknown
         return key
 
+    async def metadata(self) -> Metadata:
+        if self._clock.now() - self._loaded_at > REFRESH_S:
+            await self._load()
+        if self._metadata is None:
+            raise KeysUnknown
+        return self._metadata
+
     async def _load(self) -> None:
         """Fetch the keys, at most once per ``AGAIN_S``. Concurrent callers share one request."""
         now = self._clock.now()
@@ -113,40 +130,47 @@ class IssuerKeys:
     async def _fetch(self, now: float) -> None:
         try:
             async with asyncio.timeout(ANSWER_S):
-                self._keys = await _keys_of(self._issuer.url)
+                self._metadata, self._keys = await _discover(self._issuer.url)
             self._loaded_at = now
-        except (_BadAnswer, aiohttp.ClientError, OSError, ValueError) as error:  # TimeoutError is an OSError
+        except (BadAnswer, aiohttp.ClientError, OSError, ValueError) as error:  # TimeoutError is an OSError
             log.warning("keys of an issuer not loaded", issuer=self._issuer.name, reason=str(error) or "no answer in time")
         finally:
             self._loading = None
 
 
-async def _keys_of(url: str) -> logins.Keys:
-    # Disable decompression, because a small response could expand into a large one.
-    async with aiohttp.ClientSession(auto_decompress=False, headers={"Accept-Encoding": "identity"}) as session:
-        metadata = await _get(session, url.rstrip("/") + DISCOVERY, _Metadata)
+async def _discover(url: str) -> tuple[Metadata, logins.Keys]:
+    async with client_session() as session:
+        metadata = await read_json(session, url.rstrip("/") + DISCOVERY, Metadata)
         if metadata.issuer != url:
-            raise _BadAnswer(
+            raise BadAnswer(
                 f"{url} identifies itself as {metadata.issuer!r}: if this name is correct, set the issuer's url to it"
             )
-        keys = logins.usable((await _get(session, metadata.jwks_uri, _KeySet)).keys)
+        keys = logins.usable((await read_json(session, metadata.jwks_uri, _KeySet)).keys)
     if not keys:
-        raise _BadAnswer(f"{metadata.jwks_uri} has no usable key")
-    return keys
+        raise BadAnswer(f"{metadata.jwks_uri} has no usable key")
+    return metadata, keys
 
 
-async def _get(session: aiohttp.ClientSession, url: str, kind: type[_T]) -> _T:
+def client_session() -> aiohttp.ClientSession:
+    """Returns a session without decompression, because a small response could expand into a large one."""
+    return aiohttp.ClientSession(auto_decompress=False, headers={"Accept-Encoding": "identity"})
+
+
+async def read_json(
+    session: aiohttp.ClientSession, url: str, kind: type[_T], headers: Mapping[str, str] | None = None, form: str | None = None
+) -> _T:
+    """Sends a GET, or posts ``form``. A refused form is also decoded, because OAuth reports the reason in the body."""
     if not is_protected(url):
-        raise _BadAnswer(f"{url} does not begin with https://")
-    async with session.get(url, allow_redirects=False) as response:
-        if response.status != 200:
-            raise _BadAnswer(f"{url} answered {response.status}")
+        raise BadAnswer(f"{url} does not begin with https://")
+    async with session.request("POST" if form else "GET", url, headers=headers, data=form, allow_redirects=False) as response:
+        if response.status not in ((200, 400, 401) if form else (200,)):
+            raise BadAnswer(f"{url} answered {response.status}")
         body = bytearray()
         async for piece in response.content.iter_any():
             body += piece
             if len(body) > ANSWER_BYTES_MAX:
-                raise _BadAnswer(f"the response from {url} has more than {ANSWER_BYTES_MAX} bytes")
+                raise BadAnswer(f"the response from {url} has more than {ANSWER_BYTES_MAX} bytes")
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.MsgspecError, RecursionError) as error:
-        raise _BadAnswer(f"{url}: {error}") from error
+        raise BadAnswer(f"{url}: {error}") from error

@@ -1,0 +1,1 @@
+"""The administration pages: accounts, groups and webhooks. They call the same services as REST."""

@@ -1,0 +1,63 @@
+"""The page of webhooks. Like REST, it lists the viewer's own hooks, or all hooks for a cluster admin."""
+
+from starlette.responses import Response
+
+from api.web import forms
+from api.web.forms import Fields, NotDone, SubmittedForm
+from api.web.page_request import Page, PageRequest
+from node.access.edit import HookAbsent
+from node.access.hooks import Format, hook_name
+from node.access.rules import Ruling
+from node.ports.errors import AccessRefused, RepositoryAbsent
+
+FORMATS: dict[str, Format | None] = {"gitquorum": None, "github": "github", "slack": "slack"}
+
+
+async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
+    hooks, typed = req.paged(await req.service.hooks.states(req.by)), typed or SubmittedForm()
+    page = req.page("admin_hooks.html", "Webhooks", status=typed.status, tab="admin", typed=typed, hooks=hooks)
+    page.secret = "url" in typed.fields  # a refused form shows the URL again, and its path may be a secret
+    return page
+
+
+async def change(req: PageRequest) -> Page | Response:
+    return await forms.submit(req, {"add": _add, "test": _test, "hook": remove}, show)
+
+
+async def remove(req: PageRequest, fields: Fields) -> Page | None:
+    name = fields.get("name", "")
+    hook_name(name)
+    message = "The webhook is removed from all its repositories. Pending events are discarded."
+    if asked := forms.question(req, fields, f"Remove the webhook {name}", message):
+        return asked
+    try:
+        forms.check(req, await req.service.hooks.remove(req.by, name))
+    except AccessRefused as refused:
+        if refused.decision.answer is Ruling.HIDDEN:  # another request has already removed the hook
+            raise HookAbsent(name) from refused
+        raise
+    return None
+
+
+async def _add(req: PageRequest, fields: Fields) -> Page:
+    """Adds a hook, and shows its secret without a redirect, so that the secret is shown only once."""
+    name, repos = fields.get("name", "").strip(), fields.get("repos", "").lower().replace(",", " ").split()
+    if fields.get("format") not in FORMATS:
+        raise NotDone("Not done: choose a format.")
+    forms.check_token(req, fields)
+    try:
+        made = await req.service.hooks.add(req.by, name, fields.get("url", "").strip(), repos, FORMATS[fields["format"]])
+    except (AccessRefused, RepositoryAbsent) as refused:
+        if isinstance(refused, AccessRefused) and refused.decision.answer is not Ruling.HIDDEN:
+            raise
+        raise NotDone("Not done: one of the repositories does not exist, or you may not read it.", at="repos") from refused
+    forms.check(req, made.outcome, then=f"If {name} appears in the list, remove it: its secret was never shown.")
+    page = req.page("admin_hook_added.html", f"Webhook {name} added", status=201, tab="admin", made=made)
+    page.secret = True
+    return page
+
+
+async def _test(req: PageRequest, fields: Fields) -> None:
+    reception = await req.service.hooks.test(req.by, name := fields.get("name", ""))
+    if not reception.ok:
+        raise NotDone(f"The test of {name} failed: {reception.summary}.")

@@ -1,0 +1,155 @@
+"""Company login in the browser: runs the code flow, and applies the issuer's options to the account and its groups.
+
+Only the subject connects a login to an account. A name from a claim is used for a new account or not at all, because people
+can often choose that name themselves.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from shlex import quote
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+import structlog
+
+from node.access import sessions
+from node.access.edit import edited
+from node.access.records import RESERVED, Group
+from node.access.rules import CLUSTER, RIGHTS, SELF, Credential, Login, Right, Ruling
+from node.access.snapshot import Snapshot
+from node.config import Config, Issuer
+from node.ports.errors import AccessRefused, Busy
+from node.ports.levels import LevelStore
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.levels import too_low
+from node.protocol.model.names import NameRefused, check_owner
+from node.service.access import code_flow
+from node.service.access.authorizer import Access
+from node.service.access.code_flow import Attempt, SignInRefused
+from node.service.admin.access_edits import AccessEdits, Patch
+from node.service.read.directory import Directory
+
+REDEEMING_MAX = 32
+"""The maximum number of codes that a node redeems concurrently."""
+
+Trash = Callable[[Credential, str, int], Awaitable[Sequence[tuple[str, object]]]]
+"""Lists the IDs in the trash that follow a given ID (``NameService.trash``)."""
+
+log = structlog.get_logger()
+
+
+class SignIns:
+    """Signs people in through an issuer. Each method may raise ``SignInRefused``."""
+
+    def __init__(
+        self, config: Config, levels: LevelStore, access: Access, edits: AccessEdits, directory: Directory, trash: Trash
+    ) -> None:
+        self._config, self._levels = config, levels
+        self._access, self._edits = access, edits
+        self._directory, self._trash = directory, trash
+        self._redeeming = asyncio.Semaphore(REDEEMING_MAX)
+        self.issuers = {issuer.name: issuer for issuer in config.issuers if issuer.client_id and not access.open}
+        """The issuers that offer sign-in in the browser, by name."""
+
+    async def start(self, issuer: Issuer, redirect_uri: str, *, again: bool) -> tuple[Attempt, str]:
+        """Returns a new attempt, and the URL to which the browser must go."""
+        self._check_level()
+        return await code_flow.start(self._access.issuers, issuer, redirect_uri, again=again)
+
+    async def finish(self, issuer: Issuer, attempt: Attempt, query: Mapping[str, str]) -> Credential:
+        """Returns the credential of an enabled account. Also raises the errors of ``AccessEdits.edit``."""
+        if self._redeeming.locked():
+            raise Busy(f"{REDEEMING_MAX} sign-ins are in progress: try again in a moment")
+        async with self._redeeming:
+            now_s = int(self._access.now.timestamp())
+            login, claims = await code_flow.finish(self._access.issuers, issuer, attempt, query, now_s)
+        if issuer.create_accounts or issuer.groups:
+            await self._enroll(issuer, login, claims)
+        return await self._admit(Credential(login=login))
+
+    async def pasted(self, secret: str) -> Credential:
+        """Returns the credential for a JWT that was pasted as a token. Its hash lets the same JWT confirm later forms."""
+        self._check_level()
+        by = await self._admit(await self._access.credential(secret))
+        return Credential(Credential.of(secret).sha256, login=by.login)
+
+    def _check_level(self) -> None:
+        if (active := self._levels.current.active) < sessions.LOGIN_LEVEL:
+            raise SignInRefused(too_low("company login in the browser", sessions.LOGIN_LEVEL, active))
+
+    async def _admit(self, by: Credential) -> Credential:
+        decision = await self._access.decide(by, Right.FETCH, SELF)
+        if decision.answer is Ruling.UNKNOWN:
+            raise AccessRefused(decision)
+        if decision.answer is not Ruling.ALLOWED:
+            raise SignInRefused(decision.reason)
+        if "/" in decision.who.holder:
+            raise SignInRefused("this login belongs to a CI job, and only people can sign in: use a token")
+        return by
+
+    async def _enroll(self, issuer: Issuer, login: Login, claims: Mapping[str, Any]) -> None:
+        """Creates the account and updates its groups in one change. A sign-in that changes nothing writes nothing."""
+        by = Credential(actor=f"operator/sign-in-{issuer.name}")
+        await self._access.refresh()
+        snapshot, name = self._access.snapshot, ""
+        if issuer.create_accounts and not _account_of(snapshot, login):
+            name = await self._new_name(by, issuer, login, claims.get(issuer.name_claim))
+        for group in issuer.filled_groups:
+            if not isinstance(snapshot.records.get(group, Group()), Group):
+                log.warning("group of an issuer not filled", issuer=issuer.name, group=group)
+        roles = _roles(issuer, claims.get(issuer.groups_claim))
+        if _patch(snapshot, login, name, roles):
+            outcome = await self._edits.change(
+                by, {CLUSTER: Right.ADMIN}, lambda access, _: edited(access, _patch(access, login, name, roles))
+            )
+            if outcome is not None and outcome.kind is not OutcomeKind.COMMITTED:
+                raise Busy("too few nodes confirmed the change to your account: sign in again")
+            await self._access.refresh()
+
+    async def _new_name(self, by: Credential, issuer: Issuer, login: Login, claim: object) -> str:
+        """Returns the name for a new account. Of an email address, only the part before the @ is used."""
+        try:
+            name = check_owner(claim.partition("@")[0].lower() if isinstance(claim, str) else "")
+        except NameRefused:
+            raise _not_created(login, f"the claim {issuer.name_claim} contains no valid account name") from None
+        prefix = unquote(urlsplit(self._config.public_url or "").path).lower().strip("/").partition("/")[0]
+        reserved = {*RESERVED, prefix, *(group for each in self._config.issuers for group in each.filled_groups)}
+        # Repositories can exist without a record of their owner. A new account of that name would own them.
+        live = [(each.name or each.repository).lower() for each in await self._directory.repositories(f"{name}/", 1)]
+        deleted = [each for each, _ in await self._trash(by, f"{name}/", 1)]
+        if name in reserved or any(each.startswith(f"{name}/") for each in (*live, *deleted)):
+            raise _not_created(login, f"the name {name} is taken")
+        return name
+
+
+def _account_of(access: Snapshot, login: Login) -> str:
+    return min((name for name in access.subjects.get((login.issuer, login.subject), ()) if access.user(name)), default="")
+
+
+def _roles(issuer: Issuer, claim: object) -> Mapping[str, str | None]:
+    """Returns the highest role in each mapped group, or ``None``. Issuers omit the claim for a person who has no groups."""
+    values = claim if isinstance(claim, list) else [claim]
+    given = [pair for value, roles in issuer.groups.items() if value in values for pair in roles.items()]
+    given.sort(key=lambda pair: RIGHTS[pair[1]])
+    return {**dict.fromkeys(issuer.filled_groups), **dict(given)}
+
+
+def _patch(access: Snapshot, login: Login, new_name: str, roles: Mapping[str, str | None]) -> Patch:
+    """Returns the changes that a sign-in causes. ``new_name`` is used only if no account has the login."""
+    patch: dict[str, object] = {}
+    account = _account_of(access, login)
+    if not account and new_name:
+        if new_name in access.records:
+            raise _not_created(login, f"the name {new_name} is taken")
+        account, patch[new_name] = new_name, {"kind": "user", "links": {login.issuer: login.subject}}
+    if not account or ((user := access.user(account)) and user.disabled):
+        return {}
+    for group, role in roles.items():
+        if isinstance(access.records.get(group, Group()), Group) and access.members(group).get(account) != role:
+            patch[group] = {"kind": "group", "members": {account: role}}
+    return patch
+
+
+def _not_created(login: Login, reason: str) -> SignInRefused:
+    command = f"gitquorum user link NAME {login.issuer} {quote(login.subject)}"
+    return SignInRefused(f"no account was created, because {reason}: ask an admin to run {command}")

@@ -1,0 +1,161 @@
+"""The forms that manage accounts, groups, grants, visibility and webhooks."""
+
+import re
+from collections.abc import AsyncIterator, Callable
+from html import unescape
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from api.web import page_request
+from node.access.records import Removed
+from node.config import Issuer
+from tests.support.asgi import Answer
+from tests.support.in_process.site import Visitor, WebSite, site, words
+
+ACCOUNTS, GROUPS, HOOKS, SETTINGS = "/-/admin/accounts", "/-/admin/groups", "/-/admin/webhooks", "/ada/web/settings"
+BOB, ACME, TARGET = f"{ACCOUNTS}/bob", f"{GROUPS}/acme", "https://ci.example.org"
+HOOK = {"do": "add", "name": "ci", "url": f"{TARGET}/secret-path", "repos": "ada/web, ada/*", "format": "slack"}
+KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl"
+
+
+class Step(NamedTuple):
+    path: str
+    fields: dict[str, str]
+    needs_token: bool
+    done: Callable[[Any], object]
+
+
+STEPS = (
+    Step(ACCOUNTS, {"do": "add", "name": "bob"}, True, lambda now: now.user("bob")),
+    Step(BOB, {"do": "promote"}, True, lambda now: now.user("bob").admin),
+    Step(BOB, {"do": "demote"}, False, lambda now: not now.user("bob").admin),
+    Step(BOB, {"do": "disable"}, False, lambda now: now.user("bob").disabled),
+    Step(BOB, {"do": "enable"}, True, lambda now: not now.user("bob").disabled),
+    Step(BOB, {"do": "link", "issuer": "corp", "subject": "<b>"}, True, lambda now: now.user("bob").links == {"corp": "<b>"}),
+    Step(BOB, {"do": "unlink", "issuer": "corp"}, False, lambda now: not now.user("bob").links),
+    Step(BOB, {"do": "make", "name": "browser", "may": "all", "days": "7"}, True, lambda now: now.user("bob").tokens),
+    Step(BOB, {"do": "revoke", "name": "browser"}, False, lambda now: not now.user("bob").tokens),
+    Step(BOB, {"do": "key", "name": "laptop", "key": KEY}, True, lambda now: now.user("bob").keys),
+    Step(BOB, {"do": "unkey", "name": "laptop"}, False, lambda now: not now.user("bob").keys),
+    Step(GROUPS, {"do": "add", "name": "acme"}, True, lambda now: "acme" in now.records),
+    Step(ACME, {"do": "grant", "name": "bob", "role": "write"}, True, lambda now: now.members("acme") == {"bob": "write"}),
+    Step(ACME, {"do": "withdraw", "name": "bob"}, False, lambda now: not now.members("acme")),
+    Step(SETTINGS, {"do": "grant", "name": "acme", "role": "read"}, True, lambda now: now.named("ada/web").grants),
+    Step(SETTINGS, {"do": "withdraw", "name": "acme"}, False, lambda now: not now.named("ada/web").grants),
+    Step(SETTINGS, {"do": "visibility", "to": "public"}, True, lambda now: now.named("ada/web").public),
+    Step(SETTINGS, {"do": "visibility", "to": "private"}, False, lambda now: not now.named("ada/web").public),
+    Step(HOOKS, HOOK, True, lambda now: [each.format for each in now.hooks.values()] == ["slack"]),
+    Step(HOOKS, {"do": "hook", "name": "ci"}, False, lambda now: not now.hooks),
+    Step(ACME, {"do": "remove"}, True, lambda now: now.records["acme"] == Removed()),
+    Step(BOB, {"do": "remove"}, True, lambda now: now.records["bob"] == Removed()),
+)
+
+
+@pytest.fixture
+async def here(tmp_path: Path) -> AsyncIterator[WebSite]:
+    corp = Issuer(name="corp", url="http://127.0.0.1:1", audience="gitquorum")  # no test contacts this issuer
+    async with site(tmp_path, hook_targets=(TARGET,), issuers=(corp,)) as made:
+        await made.edit({"ada": {"kind": "user"}})
+        await made.create("ada/web")
+        yield made
+
+
+async def confirm(visitor: Visitor, path: str, fields: dict[str, str], **more: Any) -> Answer:
+    return await visitor.post(path, {**fields, "sure": "yes", "token": visitor.token}, **more)
+
+
+async def records(here: WebSite) -> Any:
+    await here.service.access.refresh()
+    return here.service.access.snapshot
+
+
+async def test_each_form_needs_the_right_the_origin_and_a_confirmation(here: WebSite) -> None:
+    boss, eve = await here.account("boss", admin=True), await here.account("eve")
+    weak = await here.account("boss", admin=True, may="write", token="weak")
+    for step in STEPS:
+        before = here.service.access.snapshot.records
+        assert (await confirm(boss, step.path, step.fields, origin="http://127.0.0.1:3002")).status == 403
+        for other in (here.stranger(), eve, weak):
+            assert (await confirm(other, step.path, step.fields)).status in (401, 403, 404, 422), step
+        asked = await boss.post(step.path, step.fields)
+        assert f'action="{step.path}#{step.fields["do"]}"' in asked.body.decode(), step
+        assert (b'name="token"' in asked.body) == step.needs_token, step
+        if step.needs_token:
+            assert (await boss.post(step.path, {**step.fields, "sure": "yes", "token": weak.token})).status == 403, step
+        assert (await records(here)).records == before, step
+        answer = await boss.post(step.path, {**step.fields, "sure": "yes", "token": boss.token if step.needs_token else ""})
+        assert answer.status in (201, 303), (step, words(answer))
+        assert step.done(await records(here)), step
+        if answer.status == 303:
+            page = await boss.get(answer.headers["location"].partition("#")[0])
+            assert (page.status, b"<b>" in page.body) == (200, False), step
+            assert step.fields["do"] == "add" or "✓" in words(page), step
+
+
+async def test_a_refused_form_explains_the_reason_and_keeps_the_input(here: WebSite) -> None:
+    boss = await here.account("boss", admin=True)
+    await here.edit({"bob": {"kind": "user"}, "acme": {"kind": "group"}, "ada": {"links": {"corp": "taken"}}})
+    before = here.service.access.snapshot.records
+    for path, fields, typed, said in (
+        (ACCOUNTS, {"do": "add"}, {"name": "bob"}, "already exists"),
+        (ACCOUNTS, {"do": "add"}, {"name": "acme"}, "acme exists already"),
+        (ACCOUNTS, {"do": "add"}, {"name": "ada/web"}, "Not done"),
+        (GROUPS, {"do": "add"}, {"name": "Acme"}, "lower case"),
+        (BOB, {"do": "link", "issuer": "corp"}, {"subject": "taken"}, "ada has this login"),
+        (ACME, {"do": "grant", "role": "read"}, {"name": "nobdy"}, "no such account"),
+        (SETTINGS, {"do": "grant", "role": "owner"}, {"name": "bob"}, "choose a role"),
+        (HOOKS, HOOK, {"url": "https://unlisted.invalid/"}, "ask an operator"),
+        (HOOKS, HOOK, {"repos": "ada"}, "acme/web, acme/* or *"),
+    ):
+        answer = await confirm(boss, path, fields | typed)
+        values = {unescape(each) for each in re.findall(r'value="([^"]*)"', answer.body.decode())}
+        assert (answer.status in (409, 422), said in words(answer), {*typed.values()} <= values) == (True,) * 3, words(answer)
+    assert (await confirm(boss, f"{ACCOUNTS}/acme", {"do": "remove"})).status == 404
+    assert (await records(here)).records == before
+
+
+async def test_a_group_admin_manages_only_the_members_of_that_group(here: WebSite) -> None:
+    ada = await here.account("ada")
+    await here.edit({"bob": {"kind": "user"}, "acme": {"kind": "group", "members": {"ada": "admin"}}})
+    await here.edit({"hidden": {"kind": "group", "members": {"ada": "write"}}})
+    assert re.search(r"1 group.* acme 1 member$", await ada.reads(GROUPS))
+    assert (await confirm(ada, ACME, {"do": "grant", "name": "bob", "role": "read"})).status == 303
+    assert (await confirm(ada, f"{GROUPS}/hidden", {"do": "grant", "name": "ada", "role": "admin"})).status == 404
+    assert (await confirm(ada, ACME, {"do": "remove"})).status == 403
+    assert (await confirm(ada, ACME, {"do": "withdraw", "name": "ada"})).headers["location"] == GROUPS
+    assert (await records(here)).members("acme") == {"bob": "read"}
+
+
+async def test_a_webhook_shows_its_secret_once_and_can_be_tested(here: WebSite) -> None:
+    ada, eve = await here.account("ada"), await here.account("eve")
+    added = await confirm(ada, HOOKS, HOOK)
+    assert (b"whsec_" in added.body, added.headers["cache-control"]) == (True, "no-store")
+    assert not re.search(rb"whsec_|secret-path", (await ada.get(HOOKS)).body)
+    assert "0 webhooks" in await eve.reads(HOOKS)
+    assert "there is no hook ci" in words(await eve.post(HOOKS, {"do": "test", "name": "ci"}))
+    assert "done=test" in (await ada.post(HOOKS, {"do": "test", "name": "ci"})).headers["location"]
+    here.cluster.receiver.status = lambda posted: 502
+    assert re.search("The test of ci failed: .*502", words(await ada.post(HOOKS, {"do": "test", "name": "ci"})))
+
+
+async def test_long_lists_are_paged(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(page_request, "PAGE_ROWS", 2)
+    boss, roles = await here.account("boss", admin=True), dict.fromkeys(("item1", "item2", "item3"), "read")
+    await here.edit({name: {"kind": "user"} for name in roles})
+    await here.edit({"acme": {"kind": "group", "members": roles}, "ada/web": {"grants": roles}})
+    for name in roles:
+        await confirm(boss, HOOKS, {**HOOK, "name": name, "repos": "acme/*"})
+    for path, query in ((ACCOUNTS, "?q=item"), (ACME, ""), (SETTINGS, ""), (HOOKS, "")):
+        first = (await boss.get(path + query)).body.decode()
+        second = (await boss.get(path + unescape(re.findall(r'rel="next" href="([^"]*)"', first)[0]))).body.decode()
+        listed = [sorted({*re.findall(r'(?:value="|accounts/)(item\d)', page)}) for page in (first, second)]
+        assert (listed, 'rel="next"' in second) == ([["item1", "item2"], ["item3"]], False), path
+
+
+async def test_an_open_cluster_has_no_administration_pages(tmp_path: Path) -> None:
+    async with site(tmp_path, access="open") as here:
+        assert b"/-/admin" not in (await here.stranger().get("/")).body
+        assert [(await here.stranger().get(path)).status for path in (ACCOUNTS, GROUPS, HOOKS)] == [404] * 3
+        assert (await here.stranger().post(ACCOUNTS, {"do": "add", "name": "bob"})).status == 404

@@ -1,0 +1,268 @@
+"""Company login in the browser, against a fake issuer that checks PKCE, the redirect URI and the client's secret."""
+
+import re
+import tomllib
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from html import unescape
+from http.cookies import SimpleCookie
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+import pytest
+
+from node.access import sessions
+from node.command.local.init import settings_toml
+from node.config import Issuer
+from node.service.access import code_flow
+from node.service.admin import sign_ins
+from node.service.read.reads import Consistency
+from tests.support.asgi import Answer, ask
+from tests.support.fakes.issuer import FakeIssuer, issuer, other_key
+from tests.support.in_process.runtime import A, B, C
+from tests.support.in_process.site import BROWSER, WebSite, site, words
+
+ORIGIN = "https://example.org"
+PUBLIC = f"{ORIGIN}/git"
+SECRET = "the client's: secret+"
+GROUPS = {"Staff": {"acme": "read"}, "Web team": {"acme": "write", "web": "admin"}}
+
+
+class Browser:
+    """A browser with several cookies, behind a load balancer that sends each request to the next node."""
+
+    def __init__(self, here: WebSite, corp: FakeIssuer) -> None:
+        self.here, self.corp = here, corp
+        self.cookies: dict[str, str] = {}
+        self._nodes = list(here.apps)
+
+    async def send(self, url: str, fields: dict[str, str] | None = None) -> Answer:
+        self._nodes.append(node := self._nodes.pop(0))
+        headers = {**BROWSER, "Cookie": "; ".join(map("=".join, self.cookies.items())), "Origin": ORIGIN}
+        method, body = ("POST", urlencode(fields).encode()) if fields else ("GET", b"")
+        answer = await ask(self.here.apps[node], method, url.removeprefix(ORIGIN), body, headers)
+        for name, value in answer.events[0]["headers"]:
+            for cookie in SimpleCookie(value.decode()).values() if name == b"set-cookie" else ():
+                assert not cookie.value or (cookie["secure"], cookie["httponly"], cookie["path"]) == (True, True, "/git")
+                self.cookies[cookie.key] = cookie.value
+        assert SECRET not in unescape(f"{answer.body.decode()}{answer.headers}")
+        return answer
+
+    def times(self, lifetime_s: int = 600) -> dict[str, int]:
+        now_s = self.here.cluster[A].clock.wall_ms() // 1000
+        return {"iat": now_s, "exp": now_s + lifetime_s}
+
+    async def callback(self, url: str = "/git/-/sign-in/corp", **claims: Any) -> str:
+        return self.corp.authorize((await self.send(url)).headers["location"], **{**self.times(), **claims})
+
+    async def sign_in(self, url: str = "/git/-/sign-in/corp", **claims: Any) -> Answer:
+        return await self.send(await self.callback(url, **claims))
+
+    async def account(self) -> str:
+        """Returns the name of the account that is signed in, or an empty string."""
+        found = re.search(r'/-/account">(\w+)<', (await self.send("/git/")).body.decode())
+        return found[1] if found else ""
+
+
+@dataclass
+class World:
+    here: WebSite
+    corp: FakeIssuer
+
+    def browser(self) -> Browser:
+        return Browser(self.here, self.corp)
+
+    def roles(self, name: str) -> dict[str, str]:
+        snapshot = self.here.service.access.snapshot
+        return {group: snapshot.members(group)[name] for group in snapshot.groups.get(name, ())}
+
+    async def refusal(self, status: int = 422, **claims: Any) -> str:
+        """Expects a sign-in to fail, and returns the text of the page."""
+        browser = self.browser()
+        answer = await browser.sign_in(**claims)
+        assert (answer.status, browser.cookies.get("gitquorum")) == (status, None), words(answer)
+        return words(answer)
+
+
+@asynccontextmanager
+async def world(folder: Path, nodes: tuple[Any, ...] = (A,), **options: Any) -> AsyncIterator[World]:
+    async with issuer() as corp:
+        corp.client = "web", options.get("client_secret", "")
+        issuers = (
+            Issuer(name="corp", url=corp.url, audience="gitquorum", client_id="web", **options),
+            Issuer(name="ci", url=f"{corp.url}/ci", audience="gitquorum"),
+        )
+        async with site(folder, nodes, issuers=issuers, public_url=PUBLIC) as here:
+            await here.edit({"bob": {"kind": "user", "links": {"corp": "00u1"}}})
+            yield World(here, corp)
+
+
+async def test_a_sign_in_starts_on_one_node_and_ends_on_another(tmp_path: Path) -> None:
+    async with world(tmp_path, (A, B, C), client_secret=SECRET) as it:
+        browser = it.browser()
+        page = await browser.send("/git/-/sign-in?next=/bob%3Fq%3Da%2526b")
+        (link,) = re.findall(r'href="([^"]*)">Sign in with', page.body.decode())
+        callback = await browser.callback(unescape(link))
+        assert callback.startswith(f"{PUBLIC}/-/sign-in/corp/callback?")
+        assert (await browser.send(callback)).headers["location"] == "/git/bob?q=a%26b"
+        assert [await browser.account() for _ in range(3)] == ["bob"] * 3
+        assert (await browser.sign_in("/git/-/sign-in/corp?next=//elsewhere.invalid")).headers["location"] == "/git/"
+        assert (await browser.send("/git/-/sign-in/ci")).status == 404
+        await it.here.edit({"bob": {"links": None}})
+        await it.here.cluster[B].service.access.refresh()
+        await it.here.cluster[C].service.access.refresh()
+        assert await browser.account() == ""
+
+
+async def test_a_callback_works_once_and_only_in_the_browser_that_started_it(tmp_path: Path) -> None:
+    async with world(tmp_path) as it:
+        browser, other = it.browser(), it.browser()
+        callback = await browser.callback()
+        assert "was not started in this browser" in words(await other.send(callback))
+        own_state = (await other.callback()).partition("&")[2]
+        assert "does not belong to the last sign-in" in words(await other.send(callback))
+        assert "(invalid_grant)" in words(await other.send(f"{callback.partition('&')[0]}&{own_state}"))
+        callback = await browser.callback()
+        assert "does not come from corp" in words(await browser.send(f"{callback}&iss=https://elsewhere.invalid"))
+        assert "did not sign you in (access_denied)" in words(await browser.send(f"{callback}&error=access_denied"))
+        assert (await browser.account(), await other.account()) == ("", "")
+        attempt = dict(browser.cookies)
+        assert (await browser.send(callback)).status == 303
+        other.cookies = attempt
+        assert "(invalid_grant)" in words(await other.send(callback))
+        callback = await other.callback()
+        it.here.cluster[A].clock.ahead_ms = (sessions.ATTEMPT_S + 5) * 1000
+        assert "has expired" in words(await other.send(callback))
+        assert await browser.account() == "bob"
+        it.here.cluster[A].clock.ahead_ms = (sessions.LOGIN_S + 5) * 1000
+        assert await browser.account() == ""
+
+
+async def test_a_sign_in_needs_a_valid_id_token_of_a_linked_and_enabled_account(tmp_path: Path) -> None:
+    async with world(tmp_path) as it:
+        for claims, said in (
+            ({"nonce": "other"}, "for another sign-in"),
+            ({"nonce": None}, "for another sign-in"),
+            ({"aud": ["web", "other"], "azp": "other"}, "for another sign-in"),
+            ({"aud": "gitquorum"}, "not valid for this cluster"),
+            ({"iss": f"{it.corp.url}/ci"}, "not valid for this cluster"),
+            ({"key": other_key(), "algorithm": "ES256"}, "not valid for this cluster"),
+            ({"iat": 1, "exp": 2}, "has expired"),
+            ({"sub": "new one", "preferred_username": "carol", "groups": ["Staff"]}, "user link NAME corp 'new one'"),
+        ):
+            assert said in await it.refusal(**claims)
+        assert list(it.here.service.access.snapshot.records) == ["bob"]
+        await it.here.edit({"bob": {"disabled": True}})
+        assert "the account bob is disabled" in await it.refusal()
+
+
+async def test_a_failure_of_the_issuer_is_explained_without_the_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with world(tmp_path, client_secret=SECRET) as it:
+        it.corp.methods = ["client_secret_post"]
+        assert (await it.browser().sign_in()).status == 303
+        it.corp.client = "web", "rotated"
+        assert "(invalid_client): ask an operator" in await it.refusal()
+        assert SECRET not in repr(it.here.cluster.config(A))
+        monkeypatch.setattr(code_flow, "REDEEM_S", 0)
+        assert "no answer in time" in await it.refusal(503)
+    monkeypatch.setattr(sign_ins, "REDEEMING_MAX", 0)
+    async with world(tmp_path / "busy") as it:
+        assert "This node is busy" in await it.refusal(503)
+    async with world(tmp_path / "down") as it:
+        it.corp.keys = []
+        assert "cannot load the settings of corp" in words(await it.browser().send("/git/-/sign-in/corp"))
+
+
+async def test_a_first_sign_in_creates_an_account_but_never_takes_a_used_name(tmp_path: Path) -> None:
+    async with world(tmp_path, create_accounts=True, groups=GROUPS) as it:
+        await it.here.edit({"ada": {"kind": "user", "admin": True}, "qa": {"kind": "group"}, "gone": {"kind": "user"}})
+        await it.here.edit({"gone": None})
+        await it.here.create("orphan/web")
+        it.corp.user_info, before = {"sub": "new"}, dict(it.here.service.access.snapshot.records)
+        for name in ("ada", "Ada@example.org", "bob", "qa", "gone", "orphan", "acme", "admin", "git"):
+            assert re.search(r"the name \w+ is taken: .* user link", await it.refusal(sub="new", preferred_username=name))
+        for name in (None, "two words", 7):
+            assert "no valid account name" in await it.refusal(sub="new", preferred_username=name)
+        assert it.here.service.access.snapshot.records == before
+        browser = it.browser()
+        for name in ("Carol@example.org", "renamed"):
+            await browser.sign_in(sub="new", preferred_username=name, groups=["Staff"])
+            assert (await browser.account(), it.roles("carol")) == ("carol", {"acme": "read"})
+        last = (await it.here.service.access_log.page(0, 100, Consistency.LINEARIZABLE, 0)).changes[-1]
+        assert (last.name in ("carol", "acme"), last.actor) == (True, "operator/sign-in-corp")
+
+
+async def test_a_sign_in_adds_and_removes_only_the_mapped_groups(tmp_path: Path) -> None:
+    async with world(tmp_path, groups={**GROUPS, "Mistake": {"ada": "admin"}}) as it:
+        await it.here.edit({"ada": {"kind": "user"}, "qa": {"kind": "group", "members": {"bob": "read"}}})
+        for claim, roles in (
+            (["Web team", "Staff", "Mistake", "qa"], {"acme": "write", "web": "admin"}),
+            ("Staff", {"acme": "read"}),
+            ([], {}),
+        ):
+            assert (await it.browser().sign_in(groups=claim)).status == 303
+            assert it.roles("bob") == {"qa": "read", **roles}
+        it.corp.user_info = {"sub": "00u1", "groups": ["Staff"]}
+        await it.browser().sign_in()
+        for it.corp.user_info in (None, {"sub": "other"}):
+            assert "could not complete the sign-in" in await it.refusal(503)
+        assert it.roles("bob") == {"qa": "read", "acme": "read"}
+        it.corp.user_info = {"sub": "00u1"}
+        await it.browser().sign_in()
+        await it.here.edit({"bob": {"disabled": True}})
+        assert "is disabled" in await it.refusal(groups=["Staff"])
+        assert "user link" in await it.refusal(sub="new", preferred_username="carol", groups=["Staff"])
+        assert (it.roles("bob"), it.here.service.access.snapshot.members("acme")) == ({"qa": "read"}, {})
+
+
+async def test_a_company_login_confirms_a_form_by_signing_in_again(tmp_path: Path) -> None:
+    async with world(tmp_path) as it:
+        await it.here.edit({"eve": {"kind": "user", "links": {"corp": "00u2"}}})
+        bob, eve, form = it.browser(), it.browser(), {"do": "make", "name": "laptop", "may": "write", "days": "7", "token": ""}
+        await bob.sign_in()
+        await eve.sign_in(sub="00u2")
+        (link,) = re.findall(r'href="([^"]*)" target="_blank"', (await bob.send("/git/-/account")).body.decode())
+        assert "prompt=login" in (await bob.send(link)).headers["location"]
+        assert "nothing was confirmed" in words(await bob.sign_in(link, sub="00u2"))
+        assert "Confirmed" in words(await eve.sign_in(link, sub="00u2"))
+        bob.cookies["gitquorum-confirmed"] = eve.cookies["gitquorum-confirmed"]
+        assert "confirm with corp first" in words(await bob.send("/git/-/account", form))
+        await bob.sign_in(link)
+        assert (await bob.send("/git/-/account", form)).status == 201
+        it.here.cluster[A].clock.ahead_ms = (sessions.CONFIRMATION_S + 5) * 1000
+        assert (await bob.send("/git/-/account", {**form, "name": "late"})).status == 403
+
+
+async def test_a_pasted_jwt_signs_in_until_it_expires(tmp_path: Path) -> None:
+    async with world(tmp_path) as it:
+        await it.here.create("bob/web", jobs={"deploy": {"issuer": "corp", "sub": "job"}})
+        browser, form = it.browser(), {"do": "make", "name": "laptop", "may": "write", "days": "7"}
+        for claims, said in (({"sub": "job"}, "belongs to a CI job"), ({"sub": "new"}, "user link"), ({"exp": 2}, "expired")):
+            jwt = it.corp.signs(**{**browser.times(), **claims})
+            assert said in words(await browser.send("/git/-/sign-in", {"token": jwt}))
+        jwt = it.corp.signs(**browser.times(600))
+        assert (await browser.send("/git/-/sign-in", {"token": jwt})).status == 303
+        assert (await browser.send("/git/-/account", {**form, "token": ""})).status == 403
+        assert (await browser.send("/git/-/account", {**form, "token": jwt})).status == 201
+        it.here.cluster[A].clock.ahead_ms = 700_000
+        assert await browser.account() == ""
+        levels = it.here.cluster[A].journal.levels
+        levels.current = replace(levels.current, active=2)
+        assert "needs cluster level 3" in words(await browser.send("/git/-/sign-in", {"token": jwt}))
+        assert "needs cluster level 3" in words(await browser.send("/git/-/sign-in/corp"))
+
+
+def test_the_options_of_an_issuer_are_validated_and_survive_a_join() -> None:
+    plain = {"name": "corp", "url": "https://login.example.org", "audience": "gitquorum"}
+    for options, said in (
+        ({"create_accounts": True}, "needs client_id"),
+        ({"client_id": "web", "scopes": "profile"}, "must include openid"),
+        ({"client_id": "web", "groups": {"Staff": {"admin": "read"}}}, "is reserved"),
+        ({"client_id": "web", "groups": {"Staff": {"Acme": "read"}}}, "lower case"),
+    ):
+        with pytest.raises(ValueError, match=said):
+            Issuer(**plain, **options)
+    settings = {"issuers": [{**plain, "client_id": "web", "client_secret": SECRET, "groups": GROUPS}]}
+    assert tomllib.loads(settings_toml(settings, "a test")) == settings
