@@ -75,6 +75,7 @@ from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hooks import HookService
 from node.service.admin.lists import ListWriter
+from node.service.admin.sign_ins import SignIns
 from node.service.cluster.nodes import NodeService, Probe
 from node.service.cluster.overview import NodeOverview
 from node.service.cluster.peer_requests import PeerService
@@ -247,6 +248,7 @@ class Runtime:
         usage = Usage(clock, storage, tasks)
         probe = probe or (lambda node, _: peers.request(node, Ping(), timeout_s=config.suspect_after_s))
         self.service: Service
+        directory = Directory(env, storage, cluster, registry)
         self.service = service = Service(
             status=status,
             access=access,
@@ -255,7 +257,8 @@ class Runtime:
             fetches=FetchService(store, registry, read_repair, fetches),
             bundles=BundleCache(env, store, nodes, registry, contents, read_repair),
             contents=contents,
-            directory=Directory(env, storage, cluster, registry),
+            directory=directory,
+            sign_ins=SignIns(config, journal.levels, access, edits, directory, names.trash),
             inspector=Inspector(config, storage, cluster, registry, reads),
             writes=writes,
             pushes=pushes,

@@ -9,6 +9,7 @@ from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hooks import HookService
+from node.service.admin.sign_ins import SignIns
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
 from node.service.cluster.status import NodeStatus
@@ -63,6 +64,7 @@ class Service:
     edits: AccessEdits
     access_log: AccessLogReader
     hooks: HookService
+    sign_ins: SignIns
     overview: NodeOverview
     nodes: NodeService
     upgrade: Upgrade

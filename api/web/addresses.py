@@ -10,7 +10,22 @@ from dataclasses import dataclass
 from starlette.types import ASGIApp
 
 from api.authorization import ANYBODY, EVERYBODY, Needs, On
-from api.web import account, cluster, contents, downloads, new, pushes, releases, repositories, settings, sign_in, trash, undo
+from api.web import (
+    account,
+    cluster,
+    company_login,
+    contents,
+    downloads,
+    new,
+    pushes,
+    releases,
+    repositories,
+    settings,
+    sign_in,
+    trash,
+    undo,
+)
+from api.web.admin import accounts, groups, hooks
 from api.web.page_request import Page, PageRequest
 from node.access.rules import Right
 
@@ -18,6 +33,7 @@ Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
 
 FETCH, READ, ADMIN = (Needs(right, On.REPOSITORY) for right in (Right.FETCH, Right.READ, Right.ADMIN))
 WRITE = Needs(Right.WRITE, On.REPOSITORY)
+CLUSTER_ADMIN, FULL_TOKEN = Needs(Right.ADMIN, On.CLUSTER), Needs(Right.ADMIN, On.SELF)
 VISITOR = Needs(Right.NONE, On.SELF)
 """Requires up-to-date access records, but no sign-in. By contrast, ``EVERYBODY`` pages are served even with stale records."""
 
@@ -44,6 +60,8 @@ ADDRESSES = (
     _site("/", VISITOR, repositories.index),
     _site("/-/sign-in", EVERYBODY, sign_in.ask),
     _site("/-/sign-in", EVERYBODY, sign_in.begin, "POST"),
+    _site("/-/sign-in/(?P<issuer>[^/]+)", EVERYBODY, company_login.start),
+    _site("/-/sign-in/(?P<issuer>[^/]+)/callback", EVERYBODY, company_login.finish),
     _site("/-/sign-out", EVERYBODY, sign_in.end, "POST"),
     _site("/-/new", ANYBODY, new.ask),
     _site("/-/new", ANYBODY, new.create, "POST"),
@@ -51,6 +69,16 @@ ADDRESSES = (
     _site("/-/trash", ANYBODY, trash.undelete, "POST"),
     _site("/-/account", ANYBODY, account.show),
     _site("/-/account", ANYBODY, account.change, "POST"),
+    _site("/-/admin/accounts", CLUSTER_ADMIN, accounts.index),
+    _site("/-/admin/accounts", CLUSTER_ADMIN, accounts.add, "POST"),
+    _site("/-/admin/accounts/(?P<name>[^/]+)", CLUSTER_ADMIN, accounts.show),
+    _site("/-/admin/accounts/(?P<name>[^/]+)", CLUSTER_ADMIN, accounts.change, "POST"),
+    _site("/-/admin/groups", FULL_TOKEN, groups.index),
+    _site("/-/admin/groups", CLUSTER_ADMIN, groups.add, "POST"),
+    _site("/-/admin/groups/(?P<name>[^/]+)", FULL_TOKEN, groups.show),
+    _site("/-/admin/groups/(?P<name>[^/]+)", FULL_TOKEN, groups.change, "POST"),
+    _site("/-/admin/webhooks", FULL_TOKEN, hooks.show),
+    _site("/-/admin/webhooks", FULL_TOKEN, hooks.change, "POST"),
     _site("/-/cluster", EVERYBODY, cluster.show),
     _site("/-/push/(?P<txn>[^/]+)", ANYBODY, pushes.one),
     _site("/(?P<owner>[^/]+)/?", VISITOR, repositories.index),

@@ -82,6 +82,8 @@ def arrange(cluster: Lab, folder: Path) -> Scene:
     assert request(cluster.node(1).url, "PATCH", "/-/trash", body={"days": 7}, timeout_s=60).ok
     assert request(cluster.node(1).url, "DELETE", "/repos/ada/old").ok
     edit(cluster, {"ada/web": {"public": True, "about": "The shop's front end"}, HOSTILE.lower(): {"about": SCRIPT + "W" * 90}})
+    edit(cluster, {"acme": {"kind": "group", "members": {"ada": "admin", mallory.name: "read"}}})
+    edit(cluster, {"ada/web": {"grants": {"acme": "read"}}})
     push = ada.push(_ordinary().write(folder / "web"), "ada/web").transaction
     _publish(cluster)
     return Scene(cluster, ada, push, mallory.push(_hostile().write(folder / "hostile"), HOSTILE).transaction)

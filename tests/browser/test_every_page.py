@@ -11,7 +11,7 @@ import pytest
 from axe_playwright_python.base import AXE_SCRIPT
 from playwright.sync_api import Browser, Page
 
-from api.web import addresses, contents
+from api.web import addresses, company_login, contents
 from tests.browser.chromium import tab
 from tests.browser.scene import HOSTILE, HOSTILE_BRANCH, LONG, SCRIPT, Scene
 
@@ -50,6 +50,11 @@ VISITS = {
     "trash": RequestLogEntry("/-/trash", "ada/old"),
     "account": RequestLogEntry("/-/account", "laptop"),
     "settings": RequestLogEntry("/ada/web/settings", "Protected branches"),
+    "accounts": RequestLogEntry("/-/admin/accounts", "cluster admin"),
+    "an account": RequestLogEntry("/-/admin/accounts/ada", "laptop"),
+    "groups": RequestLogEntry("/-/admin/groups", "2 members"),
+    "a group": RequestLogEntry("/-/admin/groups/acme", "Remove the group"),
+    "webhooks": RequestLogEntry("/-/admin/webhooks", "New webhook"),
     "hostile pushes": RequestLogEntry(f"/{HOSTILE}/pushes", "<script>alert(3)"),
     "hostile push": RequestLogEntry("/-/push/{hostile_push}", "<script>alert(3)"),
     "hostile settings": RequestLogEntry(f"/{HOSTILE}/settings", "<script>alert(3)"),
@@ -128,7 +133,8 @@ def examine(page: Page, views: Sequence[tuple[int, str, object]] = VIEWS) -> Non
 def test_every_page_route_is_covered_by_a_visit() -> None:
     showing = {each for each in addresses.ADDRESSES if each.method == "GET" and not each.download}
     visited = {addresses.find("GET", unquote(urlsplit(each.path).path))[0] for each in VISITS.values()}
-    assert {each.answer for each in showing - visited} == {contents.of_other_servers}  # it only redirects
+    need_an_issuer = {company_login.start, company_login.finish}  # test_company_login.py visits these routes
+    assert {each.answer for each in showing - visited} - need_an_issuer == {contents.of_other_servers}  # it only redirects
 
 
 @pytest.mark.long

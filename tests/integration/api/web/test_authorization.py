@@ -46,6 +46,16 @@ ADMINS = {"/settings": 200, f"/restore?ref=refs/heads/topic&to={'1' * 40}": 200}
 
 OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS
 OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in", "/-/new", "/-/trash", "/-/account", "/-/cluster", "/-/push/20260101-0")
+OF_THE_SITE += ("/-/sign-in/corp", "/-/sign-in/corp/callback")
+ADMINISTRATION = {
+    # page: (the viewers who may see it, the status for other accounts)
+    "/-/admin/accounts": ({"boss", "operator"}, 403),
+    "/-/admin/accounts/eve": ({"boss", "operator"}, 403),
+    "/-/admin/groups": ({"eve", "reader", "owner", "boss", "operator"}, 403),
+    "/-/admin/groups/acme": ({"owner", "boss", "operator"}, 404),
+    "/-/admin/groups/absent": (set(), 404),
+    "/-/admin/webhooks": ({"eve", "reader", "owner", "boss", "operator"}, 403),
+}
 
 ROLES = {
     # viewer: (allowed pages of the public repository, allowed pages of the private one)
@@ -99,13 +109,15 @@ async def check(viewer: Visitor, role: str) -> None:
             else:
                 assert answer.status == (status if path in allowed else 401 if role == "stranger" else 403), (role, name, path)
             assert whole(await viewer.get(f"/acme/absent{path}")) == nothing, (role, path)
+    for path, (viewers, otherwise) in ADMINISTRATION.items():
+        assert (await viewer.get(path)).status == (200 if role in viewers else 401 if role == "stranger" else otherwise), path
     for path in OF_THE_SITE:
         body = (await viewer.get(path)).body
         assert ROLES[role][1] or not re.search(rb"acme/(</span>)?hidden|" + SECRET.encode(), body), (role, path)
 
 
 def test_the_table_covers_every_url() -> None:
-    paths = (*(f"/acme/web{path}" for path in OF_A_REPOSITORY), *OF_THE_SITE)
+    paths = (*(f"/acme/web{path}" for path in OF_A_REPOSITORY), *OF_THE_SITE, *ADMINISTRATION)
     met = {found[0] for path in paths if (found := addresses.find("GET", path.partition("?")[0]))}
     assert [each.pattern.pattern for each in addresses.ADDRESSES if each.method == "GET" and each not in met] == []
 
