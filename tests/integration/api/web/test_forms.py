@@ -152,7 +152,7 @@ async def test_a_stolen_cookie_cannot_widen_access(world: SignedInSite) -> None:
     for form in (FORMS["make"], FORMS["branch"], FORMS["unprotect"], loosen):
         for token in ("", thief.token, weak.token, world.ada.cookie, Credential.of(world.ada.token).sha256):
             answer = await world.ada.post(form.path, {**form.fields, "sure": "yes", "token": token})
-            assert (answer.status, "that is not the token ada/browser" in words(answer)) == (403, True)
+            assert (answer.status, "is not the token ada/browser" in words(answer)) == (403, True)
             assert not token or token.encode() not in answer.body
         await world.ada.post(form.path, form.fields)
     assert (await world.ada.post(SETTINGS, {"do": "protect", "pattern": "qa"})).status == 303
