@@ -53,9 +53,11 @@ def many_refs(path: Path, count: int) -> Path:
     commit = (
         b"commit refs/heads/main\nmark :%d\ncommitter Ada <ada@example.org> %d +0000\ndata 0\nM 644 inline f\ndata 8\n%08d\n"
     )
-    stream = (commit % (n, n, n) + b"reset refs/tags/v%d\nfrom :%d\n" % (n, n) for n in range(1, count + 1))
-    git("fast-import", "--quiet", cwd=path, stdin=b"".join(stream), timeout_s=TIMEOUT_S)
-    git("pack-refs", "--all", cwd=path, timeout_s=TIMEOUT_S)
+    stream = b"".join(commit % (n, n, n) for n in range(1, count + 1))
+    git("fast-import", "--quiet", cwd=path, stdin=stream, timeout_s=TIMEOUT_S)
+    commits = git("rev-list", "main", cwd=path, timeout_s=TIMEOUT_S).out.split()
+    # git would first write one file for each ref, which takes minutes.
+    (path / ".git" / "packed-refs").write_text("".join(f"{oid} refs/tags/v{n}\n" for n, oid in enumerate(commits)))
     return path
 
 

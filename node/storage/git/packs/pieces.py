@@ -12,6 +12,7 @@ from typing import IO
 
 from node.ports.packing import NextPiece
 from node.protocol.model.ids import Oid
+from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import Pack
 from node.storage.git.packs.scratch_repository import ScratchRepository
 from node.storage.git.receive.index_pack import name_alternate
@@ -27,24 +28,23 @@ def unreachable_in(scratch: ScratchRepository, base: str, roots: Collection[Oid]
     def count(tips: Iterable[str]) -> int:
         return int(scratch.read(["rev-list", "--objects", "--count", "--stdin"], lambda output: output.read(), tips) or 0)
 
-    names = (name.hex() for first in range(256) for (name,) in _names(base, first))
+    names = (name.hex() for first in range(256) for (name,) in _names(base, first, scratch.object_format))
     return count(chain(roots, names)) - count(roots)
 
 
-def overlaps(base: str, others: Sequence[str]) -> bool:
+def overlaps(base: str, others: Sequence[str], object_format: ObjectFormat) -> bool:
     """Whether one of the other packs has an object of this pack."""
     for first in range(256):
-        own = set(_names(base, first))
-        if any(not own.isdisjoint(_names(other, first)) for other in others):
+        own = set(_names(base, first, object_format))
+        if any(not own.isdisjoint(_names(other, first, object_format)) for other in others):
             return True
     return False
 
 
-def _names(base: str, first: int) -> Iterator[tuple[bytes]]:
-    """Returns the pack's object names that begin with the byte ``first``. They are as long as the checksum in its file name."""
-    width = len(base.rpartition("-")[2]) // 2
-    with Pack(base) as pack:
-        return struct.iter_unpack(f"{width}s", pack.names(first, first + 1))
+def _names(base: str, first: int, object_format: ObjectFormat) -> Iterator[tuple[bytes]]:
+    """Returns the pack's object names that begin with the byte ``first``."""
+    with Pack(base, object_format) as pack:
+        return struct.iter_unpack(f"{object_format.oid_bytes}s", pack.names(first, first + 1))
 
 
 def next_piece(
