@@ -37,7 +37,7 @@ TIMEOUT_S = 30.0
 """The time limit of a query. A mutation is never interrupted, because its outcome would be unknown."""
 SCHEMA = build_schema(Path(__file__).with_name("schema.graphql").read_text())
 
-_LISTS = dict.fromkeys(("repositories", "releases", "search", "types", "fields"), PAGE_MAX)
+_LISTS = dict.fromkeys(("repositories", "releases", "search", "members", "types", "fields"), PAGE_MAX)
 _LISTS |= dict.fromkeys(("args", "inputFields", "enumValues", "directives"), 10)
 """The assumed length of each list. The cost of a query is the number of fields in an answer with lists of these lengths."""
 _EXCLUDED_FIELD = re.compile(r"(?i)pull_?request|issue")
