@@ -5,6 +5,7 @@ collection, tell a rerun where to continue, and mark the repository as incomplet
 """
 
 from collections.abc import Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Literal
 from urllib.parse import quote
@@ -89,19 +90,25 @@ class Sender:
         self.delete([ref for ref in self.refs if ref.startswith(self._own_prefixes)])
 
     def _send_pieces(self, splitter: Splitter, tips: set[str]) -> Path:
-        """Sends all pieces but the last, and returns the last one's pack."""
+        """Sends all pieces but the last, and returns the last one's pack. git packs the next piece while one is sent."""
         if self._prefix.startswith(INCOMPLETE_PREFIXES) and (level := self.limits.get("level", LOWEST)) < MARK_LEVEL:
             raise CommandError(
                 too_low(f"{self._name} is larger than pack_bytes_max, and sending it in pieces", MARK_LEVEL, level)
             )
         self._output.progress(f"{self._name} is larger than one push may be, so it is sent in pieces")
-        sent_bytes = 0
-        for number, piece in enumerate(splitter.pieces(tips), 1):
-            if piece.tips:
-                self._push(self._temporary(piece.tips), piece.pack)
-                sent_bytes += piece.pack.stat().st_size
+        pieces, number, sent_bytes = splitter.pieces(tips), 0, 0
+        piece = next(pieces)
+        with ThreadPoolExecutor(1) as packer:
+            while piece.tips:
+                pack = piece.pack.replace(piece.pack.with_suffix(".sending"))
+                number, sent_bytes, following = number + 1, sent_bytes + pack.stat().st_size, packer.submit(pieces.__next__)
+                try:
+                    self._push(self._temporary(piece.tips), pack)
+                finally:
+                    pack.unlink()
                 total = max(splitter.total_bytes, sent_bytes) / MEGABYTE
                 self._output.progress(f"{self._name}: piece {number} stored, {sent_bytes / MEGABYTE:,.1f} of {total:,.1f} MB")
+                piece = following.result()
         return piece.pack
 
     def _temporary(self, oids: Iterable[str]) -> dict[str, str]:

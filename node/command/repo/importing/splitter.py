@@ -67,8 +67,8 @@ class Splitter:
     def pieces(self, tips: set[str]) -> Iterator[Piece]:
         """Yields the pieces in order, after ``whole`` has failed for the same tips.
 
-        The caller must store each piece before it takes the next. The last piece has no tips: it holds the remaining tags, and
-        is sent with the refs themselves.
+        The caller must store the pieces in order, and move a pack before it takes the next. The last piece has no tips: it
+        holds the remaining tags, and is sent with the refs themselves.
         """
         commits = self._lacking or self._commits(tips)
         self.total_bytes = sum(commit.size_bytes for commit in commits)

@@ -81,11 +81,11 @@ class DiskRepacker:
             base, *others = _bases(repository, (pack, *stored))
             scratch.borrow(repository)
             try:
-                return not pieces.overlaps(base, others) and not pieces.unreachable_in(scratch, base, roots)
+                return not pieces.overlaps(base, others, pack.object_format) and not pieces.unreachable_in(scratch, base, roots)
             except MalformedPack as error:
                 raise PackRefused(f"cannot read {pack.name}: {error}") from error
 
-        return await self._in_turn(examine)
+        return await self._in_turn(pack.object_format, examine)
 
     async def next_piece(
         self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid], bytes_max: int
@@ -94,7 +94,7 @@ class DiskRepacker:
             need = self._repositories.locations.need
             return pieces.next_piece(scratch, need(source), need(target), tips, known, bytes_max)
 
-        return await in_scratch(self._git, self._quarantine, REPORT_NICE, find)
+        return await in_scratch(self._git, self._quarantine, ObjectFormat.of(next(iter(tips))), REPORT_NICE, find)
 
     async def pointed_to(self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]) -> set[Digest]:
         def search(scratch: ScratchRepository) -> set[Digest]:
