@@ -20,7 +20,7 @@ from dulwich.refs import Ref
 from dulwich.repo import Repo
 
 from tests.cluster import over
-from tests.support.cluster.harness import NODES, Cluster, Work, git, refs_of
+from tests.support.cluster.harness import NODES, OBJECT_FORMAT, Cluster, Work, git, refs_of
 from tests.support.values.git import pack_of
 from tests.support.wire import ZERO, push
 
@@ -448,8 +448,11 @@ def test_a_dulwich_client_clones_from_one_node_and_pushes_to_another(
         (target / "written").write_text(random.randbytes(50).hex())
         porcelain.add(repo, [str(target / "written")])
         oid = porcelain.commit(repo, message=b"by dulwich", author=b"D <d@e.org>", committer=b"D <d@e.org>")
-        out = io.BytesIO()
-        porcelain.push(repo, cluster.url(3, pushed), "refs/heads/main", outstream=out, errstream=out)
+        if OBJECT_FORMAT == "sha1":
+            out = io.BytesIO()
+            porcelain.push(repo, cluster.url(3, pushed), "refs/heads/main", outstream=out, errstream=out)
+        else:  # dulwich's client ends every pack with a SHA-1 checksum, which git refuses in a SHA-256 repository
+            git("push", "--quiet", cluster.url(3, pushed), "main", cwd=target)
     assert same_everywhere(cluster, pushed) == {"refs/heads/main": oid.decode()}
     with Repo(str(target)) as repo:
         fetched = porcelain.fetch(repo, cluster.url(1, pushed), outstream=io.StringIO(), errstream=io.BytesIO())

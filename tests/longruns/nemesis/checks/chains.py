@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any
 
+from node.protocol.model.object_format import is_zero
 from tests.longruns.nemesis.checks.repository_model import pushed
-from tests.longruns.nemesis.history import Kind, Operation, Outcome, Update, Value, shown
+from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Update, Value, shown
 
 MAINTENANCE = ("pack", "mark", "sweep", "handover", "label")
 """Kinds of changes that move no ref, and that no client requests."""
@@ -68,10 +69,14 @@ class Change:
     def of_json(cls, data: Mapping[str, Any]) -> "Change":
         """Parses an entry of ``GET …/history``."""
         requests = tuple(
-            Request(each["transaction_id"], tuple(sorted(Update(u["ref"], u["old"], u["new"]) for u in each["updates"])))
-            for each in data["requests"]
+            Request(each["transaction_id"], tuple(sorted(map(_update_of, each["updates"])))) for each in data["requests"]
         )
         return cls(data["version"], data["digest"], data["base_digest"], data["kind"], requests)
+
+
+def _update_of(data: Mapping[str, str]) -> Update:
+    """The checkers use ``ZERO`` for "no object" in every object format."""
+    return Update(data["ref"], *(ZERO if is_zero(oid) else oid for oid in (data["old"], data["new"])))
 
 
 def check_chains(operations: Sequence[Operation], histories: Mapping[int, Sequence[Change]]) -> list[Violation]:
