@@ -71,7 +71,7 @@ async def combined(req: ApiRequest) -> Response:
 
 async def commit_of(req: ApiRequest, word: str) -> str:
     """Returns the full ID of the commit that a revision names, or an empty string."""
-    rev = req.rev(word)
+    rev = await req.revision(word)
     return rev.oid and (rev.oid if await _is_known_commit(req, rev.oid) else (await run_page(req, "archive", rev)).oid)
 
 

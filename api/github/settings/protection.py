@@ -83,6 +83,16 @@ async def delete(req: ApiRequest) -> Response:
     return req.answer(None, 204)
 
 
+async def part(name: str, req: ApiRequest) -> Response:
+    """Shows the part of a rule that a link in the rule leads to."""
+    shown = _shown(req, await records.current(req), _rule(req)).get(name)
+    if shown is None:
+        raise records.not_found("Push restrictions not enabled")
+    if "kind" in req.parts and req.parts["kind"] not in ("users", "teams", "apps"):
+        raise records.not_found()
+    return req.answer(shown[req.parts["kind"]] if "kind" in req.parts else shown)
+
+
 async def signatures(req: ApiRequest) -> Response:
     return req.answer({"url": f"{_url(req)}/required_signatures", "enabled": False})
 

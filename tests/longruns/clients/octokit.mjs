@@ -59,5 +59,5 @@ equal(await all(repos.listForOrg, "name", { org: "acme" }), ["empty", "web"]);
 equal(await all(repos.listForUser, "name", { username: "octo" }), ["web"]);
 await call(repos.delete, { owner: "acme" });
 equal((await all(repos.listForAuthenticatedUser, "full_name", {})).filter((name) => name.endsWith("/web")), ["octo/web"]);
-await rejects(call(octokit.rest.pulls.list), { status: 404, message: /only the Git part/ });
+await rejects(call(octokit.rest.pulls.list), { status: 404, message: /not part of gitquorum/ });
 console.log("Octokit: all checks passed");

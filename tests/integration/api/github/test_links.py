@@ -8,16 +8,21 @@ from tests.support.github import WEB, Api, file
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import HOST, site
+from tests.support.values.ssh import public_line
 from tests.support.waiting import until
 
 SITE, TARGET = f"http://{HOST}", "https://ci.example.org"
 BRANCH = "topic/a#b"
 
-EXCLUDED = """assignees comments contributors deployments downloads events followers following forks gists issue_comment
-    issue_events issues labels languages milestones notifications pulls received_events stargazers starred subscribers
-    subscription subscriptions"""
-"""The links to features that gitquorum lacks."""
-UNFINISHED = "collaborators hooks keys protection releases statuses teams members public_members"
+NOT_OFFERED = re.compile(
+    r"""/api/v3(/repos/acme/web/(assignees|comments|commits/\w+/comments|contributors|deployments|downloads|events|forks
+        |hooks/\d+/test|issues.*|labels|languages|milestones|notifications|pulls|stargazers|subscribers|subscription)
+    |/users?(/\w+)?/(emails|events|followers|following|gists|keys|received_events|starred|subscriptions)
+    |/orgs/acme/(events|hooks|issues|members|public_members)
+    |/(applications|emojis|events|feeds|gists.*|issues|notifications|search/.*))""",
+    re.VERBOSE,
+)
+"""Matches the links to features that gitquorum lacks."""
 
 
 def links_in(value, field=""):
@@ -37,7 +42,7 @@ def expanded(template, values):
 
     def expand(found):
         operator, value = found[1], values.get(found[2])
-        return "" if value is None else operator.strip("+") + quote(value, safe="/" if operator == "+" else "")
+        return "" if value is None else operator.strip("+") + quote(value, safe={"+": "/", "?": "="}.get(operator, ""))
 
     return re.sub(r"\{([+/?]?)([\w,]+)\}", expand, template)
 
@@ -74,19 +79,33 @@ async def test_every_link_leads_to_its_resource_or_says_that_the_feature_is_not_
         paths += ["contents", "contents/d", "contents/lib", "readme", "commits/main", "compare/main...v1", "git/refs"]
         paths += ["git/trees/main?recursive=1", f"git/commits/{tip}", f"git/tags/{tag}", f"git/blobs/{blob}"]
         paths += ["tags?per_page=1&page=2"]  # skips the tag of a blob, which has neither a commit nor an archive
-        answers = {path: await api.get(path) for path in paths}
+        restrictions = {"users": ["ada"], "teams": []}
+        await api("PUT", f"branches/{quote(BRANCH)}/protection", {"restrictions": restrictions})
+        await api("POST", "keys", {"key": public_line()})
+        await api("POST", "hooks", {"config": {"url": f"{TARGET}/other"}, "active": False})
+        await api("POST", f"statuses/{quote(BRANCH)}~0", {"state": "success"})
+        release = (await api("POST", "releases", {"tag_name": "v1"})).json
+        await api("POST", f"releases/{release['id']}/assets?name=first", b"asset", content_type="text/plain")
+        team = (await api("POST", "/api/v3/orgs/acme/teams", {"name": "QA"})).json
+        membership = (await api("PUT", f"{team['url'].removeprefix(SITE)}/memberships/ada", {})).json
+        paths += ["/api/v3/", f"branches/{quote(BRANCH)}/protection", "keys", "hooks", "collaborators", "commits/v1/status"]
+        answers = {path: await api.get(path) for path in (*paths, "releases", "statuses/v1")}
         written = (await api("PUT", "contents/new", file(branch=BRANCH))).json
 
         values = {"branch": BRANCH, "base": "main", "head": "v1", "path": "d/a b", "archive_format": "zipball", "ref": BRANCH}
+        values |= {"org": "acme", "name,label": "name=second"}
         sha_of = {"blobs": blob, "git_refs": "tags/v1", "git_tags": tag}
         bodies, statuses = {}, {}
-        for field, template in sorted(set(links_in([answers, events, written]))):
-            target = expanded(template, values | {"sha": sha_of.get(field, tip)}).removeprefix(SITE)
+        for field, template in sorted(set(links_in([answers, events, written, team, membership]))):
+            more = {"repository": {"owner": "acme", "repo": "web"}, "user": {"user": "ada"}}.get(field.split("_")[0], {})
+            target = expanded(template, values | more | {"sha": sha_of.get(field, tip)}).removeprefix(SITE)
             if field == "merges":
                 answer = await api("POST", target, {"base": BRANCH, "head": "main"}, 204)
+            elif field in ("ping", "upload"):
+                answer = await api("POST", target, b"{}", content_type="application/json")
             elif field in ("clone", "git", "ssh") and target.endswith(".git"):
                 answer = await api("GET", f"{target}/info/refs?service=git-upload-pack")
-            elif field in f"{EXCLUDED} {UNFINISHED}".split():
+            elif NOT_OFFERED.fullmatch(target):
                 assert "gitquorum" in (await api("GET", target, status=404)).json["message"], field
                 continue
             elif field in ("archive", "tarball", "zipball"):

@@ -307,6 +307,9 @@ async def check_protection(here, ada, bob, eve):
     await only_these_may_push("ada", "bob")
     await protect(enforce_admins=True, restrictions={"users": ["eve"], "teams": []})
     await only_these_may_push("eve")
+    assert (await ada.shows("ProtectedBranchAdminEnforced", "GET", f"{RULE}/enforce_admins"))["enabled"]
+    assert [each["login"] for each in await ada.get(f"{RULE}/restrictions/users")] == ["eve"]
+    assert (await ada.get(f"{RULE}/restrictions"))["users"] == await ada.get(f"{RULE}/restrictions/users")
     await protect(enforce_admins=True, lock_branch=True)
     await ada.refuses("PUT", "contents/locked", file(), "protected")
     await bob("GET", RULE, status=403)

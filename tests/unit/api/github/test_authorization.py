@@ -42,6 +42,7 @@ ROWS = (
     (ADMINS, "DELETE", "~"),
     (READERS, "GET", f"~/topics {RULE}"),
     (ADMINS, "GET", f"~/keys ~/keys/{{key}} ~/hooks ~/hooks/{{hook}} ~/invitations ~/teams {RULE}/required_signatures"),
+    (ADMINS, "GET", f"{RULE}/enforce_admins {RULE}/restrictions {RULE}/restrictions/{{kind}}"),
     (ADMINS, "GET", "~/collaborators ~/collaborators/{account} ~/collaborators/{account}/permission"),
     (ADMINS, "POST", f"~/keys ~/hooks ~/hooks/{{hook}}/pings {RULE}/required_signatures"),
     (ADMINS, "PUT", f"~/topics ~/vulnerability-alerts ~/collaborators/{{account}} {RULE}"),
