@@ -9,6 +9,8 @@ import pytest
 from githubkit.webhooks import verify
 
 from node.command.client import request
+from node.command.local import git_credentials
+from node.command.local.home import Home
 from tests import ROOT
 from tests.support.cluster.harness import UP_TIMEOUT_S, Cluster, free_port_range
 from tests.support.fakes.hooks import HttpReceiver
@@ -138,7 +140,7 @@ def test_opentofu_applies_changes_and_destroys_a_configuration(nodes, receiver, 
         return records()
 
     def records():
-        return nodes.get(1, "/access").body["records"]
+        return nodes.get(1, "/access", **bearer).body["records"]
 
     def push(path, secret):
         """Commits a file, and returns the body of the event after checking its signature."""
@@ -150,15 +152,15 @@ def test_opentofu_applies_changes_and_destroys_a_configuration(nodes, receiver, 
         return posted.headers["Content-Type"], posted.body.decode()
 
     accounts = {"bob": {"kind": "user"}, "eve": {"kind": "user"}, "acme": {"kind": "group"}}
-    assert request(nodes.url(1), "PATCH", "/access", body=accounts).ok
-    token = nodes.post(1, "/tokens", {"for": "ada", "name": "tofu", "may": "all"}).body["token"]
+    token = git_credentials.secrets(Home(nodes.home))[0]
     bearer, key, folder, outsider = {"Authorization": f"Bearer {token}"}, public_line(), tmp_path / "tofu", 4
+    assert request(nodes.url(1), "PATCH", "/access", body=accounts, headers=bearer).ok
     folder.mkdir()
     (folder / "main.tf").write_text(CONFIGURATION)
     tofu("init", f"-plugin-dir={PREFIX / 'plugins'}")
 
     assert "set has_issues to false" in tofu("apply", "-auto-approve", "-target=github_repository.web", code=1, issues=True)
-    assert nodes.get(1, "/repos/acme/web").status == 404
+    assert nodes.get(1, "/repos/acme/web", **bearer).status == 404
 
     first, team = apply(), "acme-platform-team"
     assert first["acme/web"]["grants"] == {"bob": "read", team: "write"}
@@ -168,7 +170,7 @@ def test_opentofu_applies_changes_and_destroys_a_configuration(nodes, receiver, 
     kind, body = push("one", "first secret")
     assert (kind, json.loads(parse_qs(body)["payload"][0])["ref"]) == ("application/x-www-form-urlencoded", "refs/heads/main")
 
-    (outsider,) = (node for node in range(1, 5) if not nodes.bare(node, "acme/web").exists())
+    (outsider,) = (node for node in range(1, 5) if not nodes.folder_of(node, "acme/web").exists())
     second = apply(changed=True)
     assert (second["acme/web"]["about"], second["acme/web"]["public"]) == ("The shop", True)
     assert second["acme/web"]["grants"] == {"bob": "admin", team: "admin"}
@@ -189,4 +191,4 @@ def test_opentofu_applies_changes_and_destroys_a_configuration(nodes, receiver, 
 
     tofu("destroy", "-auto-approve", changed=True)
     assert records().keys() == {"ada", *accounts, team}
-    assert (records()[team], nodes.get(1, "/repos/acme/web").status) == ({"kind": "removed"}, 404)
+    assert (records()[team], nodes.get(1, "/repos/acme/web", **bearer).status) == ({"kind": "removed"}, 404)
