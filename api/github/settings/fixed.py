@@ -53,12 +53,12 @@ def repository_settings(req: ApiRequest) -> Settings:
 def check_creation(req: ApiRequest) -> None:
     """Refuses Terraform's request to create a repository if an update with the same settings would be refused.
 
-    Terraform sends such an update right after the creation. If the update fails, the next run deletes the repository. Only
-    Terraform sends ``archived`` at creation. gh sends ``has_issues`` by default, and must not be refused.
+    Terraform sends such an update right after the creation. If the update fails, the next run deletes the repository. Other
+    clients are not checked, because gh asks for issues and a wiki by default. The response tells them that both are off.
     """
-    if "archived" in fields(req):
+    if req.from_terraform:
         asked = repository_settings(req)
-        if asked.description or asked.archived or asked.visibility == "public":
+        if asked.description or asked.visibility == "public":
             require_access_control(req)
 
 

@@ -21,6 +21,8 @@ MASK = "********"
 """Replaces the secret in responses. A request that contains this value keeps the secret."""
 
 _FIXED = {"name": "web", "events": ["push"], "add_events": ["push"]}
+_READ_ONLY = ("id", "type", "url", "test_url", "ping_url", "created_at", "updated_at", "last_response")
+"""Fields of responses that clients send back in an update."""
 
 
 class _Config(Struct):
@@ -76,7 +78,7 @@ async def ping(req: ApiRequest) -> Response:
 
 def _fields(req: ApiRequest) -> Json:
     """Returns the fields of the hook's record that the request sets."""
-    asked, body = fixed.decode(req, _Hook, _FIXED), fixed.fields(req)
+    asked, body = fixed.decode(req, _Hook, _FIXED, _READ_ONLY), fixed.fields(req)
     if body.get("events") == []:
         raise fixed.invalid('Invalid events: must be ["push"]. To stop the events, set active to false.')
     others = {name: value for name, value in (body.get("config") or {}).items() if name not in _Config.__struct_fields__}

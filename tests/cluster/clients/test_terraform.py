@@ -164,7 +164,7 @@ def test_opentofu_applies_changes_and_destroys_a_configuration(nodes, receiver, 
 
     first, team = apply(), "acme-platform-team"
     assert first["acme/web"]["grants"] == {"bob": "read", team: "write"}
-    assert first["acme/web"]["protect"] == {"refs/heads/main": {"push": [team, "ada", "admin"]}}
+    assert first["acme/web"]["protect"] == {"refs/heads/main": {"push": [team, "ada", "admin"], "force": ["admin"]}}
     assert [each["may"] for each in first["acme/web"]["keys"].values()] == ["read"]
     assert first[team]["members"] == {"eve": "read"}
     kind, body = push("one", "first secret")

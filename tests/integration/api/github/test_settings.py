@@ -3,12 +3,14 @@
 import json
 from urllib.parse import parse_qs
 
+import msgspec
 import pytest
 from githubkit.webhooks import parse, verify
 from starlette.routing import compile_path
 
 from api.github.settings.routes import ROUTES
-from node.access.records import RecordRefused, check_level, decode
+from node.access.hooks import Hook
+from node.access.records import RecordRefused, check_level, decode, encode
 from node.access.rules import Credential
 from node.crypto.hook_keys import new_hook_key
 from node.ports.errors import AccessRefused
@@ -24,6 +26,7 @@ from tests.unit.hooks.hook_cluster import TARGET, URL
 REPOSITORY = f"/api/v3/repos/{WEB}"
 TEAMS = "/api/v3/orgs/acme/teams"
 RULE = "branches/main/protection"
+TERRAFORM = "application/vnd.github.stone-crop-preview+json"
 FROM_TERRAFORM = {
     "name": "web",
     "description": "",
@@ -96,7 +99,6 @@ async def check_refusals(here, ada):
     ]
     for case in [
         *(("PATCH", REPOSITORY, {"description": "new", **body}, words) for body, words in patches),
-        ("POST", "/api/v3/orgs/acme/repos", FROM_TERRAFORM | {"name": "new", "has_issues": True}, "has_issues"),
         ("PATCH", REPOSITORY, {"homepage": " " * 65_536}, "at most", 413),
         ("PUT", "topics", {"names": ["shop"]}, "topics"),
         ("PUT", "vulnerability-alerts", None, "vulnerability alerts"),
@@ -124,6 +126,7 @@ async def check_refusals(here, ada):
         ("POST", f"{RULE}/required_signatures", None, "required signatures"),
     ]:
         await ada.refuses(*case)
+    await ada("POST", "/api/v3/orgs/acme/repos", {"name": "new", "has_issues": True}, 422, accept=TERRAFORM)
     assert here.service.access.snapshot.records == before
     shown = await ada.get(REPOSITORY)
     assert (shown["name"], shown["default_branch"]) == ("web", "main")
@@ -142,7 +145,7 @@ async def check_repository(here, ada):
     await ada("DELETE", "vulnerability-alerts", status=204)
     tag = (await ada("GET", REPOSITORY)).headers["etag"]
     await ada("GET", REPOSITORY, status=304, if_none_match=tag)
-    await ada("GET", REPOSITORY, status=200, if_none_match=tag, accept="application/vnd.github.stone-crop-preview+json")
+    await ada("GET", REPOSITORY, status=200, if_none_match=tag, accept=TERRAFORM)
 
 
 async def check_keys(here, ada):
@@ -192,7 +195,7 @@ async def check_hooks(here, ada, root):
     await here.commit(WEB, {"a": "3"})
     version = int((await ada("GET", REPOSITORY)).headers["x-gitquorum-version"])
     await until(lambda: sender._marks.of(f"{name}@{stored.since}", WEB).taken >= version, every_s=0.01)
-    await ada("PATCH", path, {"active": True, "config": {"secret": "********"}})
+    await ada("PATCH", path, made | {"config": {"secret": "********"}})
     tip = await here.commit(WEB, {"a": "4"})
     assert [each.id for each in (await event("first sécret")).commits] == [tip]
 
@@ -331,7 +334,7 @@ async def test_an_open_cluster_refuses_settings_that_need_access_control(tmp_pat
     async with site(tmp_path, access="open") as here:
         api = Client(here, "anyone", set())
         api.headers = {}
-        await api.refuses("POST", "/api/v3/orgs/acme/repos", FROM_TERRAFORM | {"description": "new"}, "access control")
+        await api("POST", "/api/v3/orgs/acme/repos", {"name": "web", "description": "new"}, 422, accept=TERRAFORM)
         await here.create(WEB)
         await api.refuses("PATCH", REPOSITORY, {"name": "shop", "description": "new"}, "access control")
         await api.refuses("POST", "keys", {"key": public_line()}, "access control")
@@ -354,3 +357,10 @@ def test_the_new_fields_of_records_need_level_3(name, fields):
     check_level(record, 3)
     with pytest.raises(RecordRefused, match="needs cluster level 3"):
         check_level(record, 2)
+
+
+def test_records_without_the_new_features_omit_the_new_fields():
+    hook = {"kind": "hook", "url": URL, "repos": [WEB], "by": "ada", "since": 0, "format": "github"}
+    defaults = json.loads('{"secret": "", "content_type": "json", "active": true}')
+    assert json.loads(encode(msgspec.convert(hook | defaults, Hook))) == hook
+    assert json.loads(encode(decode(WEB, b'{"keys": {"ci": {"key": "k", "title": ""}}}'))) == {"keys": {"ci": {"key": "k"}}}
