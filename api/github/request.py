@@ -134,6 +134,11 @@ class ApiRequest(PageRequest):
         return self.request.method in ("GET", "HEAD")
 
     @property
+    def from_terraform(self) -> bool:
+        """Whether the client is GitHub's Terraform provider, which asks for this preview in every request."""
+        return "stone-crop-preview" in self.request.headers.get("accept", "")
+
+    @property
     def login(self) -> str:
         return rules.client_of(self.who.name) or self.who.name
 
@@ -220,8 +225,7 @@ class ApiRequest(PageRequest):
         if self.reads:
             headers.setdefault("etag", etag_of(result.body + headers.get("link", "").encode()))
             # Terraform's provider stores refused settings as if they were applied, and a 304 would confirm that mistake.
-            from_terraform = "stone-crop-preview" in self.request.headers.get("accept", "")
-            if is_cached(self.request, headers["etag"]) and not from_terraform:
+            if is_cached(self.request, headers["etag"]) and not self.from_terraform:
                 return Response(None, 304, headers)
         if result.compressed:
             return StreamingResponse(inflated(result.body), status, headers, media_type)
