@@ -179,7 +179,7 @@ def test_a_group_has_members_with_roles(node: AccessNode, capsys: Capture) -> No
     assert printed(capsys)[1:] == ["acme   bob (write)", "team   bob (admin)"]
     groups.set_member(node.url, "team", "bob", "none", Output())
     assert not node.record("team").get("members")
-    with refused(Exit.USAGE, "cannot name nobody"):
+    with refused(Exit.USAGE, "cannot refer to nobody"):
         groups.set_member(node.url, "team", "nobody", "read", Recorder())
     with refused(Exit.FAILED, "team exists already"):
         groups.add(node.url, "team", Recorder())
