@@ -40,28 +40,31 @@ def status(number):
 
 
 def fill(cluster, server, commits, options):
-    """Returns the acknowledged contexts by commit, and figures about the run. A writer that fails moves to the next node."""
-    numbers, halfway, acknowledged, failures = count(), threading.Event(), defaultdict(set), []
+    """Each writer takes one commit at a time, as a CI job does, and moves to the next node if a request fails. Returns the
+    acknowledged contexts by commit, and figures about the run."""
+    indexes, halfway, acknowledged, failures = count(), threading.Event(), defaultdict(set), []
+
+    def post(http, node, commit, body):
+        """Returns the node that has acknowledged the status."""
+        for tried in range(node, node + 100):
+            url = f"{cluster.nodes[tried % 3].url}/api/v3/repos/bench/{FULL}/statuses/{commit}"
+            try:
+                if (answer := http.request("POST", url, json=body)).status == 201:
+                    return tried
+                failures.append(str(answer.status))
+            except urllib3.exceptions.HTTPError:
+                failures.append("no answer")
+            time.sleep(0.05)
+        raise AssertionError(f"a status was not written: {failures[-3:]}")
 
     def write(node):
         http = urllib3.PoolManager(headers={"Authorization": server.authorization}, retries=False, timeout=60)
-        while (number := next(numbers)) < options.statuses:
-            if number >= options.statuses // 2:
+        while (index := next(indexes)) < len(commits):
+            if index >= len(commits) // 2:
                 halfway.set()
-            commit = commits[number * len(commits) // options.statuses]
-            for _ in range(100):
-                url = f"{cluster.nodes[node % 3].url}/api/v3/repos/bench/{FULL}/statuses/{commit}"
-                try:
-                    if (answer := http.request("POST", url, json=status(number))).status == 201:
-                        break
-                    failures.append(str(answer.status))
-                except urllib3.exceptions.HTTPError:
-                    failures.append("no answer")
-                node += 1
-                time.sleep(0.05)
-            else:
-                raise AssertionError(f"status {number} was not written: {failures[-3:]}")
-            acknowledged[commit].add(status(number)["context"])
+            for number in range(index, options.statuses, len(commits)):
+                node = post(http, node, commits[index], status(number))
+                acknowledged[commits[index]].add(status(number)["context"])
 
     began = time.perf_counter()
     with ThreadPoolExecutor(options.writers) as pool:
