@@ -8,11 +8,13 @@ from node.ports.errors import AccessRefused
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import Levels
+from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Digest
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.metadata_refs import RELEASES_REF, RESTORE_OPTION, STATUSES_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
+from node.protocol.model.refs import Draft
 from node.service.metadata import chains, statuses
 from node.service.metadata.chains import Chain, LogKind, PackBuilder
 from node.service.metadata.statuses import Status
@@ -20,7 +22,7 @@ from node.service.metadata.store import EditRefused
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.asgi import ask
-from tests.support.github import WEB, Api, validate
+from tests.support.github import WEB, Api, file, validate
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR, A, B, C, stream
 from tests.support.in_process.site import site
@@ -93,6 +95,8 @@ async def test_statuses_are_listed_combined_and_shown_on_pages(tmp_path):
         async def push(command, by=OPERATOR, options=(RESTORE_OPTION,)):
             return (await here.service.pushes.push(NAME, [command], stream(EMPTY_PACK), by=by, options=options)).kind
 
+        stale = Draft(register.refs, register.head).refuses(RefUpdate(ref, tip, first))
+        assert hidden[:7] not in stale
         assert await push(Command(RELEASES_REF, ZERO_OID, tip), options=()) is OutcomeKind.REJECTED
         assert await push(Command(ref, hidden, tip)) is OutcomeKind.REJECTED
         assert await push(Command("refs/heads/other", ZERO_OID, tip)) is OutcomeKind.REJECTED
@@ -101,6 +105,13 @@ async def test_statuses_are_listed_combined_and_shown_on_pages(tmp_path):
         owner = await here.service.access.credential(bob.token)
         with pytest.raises(AccessRefused):
             await push(Command(RELEASES_REF, ZERO_OID, tip), owner)
+
+        modern, path = RepositoryName.parse("acme/modern"), "/api/v3/repos/acme/modern"
+        await here.service.names.create(modern, by=OPERATOR, head=None, key=None, object_format=ObjectFormat.SHA256)
+        commit = (await api("PUT", f"{path}/contents/a", file())).json["commit"]["sha"]
+        await api("POST", f"{path}/statuses/{commit}", {"state": "success"}, 201)
+        here.service.metadata._cache.clear()
+        assert (len(commit), (await api.get(f"{path}/commits/main/status"))["state"]) == (64, "success")
 
         levels = here.cluster[A].journal.levels
         levels.current = Levels(3, 2, 2, 2)
