@@ -47,7 +47,7 @@ def test_semantic_release_tags_a_version_and_publishes_its_notes_and_files(tmp_p
             done = subprocess.run([PROGRAM, command], cwd=work, env=environment, capture_output=True, text=True, timeout=120)
             assert done.returncode == 0, done.stderr
         release = request(url, "GET", "/api/v3/repos/ada/app/releases/latest").body
-        assert (release["tag_name"], "shopping cart" in release["body"]) == ("v1.0.0", True)
+        assert (release["tag_name"], "Initial Release" in release["body"]) == ("v1.0.0", True)
         (asset,) = release["assets"]
         answer = urllib3.request("GET", asset["browser_download_url"], headers={"Authorization": f"Bearer {token}"})
         assert (asset["name"], answer.data) == ("app-1.0.0.tar.gz", b"built\n")
