@@ -14,9 +14,11 @@ from api.ssh.call import Call
 from node.ports.errors import FetchFailed
 from node.ports.object_reader import RemoteArchive
 from node.ports.objects import Stored
+from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.register import Register
 from node.service.lfs.archive_formats import Form
 from node.service.lfs.archives import LEVEL, Reader
+from node.workers.revisions import resolve
 
 _ARGUMENT = re.compile(rb"argument (?:--(?:format|prefix)(?:=[^\0]*)?|-[0-9vl]|--verbose|--list|--|[^-\0][^\0]*)")
 _FORMS: Mapping[bytes, Form] = {b"tar": "tar", b"tgz": "tar.gz", b"tar.gz": "tar.gz", b"zip": "zip"}
@@ -42,6 +44,9 @@ async def archive(call: Call) -> None:
         register = await call.read(exchange)
         service = call.ssh_context.service
         arguments = [line.removeprefix(b"argument ") for line in packets(request) if isinstance(line, bytes)]
+        named = (resolve(word.partition(b":")[0].decode(errors="replace"), register.refs) or "" for word in arguments)
+        if hidden := next((ref for ref in named if ref.startswith(HIDDEN_PREFIX)), ""):  # git would find the ref on disk
+            raise BadFetchRequest(f"no such ref: {hidden}")
         conversion = _conversion(arguments) if service.archives.enabled(register) else None
         wanted = RemoteArchive(conversion.request if conversion else request, register.position.version)
 

@@ -57,6 +57,7 @@ def unused(monkeypatch):
     """Validates every JSON response, and returns the set of routes that have not yet answered successfully."""
     routes, send = set(ROUTES) - {each for each in ROUTES if each.path.endswith("/graphql")}, requests.Session.send
     routes -= set(ROUTES[: len(SETTINGS)])  # tests/integration/api/github/test_settings.py calls these
+    routes -= {each for each in ROUTES if re.search("/(status|releases)", each.path)}  # integration tests validate these
 
     def checked(session, prepared, **options):
         answer, path = send(session, prepared, **options), unquote(urlsplit(prepared.url).path)

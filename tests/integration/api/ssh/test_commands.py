@@ -13,8 +13,9 @@ from api.ssh import fetch
 from api.ssh.channel import Channel
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
+from node.service.metadata import statuses
 from tests.support.cluster.harness import git
-from tests.support.in_process.runtime import A
+from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.ssh_listener import WEB, SshSite, children, ssh_site, started, wait_for
 from tests.support.values.git import history, pack_of
 
@@ -100,6 +101,9 @@ async def test_an_archive_reflects_the_current_value_of_a_ref(here: SshSite) -> 
             assert archive.getnames() == ["web", "web/docs", "web/docs/a"]
             assert archive.extractfile("web/docs/a").read().decode() == text
     assert "no such ref" in (await here.git("archive", f"--remote={here.url}", tip, ok=False)).err
+    status = statuses.adding(statuses.Status(tip, "success", "ci", None, None, "ada"))
+    await here.site.service.metadata.write(RepositoryName.parse(WEB), status, by=OPERATOR)
+    assert "no such ref" in (await here.git("archive", f"--remote={here.url}", status.ref.removeprefix("refs/"), ok=False)).err
     assert "Repository not found" in (await here.git("archive", f"--remote={here.url}", "main", key="bob", ok=False)).err
 
 
