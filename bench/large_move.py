@@ -94,11 +94,11 @@ class Move:
         importing = self._gitquorum("repo", "import", str(self._source), name)
         import_s = self._time(importing)
         self._erase()
-        self._step("import", importing, import_s / 2)
+        self._step("import", importing, import_s / 3)
         self._sweep()
         self._step("backup", self._gitquorum("backup", str(backups)), stock_s / 8)
         self._erase()
-        self._step("restore", self._gitquorum("restore", str(backups), "--only", name), import_s / 2)
+        self._step("restore", self._gitquorum("restore", str(backups), "--only", name), import_s / 3)
         cloning = ["git", "clone", "--quiet", "--mirror", f"{self._url}/{name}.git", str(clone)]
         self._step("clone", cloning, stock_s / 8, lambda: shutil.rmtree(clone, ignore_errors=True))
         equal = fingerprint(clone) == fingerprint(self._source)

@@ -1,6 +1,7 @@
 """No interface shows the content of a repository that is half restored."""
 
 import json
+import os
 
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.names import RepositoryName
@@ -8,7 +9,9 @@ from node.service.write.command import Command
 from tests.support.asgi import ask
 from tests.support.in_process.runtime import OPERATOR, A, stream
 from tests.support.in_process.site import site
+from tests.support.in_process.ssh_listener import ssh_site
 from tests.support.values.git import pack_of
+from tests.support.values.ssh import need
 
 WEB, FILE = "ada/web", "a" * 64
 PAGES = "", "/files/main/a", "/raw/main/a", "/log", "/commit/main", "/commit/main.patch", "/refs", "/archive/main.zip"
@@ -52,3 +55,16 @@ async def test_content_is_refused_until_the_mark_is_gone_but_settings_stay_avail
         await move_mark(tip, ZERO_OID)
         assert (await status(f"/repos/{WEB}/refs"), await status(f"/api/v3/repos/{WEB}/git/refs")) == (200, 200)
         await ada.reads(f"/{WEB}/refs")
+
+
+async def test_ssh_suggests_an_import_for_a_large_push_and_refuses_an_incomplete_repository(tmp_path):
+    need("ssh")
+    async with ssh_site(tmp_path, pack_bytes_max=100_000) as here:
+        await here.git("clone", here.url, str(clone := tmp_path / "clone"))
+        (clone / "noise").write_bytes(os.urandom(300_000))
+        await here.git("add", "noise", cwd=clone)
+        await here.git("commit", "-m", "noise", cwd=clone)
+        assert "gitquorum repo import --update" in (await here.git("push", cwd=clone, ok=False)).err
+        await here.git("push", "origin", "HEAD~1:refs/gitquorum/incomplete/import/x", cwd=clone)
+        for command in (("fetch",), ("archive", "--remote=origin", "main")):
+            assert "the repository is incomplete" in (await here.git(*command, cwd=clone, ok=False)).err

@@ -1,0 +1,33 @@
+"""Finds the names for one page of a repository's refs."""
+
+import asyncio
+from bisect import bisect_right
+
+from node.common.bounded_dict import BoundedDict
+from node.protocol.model.ids import Position, RefName, RepoId
+from node.protocol.model.outpost_refs import visible
+from node.protocol.model.register import Register
+
+REFS_INLINE_MAX = 5_000
+"""If there are more refs than this, they are sorted in a thread, and the order is kept for the next page."""
+ORDERS_MAX = 2
+"""An order of 100,000 names takes 1 MB, or 8 MB after its repository has left memory."""
+
+
+class RefPages:
+    """Keeps the latest orders, because reading all refs again for each page would make a long listing quadratic."""
+
+    def __init__(self) -> None:
+        self._orders = BoundedDict[RepoId, tuple[Position, list[RefName]]](ORDERS_MAX)
+
+    async def names_after(self, register: Register, after: str, count: int) -> list[RefName]:
+        """Returns the first ``count`` visible names that sort after ``after``."""
+        if len(register.refs) <= REFS_INLINE_MAX:
+            names = visible(register.refs)
+        elif (kept := self._orders.get(register.repository)) and kept[0] == register.position:
+            names = kept[1]
+        else:
+            names = await asyncio.to_thread(visible, register.refs)
+            self._orders[register.repository] = register.position, names
+        first = bisect_right(names, after)
+        return names[first : first + count]

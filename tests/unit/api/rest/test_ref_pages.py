@@ -1,0 +1,24 @@
+"""A long listing of refs sorts them once for each version."""
+
+from dataclasses import replace
+
+from api.rest import ref_pages
+from node.protocol.model.ids import Oid, RefName, RepoId
+from node.protocol.model.refs import EMPTY, Ref
+from node.protocol.model.register import Register
+from tests.support.values.git import VOTERS
+
+
+def with_refs(register, *names):
+    refs = register.refs.changed({RefName(name): Ref(Oid("1" * 40)) for name in names})
+    return replace(register, refs=refs, position=replace(register.position, version=register.position.version + 1))
+
+
+async def test_the_pages_of_one_version_share_an_order_and_omit_hidden_refs(monkeypatch):
+    sort, sorts, pages = ref_pages.visible, [], ref_pages.RefPages()
+    monkeypatch.setattr(ref_pages, "REFS_INLINE_MAX", 1)
+    monkeypatch.setattr(ref_pages, "visible", lambda refs: sorts.append(1) or sort(refs))
+    register = with_refs(Register(RepoId("a/b"), VOTERS, refs=EMPTY), "refs/tags/b", "refs/home/3/tags/b", "refs/heads/a")
+    assert await pages.names_after(register, "", 1) == ["refs/heads/a"]
+    assert (await pages.names_after(register, "refs/heads/a", 5), len(sorts)) == (["refs/tags/b"], 1)
+    assert await pages.names_after(with_refs(register, "refs/tags/c"), "refs/tags/b", 5) == ["refs/tags/c"]
