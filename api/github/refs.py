@@ -10,7 +10,7 @@ from starlette.responses import Response
 from api.github.pushes import write_ref
 from api.github.request import NO_REV, NOT_OFFERED, ApiRequest, Paging, inflated
 from api.problems import problem
-from api.rest.repositories import REFS_INLINE_MAX
+from api.rest.ref_pages import REFS_INLINE_MAX
 from api.web.revisions import Rev
 from node.access.ref_patterns import lookup
 from node.common.offload import offloaded

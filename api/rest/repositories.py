@@ -5,7 +5,6 @@ begins with ``Reads.read``, which provides the requested consistency. The list o
 """
 
 import asyncio
-import heapq
 from dataclasses import replace
 from typing import Annotated, Literal
 
@@ -35,6 +34,7 @@ from api.rest.parameters import (
     read_cursor,
     write_cursor,
 )
+from api.rest.ref_pages import RefPages
 from api.rest.schemas.common import at
 from api.rest.schemas.history import HistoryAnswer
 from api.rest.schemas.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
@@ -60,7 +60,7 @@ from node.config import Config
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName, RepoId
-from node.protocol.model.names import HIDDEN_PREFIX, RESTORE_KEY_PREFIX, RepositoryName, check_repo_id, check_writable_ref
+from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName, check_repo_id, check_writable_ref
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
@@ -72,8 +72,6 @@ from node.services import Service
 LISTS_MAX = 4
 """How many lists are built concurrently. For a caller with few rights, the node has to scan all repositories."""
 
-REFS_INLINE_MAX = 5_000
-"""If there are more refs than this, they are sorted in a thread."""
 
 Permanent = Annotated[Literal["true", "false"], Query(description="Bypass the trash.")]
 
@@ -105,6 +103,7 @@ class RepositoryRoutes:
         self._config = config
         self._keys = KeyMemory()
         self._listing = asyncio.Semaphore(LISTS_MAX)
+        self._ref_pages = RefPages()
         self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
         self._add_routes()
 
@@ -398,10 +397,7 @@ class RepositoryRoutes:
         register = await self._read(request, name, fresh)
         if not incomplete:
             require_complete(register)
-        if len(register.refs) > REFS_INLINE_MAX:
-            names = await asyncio.to_thread(_names_after, register, after, limit + 1)
-        else:
-            names = _names_after(register, after, limit + 1)
+        names = await self._ref_pages.names_after(register, after, limit + 1)
         following = write_cursor(names[limit - 1]) if len(names) > limit else None
         headers = read_headers(register, fresh.consistency)
         if following is not None:
@@ -507,10 +503,6 @@ def _version(outcome: Outcome) -> dict[str, str]:
 def _listed(register: Register) -> Listed:
     position = register.position
     return Listed(repo_id=register.name, head=register.head, version=position.version, digest=position.digest)
-
-
-def _names_after(register: Register, after: str, count: int) -> list[RefName]:
-    return heapq.nsmallest(count, (ref for ref in register.refs if ref > after and not ref.startswith(HIDDEN_PREFIX)))
 
 
 def _check_cursor_key(after: str) -> None:

@@ -231,6 +231,8 @@ class Access:
             return Decision(Ruling.ALLOWED, EVERYBODY)
         if self.known or credential.operator or credential.flaw:
             decision = self.judge(credential, right, on)
+            if credential.operator and decision.answer is Ruling.FORBIDDEN and await self.try_refresh():
+                return self.judge(credential, right, on)  # the repository may have just been unarchived
             final = decision.answer in (Ruling.ALLOWED, Ruling.UNKNOWN)
             if final or credential.operator or credential.flaw or credential == Credential():
                 return decision
