@@ -55,7 +55,10 @@ def upload_pack_v0(register: Register, before: bytes = b"") -> Iterator[bytes]:
     symref = b" symref=HEAD:" + register.head.encode() if head else b""
     offered = UPLOAD_PACK + symref + b" filter %b %b" % (_capability(register.object_format), AGENT)
     first = [f"{head.oid} HEAD"] if head else []
-    return _pieces(first, register, visible(register.refs), _peeled_below, before, offered)
+    names = visible(register.refs)
+    if not names and register.object_format is not ObjectFormat.SHA1:  # without capabilities, a clone would use SHA-1
+        first = [f"{register.object_format.zero} capabilities^{{}}"]
+    return _pieces(first, register, names, _peeled_below, before, offered)
 
 
 def upload_pack_v2(register: Register, *, bundles: bool = False) -> bytes:

@@ -9,8 +9,8 @@ import re
 from dataclasses import dataclass
 
 from api.git.pkt import BadPktLine, PktParser, Special
-from node.protocol.model.ids import ZERO_OID, Oid
-from node.protocol.model.object_format import OID_PATTERN, ObjectFormat, is_zero
+from node.protocol.model.ids import Oid
+from node.protocol.model.object_format import OID_PATTERN, ObjectFormat, from_spelling
 from node.service.write.command import Command
 
 PUSH_OPTIONS_MAX = 256
@@ -128,9 +128,9 @@ class PushRequestParser:
                 self._require(named)
 
     def _oid(self, digits: bytes) -> Oid:
-        oid = Oid(digits.decode())
-        self._require(ObjectFormat.of(oid))
-        return ZERO_OID if is_zero(oid) else oid
+        text = digits.decode()
+        self._require(ObjectFormat.of(text))
+        return from_spelling(text)
 
     def _require(self, object_format: ObjectFormat) -> None:
         if self._format not in (None, object_format):

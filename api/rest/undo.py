@@ -20,7 +20,8 @@ from api.rest.tagged import TaggedRoute
 from node.config import Config
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.ids import ZERO_OID, RefName
+from node.protocol.model.object_format import from_spelling
 from node.service.read.reads import Consistency
 from node.service.write.undo import NotRestored, ReflogEntry, reflog, restore_ref
 from node.services import Service
@@ -78,7 +79,8 @@ class UndoRoutes:
     async def restore(self, request: Request, name: Name) -> Response:
         """Restore a ref to an earlier value. This is a push: protection, pre_receive and webhooks apply."""
         asked = await read_json(request, RestoreRef, self._config)
-        update = RefUpdate(RefName(asked.ref), ZERO_OID if asked.expected is None else Oid(asked.expected), Oid(asked.to))
+        old = ZERO_OID if asked.expected is None else from_spelling(asked.expected)
+        update = RefUpdate(RefName(asked.ref), old, from_spelling(asked.to))
         await self._service.reads.read(name, Consistency.LINEARIZABLE, client=self._client(request))
         try:
             outcome = await restore_ref(self._service.pushes, name, update, by(request), take_txn(request.scope))

@@ -288,9 +288,7 @@ class Run:
         return True
 
     def _create(self, wanted: Register, mark: str) -> None:
-        body, key = (
-            {"repo_id": wanted.name, "head": wanted.head, **format_field(wanted.chosen_format)},
-            mark + secrets.token_hex(8),
-        )
+        body = {"repo_id": wanted.name, "head": wanted.head, **format_field(wanted.chosen_format)}
+        key = mark + secrets.token_hex(8)
         settled(request(self._source.url, "POST", "/repos", body=body, headers={"Idempotency-Key": key}), "it was not created")
         self._begun.add(wanted.name.lower())

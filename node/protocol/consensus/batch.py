@@ -149,7 +149,7 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     if asked.after not in (None, register.deleted_at_version):
         batch.rejected.append((pending, "the repository was deleted and created again meanwhile: push again"))
         return None
-    if reason := register.refuses_packs(asked.request.packs):
+    if reason := register.refuses_format(asked.request):
         batch.rejected.append((pending, reason))
         return None
     swept = asked.request.marked != register.marked or asked.request.dropped != register.dropped

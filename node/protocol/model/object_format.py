@@ -97,6 +97,11 @@ class ObjectFormat(Enum):
         return self.zero if oid == ZERO_OID else oid
 
 
+def from_spelling(text: str) -> Oid:
+    """The inverse of ``ObjectFormat.spelled``. Text that is not a full object ID is returned unchanged."""
+    return ZERO_OID if text == ObjectFormat.of(text).zero else Oid(text)
+
+
 def is_zero(oid: str) -> bool:
     """Whether ``oid`` is git's spelling of "no object" in any format."""
     return not oid.strip("0")

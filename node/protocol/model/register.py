@@ -213,6 +213,14 @@ class Register:
                 return other_format(own, pack.object_format)
         return None
 
+    def refuses_format(self, request: Request) -> str | None:
+        """Returns why a push has the wrong object format, or ``None``. A lagging node may have checked the push against a
+        repository whose format was still open."""
+        if request.packs:
+            return self.refuses_packs(request.packs)
+        pushed = next((update.object_format for update in request.updates if not update.deletes), self.object_format)
+        return None if pushed is self.object_format else other_format(self.object_format, pushed)
+
     def _refuses_lfs(self, update: LfsUpdate) -> str | None:
         if update.locks:
             full = f"the repository has {LOCKS_MAX:,} locks: unlock some" if len(self.locks) >= LOCKS_MAX else None

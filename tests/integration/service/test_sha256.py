@@ -104,6 +104,8 @@ async def test_a_sha256_repository_is_pushed_read_edited_and_maintained(tmp_path
         assert LARGE_SHA256 in json.dumps((await shell.rest("GET", f"/repos/{WEB}/missing-files")).body)
         await run_git(work.path, "push", remote, ":topic")
         await shell.run(f"repo restore-ref {WEB} refs/heads/topic --yes")
+        absent = {"ref": "refs/heads/first", "to": first, "expected": ZERO}
+        assert (await shell.rest("POST", f"/repos/{WEB}/restore-ref", absent)).status == 200
         for version in "02":
             await run_git(tmp_path, "-c", f"protocol.version={version}", "clone", "--depth=1", remote, f"v{version}")
             assert Work(tmp_path / f"v{version}").tip("v1^{}") == work.tip()
@@ -176,7 +178,10 @@ async def test_a_sha256_repository_is_imported_mirrored_forked_and_restored(tmp_
 
         await shell.run(f"repo import {work.path} {WEB}")
         await shell.run(f"repo fork {WEB} acme/fork")
+        await shell.run("repo create acme/empty --object-format sha256")
         await shell.run(f"backup {tmp_path / 'saved'}")
+        await shell.run(f"restore {tmp_path / 'saved'} --only acme/empty --as acme/still-empty")
+        assert (await shell.rest("GET", "/repos/acme/still-empty")).body["object_format"] == "sha256"
         await shell.run(f"restore {tmp_path / 'saved'} --only acme/fork --as acme/restored")
         assert await cloned_tip(shell.remote("acme/restored"), tmp_path / "restored") == work.tip()
         assert (await shell.rest("GET", "/repos/acme/restored")).body["large_files"] == 1

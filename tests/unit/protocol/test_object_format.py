@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from api.git.advertise import upload_pack_v0
 from node.access.records import RecordRefused
 from node.access.rules import Credential
 from node.protocol.consensus.batch import Pending, form
@@ -56,6 +57,22 @@ def test_the_earlier_of_two_first_pushes_chooses_the_format(first, second):
     register = register.applied(batch.change)
     assert (register.object_format, register.takes_any_format) == (first, False)
     assert f"--object-format {second.value}" in form(register, [loser]).rejected[0][1]
+
+
+@pytest.mark.parametrize(("own", "other"), [(SHA1, SHA256), (SHA256, SHA1)])
+def test_a_push_without_a_pack_cannot_add_a_ref_in_another_format(own, other):
+    register = after(created(), push("first", own))
+    for object_format in (own, other):
+        update = RefUpdate("refs/heads/later", ZERO_OID, "1" * object_format.oid_digits)
+        batch = form(register, [submitted(ChangeKind.UPDATE, "later", updates=(update,))])
+        assert bool(batch.rejected) == (object_format is other)
+
+
+def test_an_empty_sha256_repository_names_its_format_in_protocol_v0():
+    assert b"".join(upload_pack_v0(created())) == b"0000"
+    advertised = b"".join(upload_pack_v0(created(object_format=SHA256)))
+    assert advertised[4:].startswith(b"0" * 64 + b" capabilities^{}\0")
+    assert b" object-format=sha256 " in advertised
 
 
 @pytest.mark.parametrize(("chosen", "other"), [(SHA1, SHA256), (SHA256, SHA1)])
