@@ -1,26 +1,33 @@
 """Selects and orders the repositories of a list, for REST and GraphQL alike. Every filter is either applied or refused.
 
-Each request scans all names of the owner, or of the cluster, to count the matches. Voters are queried only up to the end of the
-requested page.
+A list scans the names of its owner, or of the cluster, and lets other tasks run between pages of names. Voters are queried only
+up to the end of the requested page.
 """
 
-from collections.abc import Callable, Collection, Iterator
-from contextlib import aclosing
+import asyncio
+from collections.abc import AsyncIterator, Callable, Collection, Iterator
+from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from functools import partial
+from math import inf
 
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.rest.parameters import PAGE_MAX
 from node.access.records import REGISTER
 from node.access.rules import Right
+from node.hooks.github import number_of
+from node.ports.errors import HistorySkipped
+from node.protocol.model.change import Request
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 
 ORIGINS_MAX = 1000
 """The most repositories that a list may filter by fork or sort by creation. Both need one history lookup per repository."""
+COUNTED_MAX = 20_000
+"""The most repositories that are counted beyond the requested page, if the list is sorted by name."""
+SCAN_S = 20.0
 AFFILIATIONS = ("owner", "collaborator", "organization_member")
 
 
@@ -33,31 +40,19 @@ class Filter:
     affiliations: Collection[str] | None = None
     archived: bool | None = None
     fork: bool | None = None
-    since_ms: float | None = None
-    before_ms: float | None = None
+    since_s: float | None = None
+    before_s: float | None = None
     sort: str = "full_name"
     descending: bool = False
 
 
 def filter_of(req: ApiRequest) -> Filter:
     """Reads the filter from the path and the query of a REST request. Raises ``Problem`` for an unsupported value."""
-
-    def choice(name: str, *values: str) -> str:
-        if (value := req.query(name).lower() or values[0]) not in values:
-            raise problem("invalid-request", f"Invalid {name}: must be one of {', '.join(values)}.")
-        return value
-
-    def time_ms(name: str) -> float | None:
-        try:
-            at = datetime.fromisoformat(req.query(name)) if req.query(name) else None
-        except ValueError:
-            raise problem("invalid-request", f"Invalid {name}: must be a time such as 2026-01-31T12:00:00Z.") from None
-        return at.replace(tzinfo=at.tzinfo or UTC).timestamp() * 1000 if at else None
-
     owner, visibilities = req.parts.get("owner", "").lower(), ("public", "private", "internal")
     of_user = "/users/" in req.request.scope["route"].path  # type=member would reveal the grants of that user
-    kind = choice("type", "all", "owner", "forks", "sources", *visibilities, *(() if of_user else ("member",)))
-    visibility, sort = choice("visibility", "all", *visibilities), choice("sort", "full_name", "created", "updated", "pushed")
+    kind = req.choice("type", "all", "owner", "forks", "sources", *visibilities, *(() if of_user else ("member",)))
+    visibility = req.choice("visibility", "all", *visibilities)
+    sort = req.choice("sort", "full_name", "created", "updated", "pushed")
     affiliations = set(req.query("affiliation").lower().replace(",", " ").split())
     if affiliations - set(AFFILIATIONS):
         raise problem("invalid-request", f"Invalid affiliation: must be a list of {', '.join(AFFILIATIONS)}.")
@@ -67,22 +62,23 @@ def filter_of(req: ApiRequest) -> Filter:
         visibilities=[each for each in visibilities if {kind, visibility}.intersection(visibilities) <= {each}],
         affiliations=affiliations.intersection(by_type or AFFILIATIONS) if affiliations else by_type,
         fork={"forks": True, "sources": False}.get(kind),
-        since_ms=time_ms("since"),
-        before_ms=time_ms("before"),
+        since_s=req.time_s("since"),
+        before_s=req.time_s("before"),
         sort=sort,
-        descending=choice("direction", *(("asc", "desc") if sort == "full_name" else ("desc", "asc"))) == "desc",
+        descending=req.choice("direction", *(("asc", "desc") if sort == "full_name" else ("desc", "asc"))) == "desc",
     )
 
 
 async def select(req: ApiRequest, wanted: Filter, window: slice) -> tuple[list[Register], int]:
     """Returns one page of the matching repositories, and the number of matches. Beyond the page, that number includes names
-    whose creation is unfinished."""
-    async with req.backend.lists.turn(RepoId(req.client), req.client):
-        ids = await readable(req, wanted.owner, partial(_matches, req, wanted))
-        if wanted.fork is not None or wanted.sort == "created":
-            ids = await _by_origin(req, wanted, ids)
-        if wanted.sort in ("updated", "pushed") or (wanted.since_ms, wanted.before_ms) != (None, None):
-            ids = await _by_last_change(req, wanted, ids)
+    whose creation is unfinished, and may stop at ``COUNTED_MAX``."""
+    by_origin = wanted.fork is not None or wanted.sort == "created"
+    by_change = wanted.sort in ("updated", "pushed") or (wanted.since_s, wanted.before_s) != (None, None)
+    enough = inf if by_origin or by_change or wanted.descending else window.stop + COUNTED_MAX
+    async with _turn(req):
+        ids = await _readable(req, wanted.owner, partial(_matches, req, wanted), enough)
+        ids = await _by_origin(req, wanted, ids) if by_origin else ids
+        ids = await _by_last_change(req, wanted, ids) if by_change else ids
         ids, found, located = ids[::-1] if wanted.descending else ids, list[Register](), 0
         while located < len(ids) and len(found) <= window.stop:
             batch = ids[located : located + min(window.stop + 1 - len(found), PAGE_MAX)]
@@ -91,13 +87,39 @@ async def select(req: ApiRequest, wanted: Filter, window: slice) -> tuple[list[R
     return found[window], len(found) + len(ids) - located
 
 
-async def readable(req: ApiRequest, owner: str, matches: Callable[[RepoId], bool]) -> list[RepoId]:
-    """Returns the IDs of the matching repositories that the caller may read, sorted by name."""
+async def name_of(req: ApiRequest, number: str) -> str:
+    """Returns the name of the readable repository with this numeric ID, or an empty string. The ID is a hash of a name."""
+    async with _turn(req):
+        found = await _readable(req, "", lambda each: str(number_of(each)) == number, 1)
+    return req.service.access.snapshot.lists.name_of(found[0]) if found else ""
+
+
+@asynccontextmanager
+async def _turn(req: ApiRequest) -> AsyncIterator[None]:
+    try:
+        async with req.backend.lists.turn(RepoId(req.client), req.client), asyncio.timeout(SCAN_S):
+            yield
+    except TimeoutError:
+        raise problem("busy", f"The search for repositories took more than {SCAN_S:g} s. Name an owner, or retry.") from None
+
+
+async def _readable(req: ApiRequest, owner: str, matches: Callable[[RepoId], bool], enough: float) -> list[RepoId]:
+    """Returns the IDs of the matching repositories that the caller may read, sorted by name. Stops once there are enough."""
     access, ids = req.service.access, list[RepoId]()
     unlisted = REGISTER.key if access.open and access.snapshot.lists.enabled else None  # as in the native list
     async for page in req.service.directory.ids(owner and f"{owner}/"):
-        ids += (each for each in page if each != unlisted and req.may(Right.FETCH, each) and matches(each))
+        ids += (each for each in page if each != unlisted and matches(each) and req.may(Right.FETCH, each))
+        if len(ids) >= enough:
+            break
     return ids
+
+
+async def change_after(req: ApiRequest, name: RepositoryName, version: int) -> Request | None:
+    """Returns the request that changed a repository after this version, or ``None`` if this node lacks that history."""
+    with suppress(HistorySkipped):
+        for entry in await req.service.inspector.history(name, version, 1):
+            return entry.change.requests[0]
+    return None
 
 
 def _matches(req: ApiRequest, wanted: Filter, repository: RepoId) -> bool:
@@ -128,9 +150,9 @@ async def _by_origin(req: ApiRequest, wanted: Filter, ids: list[RepoId]) -> list
         raise problem("invalid-request", said)
     created_ms: dict[RepoId, int] = {}
     for repository in ids:
-        for entry in await req.service.inspector.history(RepositoryName.parse(repository), 0, 1):
-            if wanted.fork in (None, bool(entry.change.requests[0].parent)):
-                created_ms[repository] = entry.change.requests[0].at_ms
+        first = await change_after(req, RepositoryName.parse(repository), 0)
+        if wanted.fork in (None, bool(first and first.parent)):
+            created_ms[repository] = first.at_ms if first else 0
     return sorted(created_ms, key=created_ms.__getitem__) if wanted.sort == "created" else list(created_ms)
 
 
@@ -142,6 +164,6 @@ async def _by_last_change(req: ApiRequest, wanted: Filter, ids: list[RepoId]) ->
             if row.repository in missing:
                 missing.remove(row.repository)
                 changed_ms[row.repository] = row.at_ms
-    ids = [each for each in ids if wanted.since_ms is None or changed_ms[each] >= wanted.since_ms]
-    ids = [each for each in ids if wanted.before_ms is None or changed_ms[each] < wanted.before_ms]
+    ids = [each for each in ids if wanted.since_s is None or changed_ms[each] >= wanted.since_s * 1000]
+    ids = [each for each in ids if wanted.before_s is None or changed_ms[each] < wanted.before_s * 1000]
     return sorted(ids, key=changed_ms.__getitem__) if wanted.sort in ("updated", "pushed") else ids

@@ -18,8 +18,7 @@ from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX, check_deletable_ref, check_writable_ref
 from node.protocol.model.outpost_refs import visible
 from node.workers.objects.calls import CallResult, Sha
-from node.workers.objects.shapes import Json, escaped
-from node.workers.revisions import short_name
+from node.workers.objects.shapes import Json, escaped, short_ref
 
 REFS_PER_PAGE = 1000
 
@@ -37,16 +36,17 @@ class _Update(Struct):
 
 
 async def branches(req: ApiRequest) -> Response:
-    if (asked := req.query("protected").lower()) not in _BOOLEANS:
-        raise problem("invalid-request", "protected must be true or false.")
-    protected, wanted = _protection(req), _BOOLEANS[asked]
+    protected, wanted = _protection(req), _BOOLEANS[req.choice("protected", *_BOOLEANS)]
 
     def is_listed(ref: str) -> bool:
         return ref.startswith("refs/heads/") and (wanted is None or wanted == protected(ref))
 
+    def shown(ref: RefName) -> Json:
+        return short_ref(req.api_url, ref, req.register.refs[ref].oid) | {"protected": protected(ref)}
+
     names = await _page(req, req.paging(), is_listed, is_slow=wanted is not None)
     characters = "".join(names)  # the time to match patterns grows with the length of the names
-    return req.answer(await offloaded(characters, lambda: [_short(req, ref) | {"protected": protected(ref)} for ref in names]))
+    return req.answer(await offloaded(characters, lambda: [shown(ref) for ref in names]))
 
 
 async def branch(req: ApiRequest) -> Response:
@@ -67,12 +67,9 @@ async def branch(req: ApiRequest) -> Response:
 
 
 async def tags(req: ApiRequest) -> Response:
-    def shown(ref: RefName) -> Json:
-        archives = {f"{form}_url": f"{req.api_url}/{form}/{escaped(ref)}" for form in ("zipball", "tarball")}
-        return {**_short(req, ref), **archives, "node_id": ref}
-
     names = await _page(req, req.paging(), lambda ref: ref.startswith("refs/tags/"), newest_first=True)
-    return req.answer([shown(ref) for ref in names])
+    peeled = tuple((ref, req.register.refs[ref].peeled or req.register.refs[ref].oid) for ref in names)
+    return req.answer(await req.run("tags", refs=peeled) if names else [])
 
 
 async def one(req: ApiRequest) -> Response:
@@ -131,11 +128,6 @@ def _must_exist(oid: str) -> None:
 
 def _named(req: ApiRequest) -> RefName:
     return RefName(f"refs/{req.parts.get('ref', '')}")
-
-
-def _short(req: ApiRequest, ref: RefName) -> Json:
-    oid = req.register.refs[ref].peeled or req.register.refs[ref].oid
-    return {"name": short_name(ref), "commit": {"sha": oid, "url": f"{req.api_url}/commits/{oid}"}}
 
 
 def _protection(req: ApiRequest) -> Callable[[str], bool]:

@@ -1,15 +1,13 @@
 """Accounts and repositories."""
 
 from base64 import b64encode
-from contextlib import suppress
 from dataclasses import replace
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta, Struct
 from starlette.responses import Response
 
-from api.authorization import client_of, visitor
 from api.github import contents, listing
 from api.github.internal import call
 from api.github.pushes import require_committed
@@ -20,9 +18,7 @@ from node.access.records import Group
 from node.access.rules import CLUSTER, Right
 from node.config import Config
 from node.hooks import github
-from node.ports.errors import HistorySkipped
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName, check_owner
 from node.protocol.model.register import Register
 from node.workers.objects.shapes import Json, timestamp
@@ -32,13 +28,15 @@ _PROFILE = {
     **dict.fromkeys(("public_repos", "public_gists", "followers", "following"), 0),
     **dict.fromkeys(("created_at", "updated_at"), timestamp(0)),
 }
+_UNSUPPORTED = ("license_template", "gitignore_template", "homepage", "team_id", "is_template", "custom_properties")
+"""The fields that a request to create a repository must leave empty."""
 
 
 class _NewRepository(Struct):
     name: str
     description: Annotated[str, Meta(max_length=160)] | None = None
     private: bool | None = None
-    visibility: str | None = None
+    visibility: Literal["public", "private", ""] | None = None
     auto_init: bool | None = False
 
 
@@ -52,7 +50,7 @@ async def user(req: ApiRequest) -> Response:
     """Answers for every valid name, because any name can own repositories. Hides from guests which accounts exist."""
     named, access = "owner" in req.parts, req.service.access
     login = check_owner(req.parts["owner"].lower()) if named else req.login
-    req.who = await visitor(access, req.by)
+    await req.identify()
     if req.signed_in and login != req.login and login not in access.snapshot.records:
         await access.try_refresh()  # another node may just have created the account
     shown = owner_of(req, login)
@@ -81,48 +79,37 @@ async def public_organizations(req: ApiRequest) -> Response:
 
 
 async def index(req: ApiRequest) -> Response:
-    req.who = await visitor(req.service.access, req.by)
-    req.client = client_of(req.service.access, req.who, req.request.scope)
+    await req.identify()
     paging, wanted = req.paging(), listing.filter_of(req)
     found, total = await listing.select(req, wanted, paging.window)
-    req.link(paging, total)
+    req.link(paging, total if total < paging.window.stop + listing.COUNTED_MAX else None)
     return req.answer([summary(req, each) | {"fork": bool(wanted.fork)} for each in found])
 
 
 async def by_id(req: ApiRequest) -> Response:
-    """Answers as ``show`` does. A numeric ID is a hash, so every repository that the caller may read is checked for a match."""
-    access = req.service.access
-    req.who = await visitor(access, req.by)
-    client = client_of(access, req.who, req.request.scope)
+    """Answers as ``show`` does."""
+    await req.identify()
     if req.signed_in:
-        await access.try_refresh()  # another node may just have created the repository
-    async with req.backend.lists.turn(RepoId(client), client):
-        found = await listing.readable(req, "", lambda each: str(github.number_of(each)) == req.parts["id"])
-    if not found:
+        await req.service.access.try_refresh()  # another node may just have created the repository
+    if not (name := await listing.name_of(req, req.parts["id"])):
         raise problem("repository-absent" if req.signed_in else "unauthenticated")
-    answer = await call(req, "GET", f"/repos/{access.snapshot.lists.name_of(found[0])}")
+    answer = await call(req, "GET", f"/repos/{name}")
     return answer if answer.status_code != 200 else req.answer(msgspec.Raw(bytes(answer.body)))
 
 
 async def show(req: ApiRequest, status: int = 200) -> Response:
     register, name = req.register, await req.target()
-    shown = summary(req, register)
-    for since, fields in (
-        (register.deleted_at_version, ["created_at"]),
-        (register.position.version - 1, ["updated_at", "pushed_at"]),
-    ):
-        shown |= dict.fromkeys(fields, timestamp(0))
-        with suppress(HistorySkipped):
-            for entry in await req.service.inspector.history(name, since, 1):
-                request = entry.change.requests[0]
-                shown |= dict.fromkeys(fields, timestamp(request.at_ms // 1000))
-                shown["fork"] |= bool(request.parent)
-    return req.answer(shown, status)
+    first = await listing.change_after(req, name, register.deleted_at_version)
+    last = await listing.change_after(req, name, register.position.version - 1)
+    created, changed = (timestamp(each.at_ms // 1000 if each else 0) for each in (first, last))
+    history = {"created_at": created, "updated_at": changed, "pushed_at": changed, "fork": bool(first and first.parent)}
+    return req.answer(summary(req, register) | history, status)
 
 
 async def create(req: ApiRequest) -> Response:
     """Creates a repository. Unlike on GitHub, the repository is private by default."""
     fixed.check_creation(req)
+    fixed.check({name: value for name, value in fixed.fields(req).items() if value and name in _UNSUPPORTED}, {})
     asked = req.decode_body(_NewRepository)
     name = RepositoryName.new(f"{req.parts.get('owner') or _own_name(req)}/{asked.name}")
     new = _created(req, name, await req.service.names.create(name, by=req.by, head=None, key=None))
@@ -194,9 +181,8 @@ def summary(req: ApiRequest, register: Register) -> Json:
     """Describes a repository without its dates, which only its history records."""
     permissions = {name: req.may(right, register.repository) for name, right in _PERMISSIONS.items()}
     name = req.full_name(register)
-    return github.repository(_config(req), register.repository, name, register.head, req.settings(register), 0) | {
+    return github.repository(_config(req), register.repository, name, register.head, req.service.access.snapshot, 0) | {
         "url": f"{req.site_url}{PREFIX}/repos/{name}",
-        "owner": owner_of(req, name.partition("/")[0]),
         "permissions": permissions,
         **fixed.REPOSITORY,
         "disabled": False,

@@ -5,6 +5,7 @@ import re
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from functools import partial
 from io import BytesIO
 from typing import Any, NamedTuple
@@ -14,7 +15,7 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
-from api.authorization import by, client_of, named
+from api.authorization import by, client_of, named, visitor
 from api.etags import REVALIDATE, etag_of, is_cached
 from api.freshness import Freshness, consistency_headers, position_headers
 from api.git.budget import Budget, Share
@@ -40,6 +41,7 @@ from node.workers.pool import Workers
 PREFIX = "/api/v3"
 JSON = "application/json; charset=utf-8"
 NOT_OFFERED = "Not Found: gitquorum offers only the Git part of GitHub's API, and not this endpoint."
+EMPTY = "Git Repository is empty."
 BODY_BYTES_MAX = 8 * 1024**2
 BODY_COPIES = 3
 """How many copies of a request body are in memory at once: the original, one in the worker's job, and one in the pack."""
@@ -108,6 +110,11 @@ class ApiRequest(PageRequest):
     """The response headers."""
     created: RepositoryName | None = None
     """The repository that this request has created. If set, it is used instead of the repository in the path."""
+
+    async def identify(self) -> None:
+        """Identifies the caller of a route that needs no token. An invalid token is refused."""
+        self.who = await visitor(self.service.access, self.by)
+        self.client = client_of(self.service.access, self.who, self.request.scope)
 
     async def target(self) -> RepositoryName:
         """Returns the resolved name of the repository in the path."""
@@ -189,7 +196,21 @@ class ApiRequest(PageRequest):
 
     def require_refs(self) -> None:
         if self.is_empty:
-            raise problem("conflict", "Git Repository is empty.")
+            raise problem("conflict", EMPTY)
+
+    def choice(self, name: str, *allowed: str) -> str:
+        """Returns a query parameter that must have one of these values. The first value is the default."""
+        if (value := self.query(name).lower() or allowed[0]) not in allowed:
+            raise problem("invalid-request", f"Invalid {name}: must be one of {', '.join(filter(None, allowed))}.")
+        return value
+
+    def time_s(self, name: str) -> float | None:
+        """Returns a query parameter that is a time, in seconds since 1970. A time without a zone is in UTC."""
+        try:
+            at = datetime.fromisoformat(self.query(name)) if self.query(name) else None
+        except ValueError:
+            raise problem("invalid-request", f"{name} must be a time such as 2026-01-31T12:00:00Z.") from None
+        return at.replace(tzinfo=at.tzinfo or UTC).timestamp() if at else None
 
     def paging(self, default: int = 30) -> Paging:
         return Paging(self.number("page", 1, PAGES_MAX), self.number("per_page", 0, max(100, default)) or default)

@@ -4,7 +4,6 @@ import re
 
 from starlette.responses import Response
 
-from api.authorization import visitor
 from api.github.request import NOT_OFFERED, PREFIX, ApiRequest
 
 EXCLUDED = "Pull requests, issues and OAuth applications are not part of gitquorum."
@@ -39,19 +38,19 @@ _LINKS = {
 
 
 async def links(req: ApiRequest) -> Response:
-    """Lists every link that typed clients require. Like the other routes here, it needs no token but refuses an invalid one."""
-    await visitor(req.service.access, req.by)
+    """Lists every link that typed clients require."""
+    await req.identify()
     return req.answer({f"{name}_url": f"{req.site_url}{PREFIX}{path}" for name, path in _LINKS.items()})
 
 
 async def meta(req: ApiRequest) -> Response:
-    await visitor(req.service.access, req.by)
+    await req.identify()
     return req.answer({"verifiable_password_authentication": False, "ssh_keys": list(req.service.status.state().host_keys)})
 
 
 async def rate_limit(req: ApiRequest) -> Response:
     """Reports how many requests the caller may send in the next hour. The real limit is per second, so no quota is used up."""
-    await visitor(req.service.access, req.by)
+    await req.identify()
     per_s = 0 if req.service.access.open or req.by.operator else req.config.client_requests_per_s
     limit = min(per_s * 3600, 2**31 - 1) or UNLIMITED
     rate = {"limit": limit, "remaining": limit, "used": 0, "reset": int(req.service.access.now.timestamp()) + 3600}

@@ -324,17 +324,14 @@ class RepositoryRoutes:
         if after:
             _check_cursor_key(after)
         who = await visitor(self._service.access, by(request))
-        found = await self.readable(who, after, limit + 1)
+        async with self._listing:
+            found = await self._readable(who, after, limit + 1)
         shown = [_listed(register) for register in found[:limit]]
         following = write_cursor(found[limit - 1].name.lower()) if len(found) > limit else None
         headers = read_headers(None, Consistency.LOCAL)
         if following is not None:
             headers |= link_next(request, cursor=following, limit=limit)
         return answer(RepositoryPage(repositories=shown, next=following), headers=headers)
-
-    async def readable(self, who: Who, after: str, count: int) -> list[Register]:
-        async with self._listing:
-            return await self._readable(who, after, count)
 
     async def _readable(self, who: Who, after: str, count: int) -> list[Register]:
         """Returns the next repositories that the caller may read. They are filtered before paging, because a page that ended at

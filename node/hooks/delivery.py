@@ -222,8 +222,7 @@ class Delivery:
             if deleted or self._access.snapshot.hooks.get(name) != hook or not self._may_read(hook, key):
                 raise Superseded
             access = self._access.snapshot
-            shown = github.repository(config, key, access.lists.shown(register), head, access.repository(key), at_ms // 1000)
-            shown["owner"] = github.owner(config, shown["owner"]["login"], access)
+            shown = github.repository(config, key, access.lists.shown(register), head, access, at_ms // 1000)
             tagged = branch_at.get(added.head.oid) if added.head and ref.startswith("refs/tags/") else None
             body = msgspec.json.encode(github.push(shown, github.user(config, pusher), ref, old, new, added, base, tagged))
             if not (reception := await self._send(name, hook, event, body)).ok:

@@ -9,7 +9,6 @@ from typing import Any
 from uuid import UUID
 
 from node.access.hooks import Hook
-from node.access.records import RepositoryRecord
 from node.access.snapshot import Snapshot
 from node.config import Config
 from node.hooks.commits import Added, Commit
@@ -105,15 +104,15 @@ def ping(config: Config, hook_id: str, hook: Hook) -> Json:
     return {"zen": "This is a test event from gitquorum.", "hook_id": number, "hook": shown, "sender": user(config, hook.by)}
 
 
-def repository(config: Config, key: str, name: str, head: RefName, settings: RepositoryRecord, pushed_at_s: int) -> Json:
+def repository(config: Config, key: str, name: str, head: RefName, access: Snapshot, pushed_at_s: int) -> Json:
     url, api = f"{config.client_url}/{name}", f"{config.client_url}/api/v3/repos/{name}"
-    owner, _, short = name.partition("/")
+    (login, _, short), settings = name.partition("/"), access.repository(key)
     return {
         "id": number_of(key),
         "node_id": f"R_{number_of(key)}",
         "name": short,
         "full_name": name,
-        "owner": user(config, owner),
+        "owner": owner(config, login, access),
         "private": not settings.public,
         "visibility": "public" if settings.public else "private",
         "archived": settings.archived,

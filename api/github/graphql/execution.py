@@ -33,12 +33,10 @@ from node.protocol.model.ids import RepoId
 from node.workers.objects.shapes import Json
 
 BODY_BYTES_MAX, TOKENS_MAX, DEPTH_MAX, COST_MAX, ERRORS_MAX = 32 * 1024, 1000, 12, 10_000, 10
-TIMEOUT_S = 30.0
-"""The time limit of a query. A mutation is never interrupted, because its outcome would be unknown."""
 SCHEMA = build_schema(Path(__file__).with_name("schema.graphql").read_text())
 
 _LISTS = dict.fromkeys(("repositories", "releases", "search", "members", "types", "fields"), PAGE_MAX)
-_LISTS |= dict.fromkeys(("args", "inputFields", "enumValues", "directives"), 10)
+_LISTS |= dict.fromkeys(("args", "inputFields", "enumValues", "directives", "interfaces", "possibleTypes"), 10)
 """The assumed length of each list. The cost of a query is the number of fields in an answer with lists of these lengths."""
 _EXCLUDED_FIELD = re.compile(r"(?i)pull_?request|issue")
 _TYPES = {401: "FORBIDDEN", 403: "FORBIDDEN", 404: "NOT_FOUND", 429: "RATE_LIMITED"}
@@ -59,7 +57,7 @@ async def run(req: ApiRequest) -> Json:
             document = await asyncio.to_thread(_checked, asked.query)
         except GraphQLError as error:
             return {"errors": [_shown(req, error)]}
-        async with aclosing(Query(req, TIMEOUT_S)) as query:
+        async with aclosing(Query(req)) as query:
             result: Any = execute(SCHEMA, document, query.root(), query, asked.variables, asked.operation_name, _resolve)
             result = await result if is_awaitable(result) else result
     errors = [_shown(req, error) for error in (result.errors or ())[:ERRORS_MAX]]

@@ -17,7 +17,7 @@ import msgspec
 from api.github import listing
 from api.github.internal import call
 from api.github.repositories import owner_of, summary
-from api.github.request import ApiRequest
+from api.github.request import EMPTY, ApiRequest
 from api.problems import problem
 from node.hooks.github import number_of
 from node.protocol.model.names import RepositoryName, check_owner
@@ -25,15 +25,22 @@ from node.workers.objects.shapes import Json
 
 PAGE_MAX, CALLS_MAX, CALLS_AT_ONCE, BYTES_MAX = 100, 500, 2, 32 * 1024**2
 """``CALLS_MAX`` limits the REST requests of a query, where a list of repositories counts as ``PAGE_MAX`` requests."""
+TIMEOUT_S = 30.0
+"""No REST request starts after this time. A running request is not interrupted, because its outcome would be unknown."""
 
-_LACKING = """hasIssuesEnabled hasWikiEnabled hasProjectsEnabled hasDiscussionsEnabled hasVulnerabilityAlertsEnabled isTemplate
-    isMirror autoMergeAllowed deleteBranchOnMerge"""
+_LACKING = "hasIssuesEnabled hasWikiEnabled hasProjectsEnabled hasDiscussionsEnabled deleteBranchOnMerge isTemplate isMirror"
+_CONSTANTS: Json = {
+    **dict.fromkeys(_LACKING.split(), False),
+    **dict.fromkeys(("mergeCommitAllowed", "rebaseMergeAllowed", "squashMergeAllowed"), True),
+    "repositoryTopics": {"nodes": []},
+    "parent": None,
+}
 _REPOSITORY = """id:node_id databaseId:id name:name nameWithOwner:full_name description:description url:html_url sshUrl:ssh_url
-    homepageUrl:homepage isPrivate:private isArchived:archived stargazerCount:stargazers_count
-    mergeCommitAllowed:allow_merge_commit rebaseMergeAllowed:allow_rebase_merge squashMergeAllowed:allow_squash_merge"""
+    homepageUrl:homepage isPrivate:private isArchived:archived stargazerCount:stargazers_count"""
 _DETAILS = "createdAt:created_at updatedAt:updated_at pushedAt:pushed_at isFork:fork diskUsage:size"
 _RELEASE = """id:node_id databaseId:id name:name tagName:tag_name url:html_url description:body isDraft:draft
     isPrerelease:prerelease createdAt:created_at publishedAt:published_at"""
+_NEW = "name:name description:description homepageUrl:homepage teamId:team_id"
 _SORTS = {"NAME": "full_name", "CREATED_AT": "created", "UPDATED_AT": "updated", "PUSHED_AT": "pushed"}
 _QUALIFIERS: dict[str, Json] = {
     "sort:updated-desc": {"sort": "updated", "descending": True},
@@ -52,9 +59,9 @@ class RestFailed(Exception):
 class Query:
     """The state of one GraphQL request: its remaining budget, and the REST responses that it has read."""
 
-    def __init__(self, req: ApiRequest, timeout_s: float) -> None:
+    def __init__(self, req: ApiRequest) -> None:
         self._req, self._calls, self._bytes = req, 0, 0
-        self._ends_at = asyncio.get_running_loop().time() + timeout_s
+        self._ends_at = asyncio.get_running_loop().time() + TIMEOUT_S
         self._turns = asyncio.Semaphore(CALLS_AT_ONCE)
         self._reads: dict[str, asyncio.Task[Any]] = {}
 
@@ -66,6 +73,8 @@ class Query:
             "repository": self._named,
             "search": self._search,
             "createRepository": self._create,
+            "archiveRepository": partial(self._archive, archived=True),
+            "unarchiveRepository": partial(self._archive, archived=False),
         }
 
     async def aclose(self) -> None:
@@ -97,7 +106,7 @@ class Query:
         try:
             return await asyncio.shield(self._reads[key])
         except RestFailed as failed:
-            if failed.status not in (404, 409):
+            if failed.status != 404 and failed.message != EMPTY:
                 raise
             return None
 
@@ -118,15 +127,10 @@ class Query:
         return _renamed(shown, "__typename:type id:node_id login:login name:name url:html_url") | fields
 
     async def _team(self, organization: str, slug: str) -> Json | None:
-        async def members(first: int, after: str | None = None) -> Json:
-            window, total = _window(first, after), shown["members_count"]
-            pages = range(1, min(window.stop, total) // PAGE_MAX + 2)
-            found = [each for page in pages for each in await self._get(f"{path}/members", per_page=PAGE_MAX, page=page) or ()]
-            return _connection([self._owner(each["login"]) for each in found[window]], window, total) | {"totalCount": total}
-
-        path = f"/orgs/{organization}/teams/{slug}"
-        shown: Any = None if "/" in slug else await self._get(path)
-        return {"slug": shown["slug"], "members": members} if shown else None
+        path = f"/orgs/{organization}/teams/{slug}/members"
+        if "/" in slug or (members := await self._get(path, per_page=PAGE_MAX)) is None:
+            return None
+        return {"members": {"nodes": [self._owner(each["login"]) for each in members]}}
 
     async def _search(self, query: str, first: int, after: str | None = None, **_: str) -> Json:
         """Supports the qualifiers that ``gh repo list`` sends. As on GitHub, forks are omitted unless they are requested."""
@@ -154,18 +158,20 @@ class Query:
         return self._repository(shown)
 
     async def _create(self, input: Json) -> Json:
-        if input.get("homepageUrl") or input.get("teamId") or input["visibility"] == "INTERNAL":
-            raise problem("invalid-request", "A new repository cannot have a homepage, a team or the visibility INTERNAL.")
         path, owner = "/user/repos", input.get("ownerId") or ""
         if owner.startswith("O_"):
             path = f"/orgs/{check_owner(owner[2:])}/repos"
         elif owner and owner != f"U_{number_of(self._req.login)}":
-            names = self._req.service.access.snapshot.records
-            if not (found := await asyncio.to_thread(lambda: [each for each in names if owner == f"U_{number_of(each)}"])):
-                raise RestFailed(404, f"Could not resolve to an owner with the ID '{owner}'.")
-            path = f"/orgs/{check_owner(found[0])}/repos"
-        body = {"name": input["name"], "description": input.get("description"), "visibility": input["visibility"].lower()}
+            raise RestFailed(403, "The owner of a new repository must be the caller or an organization.")
+        body = {name: input.get(field) for field, name in _pairs(_NEW)} | {"visibility": input["visibility"].lower()}
         return {"repository": self._repository(await self._rest("POST", path, body))}
+
+    async def _archive(self, input: Json, *, archived: bool) -> Json:
+        self.spend(PAGE_MAX)
+        await self._req.service.access.try_refresh()  # another node may just have created the repository
+        if not (name := await listing.name_of(self._req, input["repositoryId"].removeprefix("R_"))):
+            raise RestFailed(404, f"Could not resolve to a Repository with the ID '{input['repositoryId']}'.")
+        return {"repository": self._repository(await self._rest("PATCH", f"/repos/{name}", {"archived": archived}))}
 
     def _repository(self, shown: Json, *, listed: bool = False) -> Json:
         path, may = f"/repos/{shown['full_name']}", shown["permissions"]
@@ -182,9 +188,7 @@ class Query:
         return {
             **_renamed(shown, _REPOSITORY),
             **{field: partial(detail, name) for field, name in _pairs(_DETAILS)},
-            **dict.fromkeys(_LACKING.split(), False),
-            **dict.fromkeys(("issues", "watchers", "repositoryTopics"), {"nodes": [], "totalCount": 0}),  # noqa: RUF024
-            "parent": None,
+            **_CONSTANTS,
             "owner": lambda: self._owner(shown["owner"]["login"]),
             "visibility": shown["visibility"].upper(),
             "isInOrganization": shown["owner"]["type"] == "Organization",
@@ -202,22 +206,17 @@ class Query:
     async def _ref(self, path: str, name: str) -> Json | None:
         for each in [name[5:]] if name.startswith("refs/") else [f"heads/{name}", f"tags/{name}"]:
             if shown := await self._get(f"{path}/git/ref/{each}"):
-                kind, _, short = each.partition("/")
-                return {
-                    "id": shown["node_id"],
-                    "name": short,
-                    "prefix": f"refs/{kind}/",
-                    "target": {"oid": shown["object"]["sha"]},
-                }
+                (kind, _, short), target = each.partition("/"), {"oid": shown["object"]["sha"]}
+                return {"id": shown["node_id"], "name": short, "prefix": f"refs/{kind}/", "target": target}
         return None
 
     async def _blob(self, path: str, expression: str) -> Json | None:
         rev, _, file = expression.partition(":")
-        shown = await self._get(f"{path}/contents/{file}", ref=rev)
-        if shown is None:
+        if (shown := await self._get(f"{path}/contents/{file}", ref=rev)) is None:
             return None
         if not isinstance(shown, dict) or shown["type"] != "file":
             raise problem("invalid-request", "The expression must name a file, as in HEAD:README.md.")
+        self.spend(0, shown["size"])  # aliases can decode one file many times
         content = b64decode(shown["content"])
         text = content.decode(errors="replace") if len(content) == shown["size"] and b"\0" not in content else None
         return {"id": shown["sha"], "oid": shown["sha"], "byteSize": shown["size"], "text": text}
@@ -240,9 +239,8 @@ class Query:
     async def _releases(self, path: str, first: int, after: str | None = None, **given: Json | None) -> Json:
         window, ascending = _window(first, after), (given.get("orderBy") or {}).get("direction") == "ASC"
         found = await self._newest(path, lambda read: not ascending and len(read) > window.stop)
-        return _connection(
-            [self._release(path, each) for each in (found[::-1] if ascending else found)[window]], window, len(found)
-        )
+        nodes = [self._release(path, each) for each in (found[::-1] if ascending else found)[window]]
+        return _connection(nodes, window, len(found))
 
     async def _newest(self, path: str, is_enough: Callable[[list[Json]], bool]) -> list[Json]:
         """Reads pages of releases, newest first, until there are enough or none remain."""

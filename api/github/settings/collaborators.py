@@ -20,8 +20,8 @@ class _Grant(Struct):
 
 
 async def index(req: ApiRequest) -> Response:
-    affiliation = records.choice(req, "affiliation", "all", "direct", "outside")
-    permission = records.choice(req, "permission", "pull", "triage", "push", "maintain", "admin")
+    affiliation = req.choice("affiliation", "all", "direct", "outside")
+    permission = req.choice("permission", "pull", "triage", "push", "maintain", "admin")
     access = await records.current(req)
     name = records.record_name(req)
 

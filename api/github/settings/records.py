@@ -73,13 +73,6 @@ def permissions(right: Right) -> Json:
     return {"role_name": role, "permissions": {name: right >= least for name, least in needed.items()}}
 
 
-def choice(req: ApiRequest, name: str, *allowed: str) -> str:
-    """Returns a query parameter that must have one of these values. The first value is the default."""
-    if (value := req.query(name) or allowed[0]) not in allowed:
-        raise invalid(f"Invalid {name}: must be one of {', '.join(allowed)}.")
-    return value
-
-
 def page(req: ApiRequest, items: Sequence[Item]) -> Sequence[Item]:
     paging = req.paging()
     req.link(paging, len(items))

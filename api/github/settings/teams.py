@@ -102,7 +102,7 @@ async def delete(req: ApiRequest) -> Response:
 
 
 async def members(req: ApiRequest) -> Response:
-    wanted, team = records.choice(req, "role", "all", "member", "maintainer"), await _named(req)
+    wanted, team = req.choice("role", "all", "member", "maintainer"), await _named(req)
     accounts = [account for account, role in _members(req, team).items() if wanted in ("all", _membership(role))]
     return req.answer([owner_of(req, account) for account in records.page(req, accounts)])
 

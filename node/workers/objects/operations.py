@@ -11,7 +11,7 @@ from node.workers.objects.lookup import valid
 PACK_BYTES_MAX = 16 * 1024**2
 MESSAGE_LENGTH_MAX = 400
 
-_READS = (reads.contents, reads.readme, reads.blob, reads.tree, reads.git_commit, reads.tag, reads.ref, reads.refs)
+_READS = (reads.contents, reads.readme, reads.blob, reads.tree, reads.git_commit, reads.tag, reads.ref, reads.refs, reads.tags)
 _HISTORY = (history.navigate, history.log, history.summary, history.commit, history.compare)
 _COMMITS = (writes.put_file, writes.delete_file, writes.commit_files, writes.repeat_commit, merge.merge)
 _OBJECTS = (writes.create_blob, writes.create_tree, writes.create_commit, writes.create_tag, writes.set_ref)

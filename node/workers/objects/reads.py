@@ -77,6 +77,17 @@ def ref(git: Git, call: Call) -> CallResult:
     return result_of(_refs(git, call)[0])
 
 
+def tags(git: Git, call: Call) -> CallResult:
+    """Omits the tags of blobs and trees, which have no commit to link to."""
+
+    def shown(name: str, oid: str) -> Json:
+        archives = {f"{form}_url": f"{call.api_url}/{form}/{shapes.escaped(name)}" for form in ("zipball", "tarball")}
+        return shapes.short_ref(call.api_url, name, oid) | archives | {"node_id": name}
+
+    types = types_of(git, (oid for _, oid in call.refs))
+    return result_of([shown(name, oid) for name, oid in call.refs if types.get(oid, "commit") == "commit"])
+
+
 def _refs(git: Git, call: Call) -> list[Json]:
     types = types_of(git, (oid for name, oid in call.refs if not name.startswith("refs/heads/")))
     return [shapes.ref(call, name, types.get(oid, "commit"), oid) for name, oid in call.refs]

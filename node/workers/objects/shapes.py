@@ -12,6 +12,7 @@ from node.workers.identities import identity_of
 from node.workers.links import fits
 from node.workers.objects.calls import Call, CallResult
 from node.workers.objects.lookup import Parsed, valid
+from node.workers.revisions import short_name
 from node.workers.submodules import repository_here
 
 Json = dict[str, Any]
@@ -45,6 +46,10 @@ def pointer(call: Call, kind: str, oid: str) -> Json:
 def ref(call: Call, name: str, kind: str, oid: str) -> Json:
     target = {"type": kind, **pointer(call, kind, oid)}
     return {"ref": name, "node_id": name, "url": f"{call.api_url}/git/{escaped(name)}", "object": target}
+
+
+def short_ref(api_url: str, name: str, oid: str) -> Json:
+    return {"name": short_name(name), "commit": {"sha": oid, "url": f"{api_url}/commits/{oid}"}}
 
 
 def content(call: Call, rev: str, entry: Entry, submodule_url: str = "") -> Json:

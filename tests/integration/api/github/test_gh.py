@@ -120,6 +120,7 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
         assert f"https://{HOST}/acme/lib" in await gh("repo create acme/lib --public")
         assert f"https://{HOST}/ada/own" in await gh("repo create own --private")
         assert "needs admin on acmee" in await gh("repo create acmee/app --private --add-readme", fails=True)
+        assert "omit license_template" in await gh("repo create acme/new --private --license mit", fails=True)
         assert "exists" in await gh("repo create acme/lib --public", fails=True)
         await everywhere(lambda access: access.lists.holder("ada/own"))
         await gh.lists("repo list", "ada/own")
@@ -153,4 +154,6 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
         assert "Later" in await gh("release view v2 -R acme/app")
         await gh("release download v1 -R acme/app --dir fetched")
         assert (home / "fetched/app.bin").read_bytes() == content
+        await gh("repo archive acme/lib --yes")
+        await everywhere(lambda access: access.named("acme/lib").archived)
         assert here.forwarded

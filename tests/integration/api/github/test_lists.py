@@ -3,10 +3,12 @@
 import asyncio
 import re
 import time
+from base64 import b64encode
 
 from api.github import listing
 from api.github.graphql import resolvers
 from api.github.root import EXCLUDED
+from api.web.sign_in import COOKIE
 from node.service.read import directory
 from tests.support.github import Api, validate
 from tests.support.in_process.forwarding import forwarding_site
@@ -94,6 +96,14 @@ async def check_lists(ada, guest, monkeypatch):
     validate("Repository", page.json)
     assert (page.json[0]["full_name"], re.findall(r'page=(\d)>; rel="last"', page.headers["link"])) == ("acme/web", ["5"])
 
+    with monkeypatch.context() as patch:
+        patch.setattr(listing, "COUNTED_MAX", 2)
+        assert re.findall(r'rel="(\w+)"', (await ada("GET", f"{V3}/user/repos?per_page=1")).headers["link"]) == ["next"]
+        patch.setattr(listing, "SCAN_S", 0)
+        await ada("GET", f"{V3}/repositories/1", status=503)
+    for field in {"gitignore_template": "Go"}, {"homepage": "https://example.org"}, {"visibility": "internal"}:
+        assert next(iter(field)) in (await ada("POST", f"{V3}/user/repos", {"name": "new", **field}, 422)).json["message"]
+
     monkeypatch.setattr(listing, "ORIGINS_MAX", 4)
     for query in ("type=x", "visibility=x", "affiliation=owner,x", "sort=x", "direction=x", "since=x", "type=forks"):
         await ada("GET", f"{V3}/user/repos?{query}", status=422)
@@ -137,8 +147,20 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
     assert (await ask(listed, bob))["data"]["repositoryOwner"]["repositories"]["totalCount"] == 1
 
     create = 'mutation{createRepository(input:{name:"x",visibility:PRIVATE,ownerId:"%s"}){repository{id}}}'
-    for owner in (web["owner"], await ada.get(f"{V3}/user")):
-        assert (await error(create % owner["node_id"], bob)).startswith("FORBIDDEN: This needs admin on " + owner["login"])
+    assert (await error(create % web["owner"]["node_id"], bob)).startswith("FORBIDDEN: This needs admin on acme")
+    assert "must be the caller" in await error(create % (await ada.get(f"{V3}/user"))["node_id"], bob)
+    archive = 'mutation{%sRepository(input:{repositoryId:"%s"}){repository{isArchived}}}'
+    assert (await error(archive % ("archive", web["node_id"]), bob)).startswith("NOT_FOUND")
+    for verb, is_archived in ("archive", True), ("unarchive", False):
+        answer = await ask(archive % (verb, web["node_id"]))
+        assert answer == {"data": {f"{verb}Repository": {"repository": {"isArchived": is_archived}}}}
+
+    # A page of another site can send a cookie or a saved password, but neither is accepted.
+    foreign, body = {"origin": "https://example.org"}, {"query": "{viewer{login}}"}
+    token = ada.headers["Authorization"].split()[1]
+    await guest("POST", "/api/graphql", body, 401, cookie=f"{COOKIE}={token}", **foreign)
+    saved = b64encode(f"ada:{token}".encode()).decode()
+    await guest("POST", "/api/graphql", body, 400, authorization=f"Basic {saved}", **foreign)
 
     refused = {
         '{repository(owner:"acme",name:"web"){pullRequests{totalCount}}}': EXCLUDED,
@@ -146,6 +168,8 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
         '{search(type:REPOSITORY,first:1,query:"language:go"){repositoryCount}}': "Cannot search for language:go",
         "{viewer{repositories(first:101){totalCount}}}": "first must be 0 to 100",
         '{repository(owner:"acme",name:"web")' + "{parent" * 12 + "{id" + "}" * 14: "levels deep",
+        "{viewer(a:" + "[" * 480 + "]" * 480 + "){id}}": "nested too deeply",
+        "{viewer{id}} fragment a on Query{...a}": "fragment",
         "{...a} fragment a on Query{...a}": "levels deep",
         "{viewer{repositories(first:1){nodes{owner{repositories(first:1){nodes{id}}}}}}}": "10000 fields",
         "{viewer{" + "login " * 1000 + "}}": "1000 tokens",

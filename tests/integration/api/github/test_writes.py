@@ -300,3 +300,4 @@ async def test_a_tag_of_the_empty_tree_stores_that_tree(tmp_path):
         await Api(here).create(
             "refs", ref="refs/tags/tree", sha=ObjectFormat.SHA1.empty_tree
         )  # refused unless a pack contains the tree
+        assert await Api(here).get("tags") == []
