@@ -13,8 +13,8 @@ from api.git.exchange import GitExchange
 from api.lfs.problems import lfs_problem
 from api.problems import problem
 from api.rate_limiter import RateLimiter
-from api.rest.bodies import as_utf8
 from node.access.rules import Credential, Right, Who
+from node.common.text.files import InvalidFile, decode
 from node.config import Config
 from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -57,10 +57,10 @@ class Call:
             raise problem("unsupported-media-type", f"send {MEDIA_TYPE.decode()}")
         body = b"".join([piece async for piece in self.exchange.body.pieces(JSON_BYTES_MAX, "the request")])
         try:
-            return msgspec.json.decode(as_utf8(body), type=shape)
+            return msgspec.json.decode(decode(body, "The request body"), type=shape)
         except msgspec.ValidationError as error:
             raise problem("invalid-request", str(error)) from error
-        except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        except (msgspec.DecodeError, InvalidFile, RecursionError) as error:
             raise problem("malformed-json") from error
 
     async def answer(self, document: object, status: HTTPStatus = HTTPStatus.OK) -> None:

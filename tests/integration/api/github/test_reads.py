@@ -78,7 +78,7 @@ async def test_paging_and_etags_work_and_a_repository_may_be_named_api_v3(tmp_pa
         for name in ("v1.9", "v1.10", "v1.2"):
             await api.create("refs", ref=f"refs/tags/{name}", sha=made[0])
         assert [each["name"] for each in await api.get("tags?per_page=2")] == ["v1.10", "v1.9"]
-        for path in ("topics", "/api/v3/gists", "commits/main/comments"):
+        for path in ("stargazers", "/api/v3/gists", "commits/main/comments"):
             assert "only the Git part" in (await api("GET", path, status=404)).json["message"]
 
         await here.create("api/v3", {"a": "mine"})
