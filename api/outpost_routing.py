@@ -1,7 +1,5 @@
 """Defines which requests an outpost may serve. ``node/peers/outpost_view.py`` decides whether an outpost is actually used."""
 
-import re
-
 from starlette.types import Scope
 
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER
@@ -12,16 +10,15 @@ from node.service.access.authorizer import Access
 _NATIVE = frozenset(f"/repos/{{owner}}/{{repo}}/{part}" for part in ("refs", "commits", "search", "conflicts"))
 _GITHUB = "/api/v3/repos/{owner}/{repo}/"
 _SETTINGS = ("keys", "hooks", "collaborators", "invitations", "teams", "topics", "vulnerability", "branches/{ref}/protection")
-_METADATA = re.compile(r"/(status|statuses|releases)\b")
-"""Statuses and releases are stored only at home."""
+_METADATA = ("statuses", "releases", "commits/{rev}/status")
 _CONSISTENCY, _MIN_VERSION = CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode()
 
 
 def has_outpost_route(path: str) -> bool:
     """Whether an outpost may serve this REST route. Outposts serve refs and contents, not settings, history, locks or forks."""
-    if path.removeprefix(_GITHUB).startswith(_SETTINGS):
+    if path.removeprefix(_GITHUB).startswith(_SETTINGS + _METADATA):
         return False
-    return path in _NATIVE or (path.startswith(_GITHUB) and path != f"{_GITHUB}forks" and not _METADATA.search(path))
+    return path in _NATIVE or (path.startswith(_GITHUB) and path != f"{_GITHUB}forks")
 
 
 def nearest(access: Access, name: RepositoryName, scope: Scope) -> RepositoryName:

@@ -87,7 +87,6 @@ from node.service.lfs.files import LargeFileService
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
 from node.service.lfs.relatives import Relatives
-from node.service.metadata.assets import AssetUploads
 from node.service.metadata.store import MetadataStore
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
@@ -269,7 +268,6 @@ class Runtime:
             archives=LargeFileArchives(access, lfs),
             locks=LockService(env, reads, writes, access),
             metadata=MetadataStore(env, storage, distributor, contents, reads, writes, access, quotas),
-            assets=AssetUploads(env, storage, lfs),
             names=names,
             forks=Forks(env, storage, catalog, registry, distributor, reads, writes, access, names, quotas),
             snapshots=NodeSnapshots(env, storage, cluster, transfers, registry, reads, writes),

@@ -17,7 +17,6 @@ from node.service.lfs.archives import LargeFileArchives
 from node.service.lfs.files import LargeFileService
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
-from node.service.metadata.assets import AssetUploads
 from node.service.metadata.store import MetadataStore
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
@@ -57,7 +56,6 @@ class Service:
     archives: LargeFileArchives
     locks: LockService
     metadata: MetadataStore
-    assets: AssetUploads
     names: NameService
     forks: Forks
     snapshots: NodeSnapshots

@@ -71,7 +71,6 @@ ROUTES = (
     Route("POST", _ONE + "/releases", WRITE, releases.create),
     Route("GET", _ONE + "/releases/tags/{tag:path}", FETCH, releases.show),
     Route("GET", _ONE + "/releases/assets/{asset}", FETCH, releases.show_asset),
-    Route("PATCH", _ONE + "/releases/assets/{asset}", WRITE, releases.update_asset),
     Route("DELETE", _ONE + "/releases/assets/{asset}", WRITE, releases.delete_asset),
     Route("GET", _ONE + "/releases/{release}", FETCH, releases.show),  # the ID, or "latest"
     Route("PATCH", _ONE + "/releases/{release}", WRITE, releases.update),

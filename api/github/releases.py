@@ -19,7 +19,7 @@ from api.github.pushes import require_committed, write_ref
 from api.github.request import ApiRequest
 from api.github.statuses import commit_of, user_of
 from api.lfs.problems import lfs_problem, problem_of
-from api.problems import Problem, problem
+from api.problems import problem
 from api.web.releases import download_asset, visible_releases
 from api.web.revisions import default_branch
 from node.access import protect
@@ -27,8 +27,7 @@ from node.ports.errors import DiskFull, FileRefused
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Digest, RefName
 from node.protocol.model.names import check_writable_ref
-from node.service.metadata.releases import AlreadyExists, Asset, Release, ReleaseAbsent, changing, check_release, latest_of
-from node.service.metadata.store import EditRefused
+from node.service.metadata.releases import Asset, Release, changing, check_release, latest_of
 from node.workers.objects.calls import CallResult
 from node.workers.objects.shapes import Json, timestamp
 
@@ -61,15 +60,11 @@ class _Fields(Struct):
         return replace(new, published_ms=published_ms, latest_ms=chosen)
 
 
-class _AssetFields(Struct):
-    name: _Name | None = None
-    label: _Name | None = None
-
-
 async def index(req: ApiRequest) -> Response:
     paging, found = req.paging(), await visible_releases(req)
     req.link(paging, len(found))
-    return req.answer(await asyncio.to_thread(lambda: msgspec.Raw(_encoded(req, found[paging.window]))))
+    body = await asyncio.to_thread(lambda: msgspec.json.encode([_shown(req, each) for each in found[paging.window]]))
+    return req.answer(CallResult(body))
 
 
 async def show(req: ApiRequest) -> Response:
@@ -109,18 +104,19 @@ async def show_asset(req: ApiRequest) -> ASGIApp:
 
 async def upload_asset(req: ApiRequest) -> Response:
     """Streams the body into a large file, and then adds the asset to the release."""
-    release, headers = await _release(req), req.request.headers
+    release, headers, files = await _release(req), req.request.headers, req.service.files
     length, content_type = headers.get("content-length", ""), headers.get("content-type") or "application/octet-stream"
     if not (length.isdecimal() and len(length) < 19) or "content-encoding" in headers:
         raise lfs_problem("length-required")
     if not int(length) or max(len(req.query("label")), len(content_type)) > NAME_LENGTH_MAX:
         raise problem("invalid-request", f"The asset is empty, or its label or type exceeds {NAME_LENGTH_MAX} characters.")
     asset = Asset(0, _file_name(req.query("name")), req.query("label"), content_type, Digest(""), int(length), req.login)
-    _check(req, replace(release, assets=(*release.assets, asset)), [])
+    _check_right(req, release)
+    check_release(replace(release, assets=(*release.assets, asset)), [])
     body, account = RequestBody(req.request.receive, dict(headers.raw), req.config), req.who.holder.partition("/")[0]
     try:
         async with aclosing(body.pieces(asset.size_bytes, "the asset")) as pieces:
-            outcome, file = await req.service.assets.upload(req.register, asset.size_bytes, pieces, by=req.by, account=account)
+            outcome, file = await files.upload_unhashed(req.register, asset.size_bytes, pieces, by=req.by, account=account)
     except (BodyRefused, FileRefused, DiskFull) as error:
         raise ClientDisconnect if isinstance(error, ClientGone) else problem_of(error) from error
     require_committed(req, outcome)
@@ -129,16 +125,9 @@ async def upload_asset(req: ApiRequest) -> Response:
     return req.answer(_shown_asset(req, release, release.assets[-1]), 201)
 
 
-async def update_asset(req: ApiRequest) -> Response:
-    asked, (release, asset) = req.decode_body(_AssetFields), await _asset(req)
-    name = asset.name if asked.name is None else _file_name(asked.name)
-    new = replace(asset, name=name, label=asset.label if asked.label is None else asked.label)
-    return req.answer(_shown_asset(req, await _write(req, release, lambda old, _: _replacing(old, asset.id, new)), new))
-
-
 async def delete_asset(req: ApiRequest) -> Response:
     release, asset = await _asset(req)
-    await _write(req, release, lambda old, _: _replacing(old, asset.id), removes=True)
+    await _write(req, release, lambda old, _: replace(old, assets=tuple(a for a in old.assets if a != asset)), removes=True)
     return req.answer(None, 204)
 
 
@@ -165,12 +154,6 @@ async def _asset(req: ApiRequest) -> tuple[Release, Asset]:
     raise problem("content-absent", "Not Found")
 
 
-def _replacing(release: Release, asset_id: int, *new: Asset) -> Release:
-    if all(asset.id != asset_id for asset in release.assets):
-        raise ReleaseAbsent("the asset does not exist")
-    return replace(release, assets=tuple(each for old in release.assets for each in (new if old.id == asset_id else (old,))))
-
-
 def _file_name(given: str) -> str:
     """Replaces special characters with dots, as GitHub does. The result is safe in a URL and as the name of a local file."""
     if not 0 < len(name := re.sub(r"[^A-Za-z0-9_+@-]+", ".", given).strip(".")) <= NAME_LENGTH_MAX:
@@ -183,8 +166,8 @@ async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
     if asked.generate_release_notes or asked.discussion_category_name:
         raise problem("invalid-request", "gitquorum has no pull requests or discussions, so it cannot generate notes or posts.")
     req.service.metadata.check_level()
-    _check(req, old, [])
-    _check(req, new := asked.applied(old, 1), await visible_releases(req))
+    _check_right(req, old, new := asked.applied(old, 1))
+    check_release(new, await visible_releases(req))
     if not new.draft and (new.tag != old.tag or not old.published_ms):
         await _ensure_tag(req, new)
     return await _write(req, old, asked.applied)
@@ -211,45 +194,20 @@ def _tag_ref(release: Release) -> RefName:
     return check_writable_ref(f"refs/tags/{release.tag}")
 
 
-def _check(req: ApiRequest, release: Release, others: list[Release]) -> None:
-    """Raises ``Problem`` if the release is invalid. A client may change a release only if it could create the release's tag."""
+def _check_right(req: ApiRequest, *releases: Release) -> None:
+    """A client may change a release only if it could create the release's tag."""
     access, register = req.service.access, req.register
-    creation = RefUpdate(_tag_ref(release), ZERO_OID, register.object_format.empty_tree)
-    refused = (
-        {} if access.open else protect.refused(access.snapshot, req.who, register.repository, register.head, [creation])[0]
-    )
-    if refused:
-        raise problem("forbidden", f"The tag {release.tag} is {refused[creation.ref]}.")
-    try:
-        check_release(release, others)
-    except EditRefused as error:
-        raise _problem_of(error) from error
+    creations = [RefUpdate(ref, ZERO_OID, register.object_format.empty_tree) for ref in set(map(_tag_ref, releases))]
+    if not access.open:
+        for ref, reason in protect.refused(access.snapshot, req.who, register.repository, register.head, creations)[0].items():
+            raise problem("forbidden", f"The tag {ref.removeprefix('refs/tags/')} is {reason}.")
 
 
 async def _write(req: ApiRequest, old: Release, change: Callable[[Release, int], Release], *, removes: bool = False) -> Release:
-    _check(req, old, [])
-    try:
-        outcome, line = await req.service.metadata.write(await req.target(), changing(old, change, removes=removes), by=req.by)
-    except EditRefused as error:
-        raise _problem_of(error) from error
+    _check_right(req, old)
+    outcome, line = await req.service.metadata.write(await req.target(), changing(old, change, removes=removes), by=req.by)
     require_committed(req, outcome)
     return msgspec.json.decode(line, type=Release)
-
-
-def _problem_of(error: EditRefused) -> Problem:
-    """Uses GitHub's error code for a duplicate, because clients match on it."""
-    if isinstance(error, AlreadyExists):
-        duplicate = {"resource": error.resource, "code": "already_exists", "field": error.field}
-        return problem("invalid-request", f"Validation Failed: {error}.", errors=[duplicate])
-    return (
-        problem("content-absent", "Not Found")
-        if isinstance(error, ReleaseAbsent)
-        else problem("invalid-request", f"Validation Failed: {error}.")
-    )
-
-
-def _encoded(req: ApiRequest, releases: list[Release]) -> bytes:
-    return msgspec.json.encode([_shown(req, release) for release in releases])
 
 
 def _shown(req: ApiRequest, release: Release) -> Json:

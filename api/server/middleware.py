@@ -30,6 +30,7 @@ from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import (
     AccessRefused,
     Busy,
+    EditRefused,
     FetchFailed,
     QuotaExceeded,
     ReadUnavailable,
@@ -146,6 +147,8 @@ def as_problem(error: Exception) -> Problem:
             return problem("hook-exists" if isinstance(error, HookExists) else "hook-absent", f"{_sentence(str(error))}.")
         case RecordRefused():
             return problem("bad-record", f"{_sentence(str(error))}.")
+        case EditRefused():
+            return problem("invalid-request", f"Validation Failed: {error}.", errors=error.errors)
         case NameRefused():
             return problem("bad-name", f"{_sentence(str(error))}.")
         case RepositoryAbsent():

@@ -29,17 +29,17 @@ async def index(req: PageRequest) -> Page:
 async def one(req: PageRequest) -> Page | ASGIApp:
     releases = await visible_releases(req)
     if not (release := _named(req, releases)):
-        return _absent(req, "This release does not exist.")
+        raise problem("content-absent", "This release does not exist.")
     if not req.parts["tag"]:
         return RedirectResponse(req.links.release(release.address), 302)
     return await _page(req, f"Release {release.name or release.tag}", [release], latest_of(releases), page=1, more=False)
 
 
-async def asset(req: PageRequest) -> Page | ASGIApp:
+async def asset(req: PageRequest) -> ASGIApp:
     release = _named(req, await visible_releases(req))
     if found := release and next((each for each in release.assets if each.name == req.parts["name"]), None):
         return await download_asset(req, found)
-    return _absent(req, "This release or its file does not exist.")
+    raise problem("content-absent", "This release or its file does not exist.")
 
 
 async def download_asset(req: PageRequest, asset: Asset) -> ASGIApp:
@@ -53,10 +53,6 @@ def _named(req: PageRequest, releases: list[Release]) -> Release | None:
     """Returns the release in the path. A path without a tag names the latest release."""
     tag = req.parts["tag"]
     return next((each for each in releases if each.address == tag), None) if tag else latest_of(releases)
-
-
-def _absent(req: PageRequest, message: str) -> Page:
-    return req.page("trouble.html", "Not found", status=404, tab="releases", message=message, sign_in=False, command="")
 
 
 async def _page(req: PageRequest, title: str, shown: list[Release], latest: Release | None, *, page: int, more: bool) -> Page:

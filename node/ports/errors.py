@@ -167,6 +167,14 @@ class FileRefused(NodeError):
     """A large file was refused: its bytes do not match its SHA-256."""
 
 
+class EditRefused(NodeError):
+    """A status or a release was not written. ``errors`` has GitHub's codes for the reason, because clients match on them."""
+
+    def __init__(self, message: str, *errors: dict[str, str]) -> None:
+        super().__init__(message)
+        self.errors = errors
+
+
 class QuotaExceeded(NodeError):
     """The write does not fit into a quota. The message names usage and limit."""
 

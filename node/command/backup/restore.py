@@ -40,10 +40,11 @@ from node.command.repo.importing.pieces import Sender
 from node.command.repo.importing.report import listed
 from node.command.repo.repositories import counted, format_field, repository_name
 from node.command.writes import settled
+from node.protocol.levels import too_low
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import RepoId
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
-from node.protocol.model.metadata_refs import is_metadata
+from node.protocol.model.metadata_refs import METADATA_LEVEL, is_metadata
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.protocol.model.register import Register
@@ -236,6 +237,8 @@ class Run:
             return False
         if stranger := rights.stranger(name):
             raise CommandError(f"{stranger} of this cluster could read it; if that is intended, add --trust-names")
+        if any(map(is_metadata, refs)) and (level := self._source.level()) < METADATA_LEVEL:
+            raise CommandError(too_low("restoring its statuses and releases", METADATA_LEVEL, level))
         size = sum(each.pack.size_bytes for each in wanted.packs.values())
         if size >= LARGE_BYTES:
             self._output.progress(f"{name}: checking and sending {megabytes(size)}")

@@ -1,15 +1,18 @@
 """Serves large files. An upload is a change, like a push: its bytes go to a quorum or a bucket before the vote."""
 
 import asyncio
+import os
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
+from hashlib import sha256
 
 from node.access.rules import Credential, Right
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import BucketFailed, DiskFailed, DiskFull, FileRefused, FileTooLarge, NodeError, QuotaExceeded
 from node.ports.large_files import Bucket
+from node.ports.objects import Spool, Stored
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Digest, RepoId
@@ -31,6 +34,7 @@ UPLOAD_WAIT_S = 20.0
 """How long an upload waits for its turn. git-lfs gives up after 30 s of silence."""
 CHECK_S, RECHECK_S = 30.0, 5.0
 """The intervals between checks of the bucket: ``CHECK_S`` while it works, and ``RECHECK_S`` while it is failing."""
+PIECE_BYTES = 256 * 1024
 FILES_MAX = 500_000
 """The maximum number of large files in one repository. Their list is held in memory while the repository is in use."""
 
@@ -68,6 +72,7 @@ class LargeFileService:
             wait_s=UPLOAD_WAIT_S,
             each="account",
         )
+        self._spools = ConcurrencyLimiter("asset uploads", at_once=16, at_once_each=8, waiting=128, wait_s=20, each="account")
 
     async def offer(self, register: Register, files: Collection[LargeFile]) -> Mapping[LargeFile, NodeError | None]:
         """Map each new or lost file to the error that prevents its upload, or ``None``. Other repositories are ignored (L3)."""
@@ -169,6 +174,24 @@ class LargeFileService:
             request = Request(txn, who.name, self._env.config.me, self._env.clock.wall_ms(), lfs=LfsUpdate(adds=(file,)))
             return await self._writes.submit(ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version)
 
+    async def upload_unhashed(
+        self, register: Register, size_bytes: int, pieces: AsyncIterator[bytes], *, by: Credential, account: str
+    ) -> tuple[Outcome, LargeFile]:
+        """Stores a release's asset. ``upload`` needs the hash before the content, so the content is spooled first."""
+        checksum = sha256()
+        async with self._spools.turn(RepoId(account)):
+            unnamed = LargeFile(Digest(checksum.hexdigest()), size_bytes)
+            if refusal := (await self.offer(register, [unnamed])).get(unnamed):
+                raise refusal
+            with closing(self._storage.store.spool()) as spool:
+                async for piece in pieces:
+                    if self._storage.store.free_bytes() < self._env.config.free_bytes_min:
+                        raise DiskFull("disk full: this node has no room for the file; tell an admin")
+                    checksum.update(piece)
+                    await spool.append(piece)
+                file = LargeFile(Digest(checksum.hexdigest()), size_bytes)
+                return await self.upload(register, file, _spooled(spool, size_bytes), by=by), file
+
     def download(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
         """Streams a file, which must come from a register that the client may read (L3). The iterator raises ``NodeError``."""
         return in_bucket.read(self._bucket, file, offset) if file.upload else self._files.read(file, offset)
@@ -192,3 +215,9 @@ class LargeFileService:
             with suppress(BucketFailed):
                 await self._bucket.check()
             await asyncio.sleep(RECHECK_S if self._bucket.problem else CHECK_S)
+
+
+async def _spooled(spool: Spool, size_bytes: int) -> AsyncIterator[bytes]:
+    for at in range(0, size_bytes, PIECE_BYTES):
+        piece = await spool.read(at, min(PIECE_BYTES, size_bytes - at))
+        yield os.pread(piece.file.fileno(), piece.size, piece.at) if isinstance(piece, Stored) else piece

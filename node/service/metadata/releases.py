@@ -6,27 +6,16 @@ from collections.abc import Callable, Iterable, Sequence
 import msgspec
 from msgspec import Struct, structs
 
+from node.ports.errors import EditRefused
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.metadata_refs import RELEASES_REF
 from node.protocol.model.register import Register
 from node.service.metadata.chains import LogKind
-from node.service.metadata.store import LOOP_BYTES_MAX, Edit, EditRefused, MetadataStore
+from node.service.metadata.store import LOOP_BYTES_MAX, Edit, MetadataStore
 
 LOG_BYTES_MAX = 16 * 1024**2
 ASSETS_MAX = 1000
-
-
-class ReleaseAbsent(EditRefused):
-    """The release or the asset does not exist."""
-
-
-class AlreadyExists(EditRefused):
-    """Another release has the tag, or another asset of the release has the name."""
-
-    def __init__(self, message: str, resource: str, field: str) -> None:
-        super().__init__(message)
-        self.resource, self.field = resource, field
 
 
 class Asset(Struct, frozen=True):
@@ -82,9 +71,9 @@ def latest_of(releases: Iterable[Release]) -> Release | None:
 def check_release(release: Release, releases: Sequence[Release]) -> None:
     """Raises ``EditRefused`` unless ``release`` may be stored alongside ``releases``, which may include its earlier state."""
     if not release.draft and any(each.tag == release.tag and each.id != release.id and not each.draft for each in releases):
-        raise AlreadyExists(f"a release for the tag {release.tag} already exists", "Release", "tag_name")
+        raise EditRefused(f"a release for the tag {release.tag} already exists", _duplicate("Release", "tag_name"))
     if len({asset.name for asset in release.assets}) < len(release.assets):
-        raise AlreadyExists("the release already has an asset with this name", "ReleaseAsset", "name")
+        raise EditRefused("the release already has an asset with this name", _duplicate("ReleaseAsset", "name"))
     if len(release.assets) > ASSETS_MAX:
         raise EditRefused(f"a release may have at most {ASSETS_MAX:,} assets")
 
@@ -99,10 +88,8 @@ def changing(start: Release, change: Callable[[Release, int], Release], *, remov
         releases = _current(text)
         now_ms = max(now_ms, max((each.updated_ms for each in releases), default=0) + 1)
         old = next((each for each in releases if each.id == start.id), None) if start.id else structs.replace(start, id=now_ms)
-        if old is None:
-            raise ReleaseAbsent("the release does not exist")
-        if start.id and (old.tag, old.draft) != (start.tag, start.draft):  # the caller has checked rights and the tag
-            raise EditRefused("the release was changed by another request; try again")
+        if old is None or (old.tag, old.draft) != (start.tag, start.draft):  # the caller has checked rights and the tag
+            raise EditRefused("another request has changed or deleted the release; try again")
         new = structs.replace(change(old, now_ms), updated_ms=now_ms)
         check_release(new, releases)
         if any(asset.sha256 not in register.files for asset in set(new.assets) - set(old.assets)):
@@ -112,6 +99,10 @@ def changing(start: Release, change: Callable[[Release, int], Release], *, remov
         return _encoded([new])
 
     return Edit(RELEASES_REF, _KIND, line, removes)
+
+
+def _duplicate(resource: str, field: str) -> dict[str, str]:
+    return {"resource": resource, "code": "already_exists", "field": field}
 
 
 def _current(text: bytes) -> list[Release]:

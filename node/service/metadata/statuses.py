@@ -10,11 +10,12 @@ from typing import Literal
 import msgspec
 from msgspec import Struct, structs
 
+from node.ports.errors import EditRefused
 from node.protocol.model.ids import RefName
 from node.protocol.model.metadata_refs import STATUSES_PREFIX
 from node.protocol.model.register import Register
 from node.service.metadata.chains import LogKind
-from node.service.metadata.store import Edit, EditRefused, MetadataStore
+from node.service.metadata.store import Edit, MetadataStore
 
 KEEP_MS = 400 * 86_400_000
 """How long a commit's statuses are kept after its last status."""

@@ -16,7 +16,7 @@ from functools import partial
 from node.access.rules import Credential, Right
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.membership.upgrade import UpgradeRefused
-from node.ports.errors import Busy, FetchFailed, NodeError
+from node.ports.errors import Busy, EditRefused, FetchFailed
 from node.ports.object_reader import Log
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.levels import too_low
@@ -43,10 +43,6 @@ LOOP_BYTES_MAX = 128 * 1024
 BATCH_MAX, WAITING_MAX = 64, 512
 PATIENCE_S, PAUSE_S = 20.0, 0.01
 """How long a write may wait and retry, and the longest pause after it has lost a race with another node."""
-
-
-class EditRefused(NodeError):
-    """The edit is invalid for the current log. Nothing was written."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,10 +146,13 @@ class MetadataStore:
             for write in batch:
                 write.result = write.result or (error if isinstance(error, Exception) else Outcome(OutcomeKind.UNKNOWN, txn))
             raise
-        stale = new.keys() if outcome.kind is OutcomeKind.REJECTED else dict(outcome.rejections).keys()
+        if outcome.kind is OutcomeKind.REJECTED:
+            return
+        committed = outcome.kind is OutcomeKind.COMMITTED
+        stale = dict(outcome.rejections) if committed else {}  # an undecided request may still write any of its refs
         for write in batch:
             write.result = write.result or (None if write.edit.ref in stale else outcome)
-        for ref in new.keys() - stale if outcome.kind is OutcomeKind.COMMITTED else ():
+        for ref in new.keys() - stale if committed else ():
             self._forget(old[ref].tip)
             self._remember(new[ref])
 

@@ -5,6 +5,7 @@ from hashlib import sha256
 
 from structlog.testing import capture_logs
 
+from node.command.backup.source import Source
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import RepositoryName
@@ -85,8 +86,7 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
         await api("POST", f"statuses/{tip}", {"state": "success"}, 413)
         await api("DELETE", f"releases/{last['id']}", status=204)
         await here.edit({WEB: {"quota_bytes": None}})
-        validate("ReleaseAsset", (await api("PATCH", f"releases/assets/{asset['id']}", {"name": "app"})).json)
-        assert [(each["name"], each["label"]) for each in await api.get(f"{one}/assets")] == [("app", "App")]
+        assert [(each["name"], each["label"]) for each in await api.get(f"{one}/assets")] == [("my.app.html", "App")]
         await api("DELETE", f"releases/assets/{asset['id']}", status=204)
         assert [each["assets"] for each in await api.get("releases")] == [[], []]
 
@@ -136,6 +136,10 @@ async def test_statuses_and_releases_survive_a_move_a_rename_a_sweep_and_a_resto
             await check("acme/shop")
 
             await shell.run(f"backup {tmp_path / 'saved'}")
+            with monkeypatch.context() as older:
+                older.setattr(Source, "level", lambda self: 2)
+                await shell.run(f"restore {tmp_path / 'saved'} --only acme/shop --as acme/back", code=1)
+            await api("GET", "/api/v3/repos/acme/back", status=404)
             for _ in range(2):
                 await shell.run(f"restore {tmp_path / 'saved'} --only acme/shop --as acme/back")
             for node in here.cluster.nodes:

@@ -1,10 +1,11 @@
 """Commit statuses: GitHub's answers, concurrent writers, expiry, the pages, and the hidden refs that store them."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
-from node.ports.errors import AccessRefused
+from node.ports.errors import AccessRefused, EditRefused
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import Levels
@@ -18,7 +19,6 @@ from node.protocol.model.refs import Draft
 from node.service.metadata import chains, statuses
 from node.service.metadata.chains import Chain, LogKind, PackBuilder
 from node.service.metadata.statuses import Status
-from node.service.metadata.store import EditRefused
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.asgi import ask
@@ -31,7 +31,7 @@ NAME = RepositoryName.parse(WEB)
 DAY_MS = 86_400_000
 
 
-async def test_statuses_are_listed_combined_and_shown_on_pages(tmp_path):
+async def test_statuses_are_listed_combined_and_shown_on_pages(tmp_path, monkeypatch):
     async with site(tmp_path) as here:
         ada = await here.account("ada", admin=True)
         api, first = Api(here, token=ada.token), await here.create(WEB, {"a": "1"})
@@ -69,6 +69,9 @@ async def test_statuses_are_listed_combined_and_shown_on_pages(tmp_path):
         ):
             await api("POST", f"statuses/{rev}", body, 422)
         await api("GET", "commits/absent/status", status=404)
+        monkeypatch.setattr(statuses, "CONTEXTS_MAX", 2)
+        refused = await api("POST", f"statuses/{tip}", {"state": "success", "context": "third"}, 422)
+        assert "at most 2 contexts" in refused.json["message"]
 
         assert "✗" in await ada.reads(f"/{WEB}")
         assert "main✗" in await ada.reads(f"/{WEB}/refs")
@@ -112,6 +115,16 @@ async def test_statuses_are_listed_combined_and_shown_on_pages(tmp_path):
         await api("POST", f"{path}/statuses/{commit}", {"state": "success"}, 201)
         here.service.metadata._cache.clear()
         assert (len(commit), (await api.get(f"{path}/commits/main/status"))["state"]) == (64, "success")
+
+        submit = here.service.writes.submit
+
+        async def undecided(*arguments, **options):
+            return replace(await submit(*arguments, **options), kind=OutcomeKind.UNKNOWN, rejections=((ref, "stale"),))
+
+        with monkeypatch.context() as slow:
+            slow.setattr(type(here.service.writes), "submit", staticmethod(undecided))
+            await api("POST", f"statuses/{tip}", {"state": "success"}, 504)
+        assert len(await api.get(f"statuses/{tip}")) == len(listed) + 1, "a write with an unknown outcome is not repeated"
 
         levels = here.cluster[A].journal.levels
         levels.current = Levels(3, 2, 2, 2)

@@ -33,7 +33,7 @@ ROWS = (
     (READERS, "GET", "~/statuses/{rev} ~/commits/{rev}/statuses ~/commits/{rev}/status ~/releases ~/releases/{release}"),
     (READERS, "GET", "~/releases/tags/{tag} ~/releases/{release}/assets ~/releases/assets/{asset}"),
     (WRITERS, "POST", "~/statuses/{rev} ~/releases ~/releases/{release}/assets"),
-    (WRITERS, "PATCH", "~/releases/{release} ~/releases/assets/{asset}"),
+    (WRITERS, "PATCH", "~/releases/{release}"),
     (WRITERS, "DELETE", "~/releases/{release} ~/releases/assets/{asset}"),
     (WRITERS, "POST", "~/merges ~/git/blobs ~/git/trees ~/git/commits ~/git/tags ~/git/refs"),
     (WRITERS, "PUT", "~/contents/{path}"),
