@@ -4,6 +4,7 @@ import re
 from collections.abc import Awaitable, Callable
 from functools import partial
 
+from starlette.datastructures import Headers
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import compile_path
@@ -13,8 +14,8 @@ from api.authorization import ANYBODY, EVERYBODY, Authorizer, Needs, On
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, freshness_of
 from api.github import contents, graphql, refs, releases, repositories, root, statuses
 from api.github.pushes import UNKNOWN
-from api.github.request import NOT_OFFERED, PREFIX, ApiRequest, Backend
-from api.github.settings.routes import ROUTES as SETTINGS
+from api.github.request import NOT_OFFERED, PREFIX, ApiRequest, Backend, from_terraform
+from api.github.settings import routes as settings
 from api.hosts import check_host
 from api.problems import DETAIL_LENGTH_MAX, Problem, problem, shortened
 from api.rate_limiter import RateLimiter
@@ -35,7 +36,8 @@ class Route:
 _ONE = "/repos/{owner}/{repo}"
 
 ROUTES = (
-    *(Route(*row) for row in SETTINGS),  # these come first, because the route of a branch also matches its protection
+    # The routes for settings come first, because the route of a branch also matches its protection.
+    *(Route(method, path, needs, partial(settings.serve, handler)) for method, path, needs, handler in settings.ROUTES),
     Route("GET", "/", EVERYBODY, root.links),
     Route("GET", "/meta", EVERYBODY, root.meta),
     Route("GET", "/rate_limit", EVERYBODY, root.rate_limit),
@@ -108,6 +110,9 @@ ROUTES = (
 _ROOTS = frozenset(route.path.split("/")[3] for route in ROUTES) - {""}
 _ALIASES = {PREFIX: f"{PREFIX}/", graphql.PATH: f"{PREFIX}/graphql"}
 _BELOW_REPOSITORY = re.compile(rb"(.*?/api/v3/repos/[^/]+/[^/]+/[^/]+/)(.*)")
+_AFTER_CREATION = re.compile(rf"(PATCH|PUT|POST) {PREFIX}/repos/[^/]+/[^/]+(/topics|/pages|/vulnerability-alerts)?")
+"""The requests with which Terraform completes a new repository. If one fails, Terraform marks the repository as tainted."""
+_TAINTED = " If Terraform has just created this repository, the next apply DELETES it, unless you first run terraform untaint."
 _CONTROL = re.compile(r"[\x00-\x1f]")
 
 
@@ -180,6 +185,8 @@ def _explain(error: Exception, scope: Scope) -> Response:
     elif kind.slug == "unauthenticated":
         shown = any(name == b"authorization" for name, _ in scope["headers"])
         body |= {"message": "Bad credentials" if shown else "Requires authentication", "detail": detail}
+    if from_terraform(Headers(scope=scope)) and _AFTER_CREATION.fullmatch(f"{scope['method']} {scope['path']}"):
+        body["message"] = f"{body['message']}{_TAINTED}"
     if kind.retry_after_s is not None:
         headers.setdefault("Retry-After", str(kind.retry_after_s))
     return JSONResponse(body, kind.status, headers)

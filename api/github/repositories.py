@@ -11,7 +11,7 @@ from starlette.responses import Response
 from api.github import contents, listing
 from api.github.internal import call
 from api.github.pushes import require_committed
-from api.github.request import PREFIX, ApiRequest
+from api.github.request import PREFIX, ApiRequest, from_terraform
 from api.github.settings import fixed
 from api.problems import problem
 from node.access.records import Group
@@ -23,7 +23,7 @@ from node.protocol.model.names import RepositoryName, check_owner
 from node.protocol.model.register import Register
 from node.workers.objects.shapes import Json, timestamp
 
-_PERMISSIONS = {"admin": Right.ADMIN, "maintain": Right.ADMIN, "push": Right.WRITE, "triage": Right.WRITE, "pull": Right.FETCH}
+PERMISSIONS = {"pull": Right.FETCH, "triage": Right.WRITE, "push": Right.WRITE, "maintain": Right.ADMIN, "admin": Right.ADMIN}
 _PROFILE = {
     **dict.fromkeys(("public_repos", "public_gists", "followers", "following"), 0),
     **dict.fromkeys(("created_at", "updated_at"), timestamp(0)),
@@ -66,10 +66,9 @@ async def organization(req: ApiRequest) -> Response:
 
 async def organizations(req: ApiRequest) -> Response:
     """Lists the groups that the caller is a member of, except teams."""
-    access, paging = req.service.access.snapshot, req.paging()
+    access = req.snapshot
     groups = [each for each in access.groups.get(req.who.holder, ()) if not getattr(access.records[each], "team", None)]
-    req.link(paging, len(groups))
-    return req.answer([organization_of(req, each) for each in groups[paging.window]])
+    return req.answer([organization_of(req, each) for each in req.paged(groups)])
 
 
 async def public_organizations(req: ApiRequest) -> Response:
@@ -108,7 +107,8 @@ async def show(req: ApiRequest, status: int = 200) -> Response:
 
 async def create(req: ApiRequest) -> Response:
     """Creates a repository. Unlike on GitHub, the repository is private by default."""
-    fixed.check_creation(req)
+    if from_terraform(req.request.headers):  # other clients are not checked, because gh asks for issues and a wiki by default
+        fixed.repository_settings(req)  # if Terraform's update after the creation were refused, it would delete the repository
     fixed.check({name: value for name, value in fixed.fields(req).items() if value and name in _UNSUPPORTED}, {})
     asked = req.decode_body(_NewRepository)
     name = RepositoryName.new(f"{req.parts.get('owner') or _own_name(req)}/{asked.name}")
@@ -164,6 +164,10 @@ def owner_of(req: ApiRequest, login: str) -> Json:
     return github.owner(_config(req), login, req.service.access.snapshot)
 
 
+def role_of(right: Right) -> Json:
+    return {"role_name": str(right), "permissions": {name: right >= least for name, least in PERMISSIONS.items()}}
+
+
 def organization_of(req: ApiRequest, login: str) -> Json:
     url = f"{req.site_url}{PREFIX}/orgs/{login}"
     return {
@@ -179,7 +183,7 @@ def organization_of(req: ApiRequest, login: str) -> Json:
 
 def summary(req: ApiRequest, register: Register) -> Json:
     """Describes a repository without its dates, which only its history records."""
-    permissions = {name: req.may(right, register.repository) for name, right in _PERMISSIONS.items()}
+    permissions = {name: req.may(right, register.repository) for name, right in PERMISSIONS.items()}
     name = req.full_name(register)
     return github.repository(_config(req), register.repository, name, register.head, req.service.access.snapshot, 0) | {
         "url": f"{req.site_url}{PREFIX}/repos/{name}",

@@ -2,13 +2,13 @@
 
 import gzip
 import re
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from io import BytesIO
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -28,6 +28,7 @@ from api.web.revisions import Rev, rev_of
 from node.access import rules
 from node.access.records import RepositoryRecord
 from node.access.rules import ANONYMOUS, Right
+from node.access.snapshot import Snapshot
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.offload import offloaded
 from node.config import Config
@@ -49,6 +50,8 @@ PAGES_MAX = 100_000
 NO_REV = Rev("", "")
 LATEST = Freshness(Consistency.LINEARIZABLE)
 
+Item = TypeVar("Item")
+
 _MEDIA = re.compile(r"application/vnd\.github(?:\.\w+)?\.(raw|object|sha|diff|patch|html)\b")
 _WITH_SUFFIX = re.compile(r"([^~^]+)((?:[~^][0-9]{0,9}|\^\{(?:commit|tree)?\}){1,32})")
 
@@ -60,6 +63,11 @@ class Paging(NamedTuple):
     @property
     def window(self) -> slice:
         return slice((self.page - 1) * self.size, self.page * self.size)
+
+
+def from_terraform(headers: Mapping[str, str]) -> bool:
+    """Whether the client is GitHub's Terraform provider, which asks for this preview in every request."""
+    return "stone-crop-preview" in headers.get("accept", "")
 
 
 def rest_workers(environment: Mapping[str, str]) -> Workers:
@@ -122,10 +130,10 @@ class ApiRequest(PageRequest):
 
     def full_name(self, register: Register) -> str:
         """Returns the repository's name as shown to clients."""
-        return self.service.access.snapshot.lists.shown(register)
+        return self.snapshot.lists.shown(register)
 
     def settings(self, register: Register) -> RepositoryRecord:
-        return self.service.access.snapshot.repository(register.repository)
+        return self.snapshot.repository(register.repository)
 
     async def read_repository(self, fresh: Freshness = LATEST) -> None:
         """Sets ``register``, and checks permission again, because reading the body or queuing may have taken a long time."""
@@ -141,9 +149,8 @@ class ApiRequest(PageRequest):
         return self.request.method in ("GET", "HEAD")
 
     @property
-    def from_terraform(self) -> bool:
-        """Whether the client is GitHub's Terraform provider, which asks for this preview in every request."""
-        return "stone-crop-preview" in self.request.headers.get("accept", "")
+    def snapshot(self) -> Snapshot:
+        return self.service.access.snapshot
 
     @property
     def login(self) -> str:
@@ -215,6 +222,11 @@ class ApiRequest(PageRequest):
     def paging(self, default: int = 30) -> Paging:
         return Paging(self.number("page", 1, PAGES_MAX), self.number("per_page", 0, max(100, default)) or default)
 
+    def paged(self, items: Sequence[Item]) -> Sequence[Item]:
+        """Returns the requested page of a list, and sets the ``Link`` header."""
+        self.link(paging := self.paging(), len(items))
+        return items[paging.window]
+
     async def run(self, operation: str, rev: Rev = NO_REV, path: str = "", base: Rev = NO_REV, **more: Any) -> CallResult:
         """Runs one of ``node.workers.objects.operations``. Raises ``Problem`` if the operation is refused."""
         call = partial(Call, operation=operation, api_url=self.api_url, web_url=self.web_url, media=self.media, body=self.body)
@@ -246,7 +258,7 @@ class ApiRequest(PageRequest):
         if self.reads:
             headers.setdefault("etag", etag_of(result.body + headers.get("link", "").encode()))
             # Terraform's provider stores refused settings as if they were applied, and a 304 would confirm that mistake.
-            if is_cached(self.request, headers["etag"]) and not self.from_terraform:
+            if is_cached(self.request, headers["etag"]) and not from_terraform(self.request.headers):
                 return Response(None, 304, headers)
         if result.compressed:
             return StreamingResponse(inflated(result.body), status, headers, media_type)

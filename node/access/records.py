@@ -33,6 +33,8 @@ ROLES = ("read", "write", "admin")
 Quota = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 """The maximum number of bytes that a repository, or all repositories of an owner, may store (``service/write/quotas.py``)."""
 
+Topic = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,49}\Z")]
+
 SYSTEM = "gitquorum"
 """The owner name of gitquorum's internal repositories. Only operators may write to them."""
 
@@ -145,6 +147,7 @@ class RepositoryRecord(_Strict, frozen=True):
     """A repository's settings. A repository without a record has these defaults."""
 
     about: str = ""
+    topics: Annotated[tuple[Topic, ...], msgspec.Meta(max_length=20)] = ()
     public: bool = False
     archived: bool = False
     """Whether the repository refuses pushes."""
@@ -214,13 +217,9 @@ def check_name(text: str) -> Name:
 
 def check_level(record: Record | None, level: int) -> None:
     """Raises ``NameRefused`` or ``RecordRefused`` if nodes at this cluster level could not read the record."""
-    if level < 2 and (feature := _feature_of_level_2(record)):
-        raise RecordRefused(too_low(feature, 2, level))
-    if level < 3 and (feature := _feature_of_level_3(record)):
-        raise RecordRefused(too_low(feature, 3, level))
-    if level < LFS_SETTINGS_LEVEL and isinstance(record, RepositoryRecord) and (record.archive_lfs or record.lost_files):
-        feature = "putting large files into archives" if record.archive_lfs else "accepting the loss of large files"
-        raise RecordRefused(too_low(feature, LFS_SETTINGS_LEVEL, level))
+    for needed, feature, used in _features_of(record):
+        if used and level < needed:
+            raise RecordRefused(too_low(feature, needed, level))
     for pattern in _ref_patterns_of(record) if level < WILDCARDS_LEVEL else ():
         if not is_plain(pattern):
             raise RecordRefused(too_low(f"the pattern {pattern!r}", WILDCARDS_LEVEL, level))
@@ -242,27 +241,23 @@ def _ref_patterns_of(record: Record | None) -> Iterator[str]:
         yield from key.refs
 
 
-def _feature_of_level_2(record: Record | None) -> str:
+def _features_of(record: Record | None) -> Iterator[tuple[int, str, object]]:
+    """Yields each feature that needs a cluster level: that level, the feature's name, and whether the record uses it."""
     tokens, keys = tokens_of(record).values(), keys_of(record).values()
-    used = {
-        "a quota": quota_of(record) is not None,
-        "a webhook format": isinstance(record, Hook) and record.format is not None,
-        "a lifetime in minutes": any(token.expires_at for token in tokens),
-        "a limit to refs": any(token.refs for token in tokens) or any(key.refs for key in keys),
-    }
-    return next((feature for feature in used if used[feature]), "")
-
-
-def _feature_of_level_3(record: Record | None) -> str:
-    hook = record if isinstance(record, Hook) else None
-    used = {
-        "a team": isinstance(record, Group) and record.team,
-        "a key title that is not a valid, unused key name": any(key.title for key in keys_of(record).values()),
-        "choosing a webhook's secret": hook and hook.secret,
-        "a form-encoded webhook": hook and hook.content_type != "json",
-        "an inactive webhook": hook and not hook.active,
-    }
-    return next((feature for feature in used if used[feature]), "")
+    yield 2, "a quota", quota_of(record) is not None
+    yield 2, "a lifetime in minutes", any(token.expires_at for token in tokens)
+    yield 2, "a limit to refs", any(token.refs for token in tokens) or any(key.refs for key in keys)
+    yield 3, "a key title that is not a valid, unused key name", any(key.title for key in keys)
+    yield 3, "a team", isinstance(record, Group) and record.team
+    if isinstance(record, RepositoryRecord):
+        yield 3, "a topic", record.topics
+        yield LFS_SETTINGS_LEVEL, "putting large files into archives", record.archive_lfs
+        yield LFS_SETTINGS_LEVEL, "accepting the loss of large files", record.lost_files
+    if isinstance(record, Hook):
+        yield 2, "a webhook format", record.format is not None
+        yield 3, "choosing a webhook's secret", record.secret
+        yield 3, "a form-encoded webhook", record.content_type != "json"
+        yield 3, "an inactive webhook", not record.active
 
 
 _REPOSITORY = msgspec.json.Decoder(RepositoryRecord)

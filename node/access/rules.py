@@ -348,15 +348,20 @@ def _highest(access: Snapshot, holder: str, on: Name) -> Right:
     return max((right for right, _ in rights(access, holder, on)), default=Right.NONE)
 
 
-def roles_of(access: Snapshot, repository: RepoId, now: datetime) -> Iterator[tuple[str, Right, str]]:
-    """Yields (name, right, reason) for the accounts (sorted), then the repository's tokens, keys and jobs, then the public."""
+def accounts_of(access: Snapshot, repository: RepoId) -> Iterator[tuple[str, Right, str]]:
+    """Yields (name, right, reason) for each enabled account that has a role in the repository, in the order of their names."""
     repository = access.lists.subject(repository)
-    settings, owner = access.named(repository), repository.partition("/")[0]
-    groups = (owner, *settings.grants)
+    groups = (repository.partition("/")[0], *access.named(repository).grants)
     names = {*groups, *(member for group in groups for member in access.members(group)), *access.admins()}
     for name in sorted(names):
         if (user := access.user(name)) and not user.disabled:
             yield name, *max(rights(access, name, repository), key=lambda found: found[0])
+
+
+def roles_of(access: Snapshot, repository: RepoId, now: datetime) -> Iterator[tuple[str, Right, str]]:
+    """Yields (name, right, reason) for the accounts (sorted), then the repository's tokens, keys and jobs, then the public."""
+    yield from accounts_of(access, repository)
+    settings = access.named(access.lists.subject(repository))
     for name, token in settings.tokens.items():
         if not token.ended(now):
             yield name, RIGHTS[token.may], "repository token" + _only(token.refs)

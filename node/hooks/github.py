@@ -89,19 +89,17 @@ def branches_by_tip(register: Register) -> dict[str, RefName]:
     return {register.refs[ref].oid: ref for ref in sorted(names, key=lambda ref: (ref != register.head, ref), reverse=True)}
 
 
+def described(hook_id: str, hook: Hook) -> Json:
+    """Describes a hook without its ``config``, which may contain secrets."""
+    dates = dict.fromkeys(("created_at", "updated_at"), _time(hook.since // 1000))
+    return {"type": "Repository", "id": number_of(hook_id), "name": "web", "active": hook.active, "events": ["push"], **dates}
+
+
 def ping(config: Config, hook_id: str, hook: Hook) -> Json:
-    number, made = number_of(hook_id), _time(hook.since // 1000)
-    shown = {
-        "type": "Repository",
-        "id": number,
-        "name": "web",
-        "active": hook.active,
-        "events": ["push"],
-        "config": {"content_type": hook.content_type or "form", "insecure_ssl": "0", "url": hook.target},
-        "created_at": made,
-        "updated_at": made,
-    }
-    return {"zen": "This is a test event from gitquorum.", "hook_id": number, "hook": shown, "sender": user(config, hook.by)}
+    shown = described(hook_id, hook)
+    shown["config"] = {"content_type": hook.content_type or "form", "insecure_ssl": "0", "url": hook.target}
+    sender = user(config, hook.by)
+    return {"zen": "This is a test event from gitquorum.", "hook_id": shown["id"], "hook": shown, "sender": sender}
 
 
 def repository(config: Config, key: str, name: str, head: RefName, access: Snapshot, pushed_at_s: int) -> Json:
@@ -121,7 +119,7 @@ def repository(config: Config, key: str, name: str, head: RefName, access: Snaps
         "created_at": 0,
         "updated_at": _time(pushed_at_s),
         "pushed_at": pushed_at_s,
-        "topics": [],
+        "topics": list(settings.topics),
         **dict.fromkeys(("default_branch", "master_branch"), head.removeprefix("refs/heads/")),
         **dict.fromkeys(("url", "html_url", "svn_url"), url),
         **dict.fromkeys(("clone_url", "git_url"), f"{url}.git"),

@@ -32,7 +32,6 @@ _LACKING = "hasIssuesEnabled hasWikiEnabled hasProjectsEnabled hasDiscussionsEna
 _CONSTANTS: Json = {
     **dict.fromkeys(_LACKING.split(), False),
     **dict.fromkeys(("mergeCommitAllowed", "rebaseMergeAllowed", "squashMergeAllowed"), True),
-    "repositoryTopics": {"nodes": []},
     "parent": None,
 }
 _REPOSITORY = """id:node_id databaseId:id name:name nameWithOwner:full_name description:description url:html_url sshUrl:ssh_url
@@ -185,10 +184,12 @@ class Query:
         async def is_empty() -> bool:
             return not await self._get(f"{path}/git/matching-refs", per_page=1)
 
+        topics = [{"topic": {"name": name}} for name in shown["topics"]]
         return {
             **_renamed(shown, _REPOSITORY),
             **{field: partial(detail, name) for field, name in _pairs(_DETAILS)},
             **_CONSTANTS,
+            "repositoryTopics": lambda first=None: {"nodes": topics[:first]},
             "owner": lambda: self._owner(shown["owner"]["login"]),
             "visibility": shown["visibility"].upper(),
             "isInOrganization": shown["owner"]["type"] == "Organization",

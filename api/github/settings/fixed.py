@@ -11,16 +11,15 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from api.github.request import ApiRequest
+from api.github.request import ApiRequest, from_terraform
 from api.problems import Problem, problem, shortened
 from node.workers.objects.calls import Body
 
 REPOSITORY: Mapping[str, object] = {
     **dict.fromkeys(("has_issues", "has_projects", "has_wiki", "has_discussions", "has_downloads", "is_template"), False),
     **dict.fromkeys(("allow_merge_commit", "allow_squash_merge", "allow_rebase_merge", "allow_forking"), True),
-    **dict.fromkeys(
-        ("allow_auto_merge", "allow_update_branch", "delete_branch_on_merge", "web_commit_signoff_required"), False
-    ),
+    **dict.fromkeys(("allow_auto_merge", "allow_update_branch", "delete_branch_on_merge"), False),
+    "web_commit_signoff_required": False,
     "merge_commit_title": "MERGE_MESSAGE",
     "merge_commit_message": "PR_TITLE",
     "squash_merge_commit_title": "COMMIT_OR_PR_TITLE",
@@ -30,36 +29,25 @@ REPOSITORY: Mapping[str, object] = {
 
 BODY_BYTES_MAX = 64 * 1024
 
-_EMPTY: tuple[object, ...] = (None, "", [], {})
-_NAMES_MAX = 8
-
 
 class Settings(Struct):
-    """The settings of a repository that can be changed."""
-
     name: str | None = None
     description: Annotated[str, Meta(max_length=160)] | UnsetType | None = UNSET
     private: bool | None = None
     visibility: Literal["public", "private", ""] | None = None
     default_branch: str | None = None
     archived: bool | None = None
+    security_and_analysis: dict[str, object] | None = None
 
 
 def repository_settings(req: ApiRequest) -> Settings:
-    """Terraform repeats ``auto_init`` in every update, although the field only concerns the creation."""
-    return decode(req, Settings, REPOSITORY, ignored=["auto_init"])
-
-
-def check_creation(req: ApiRequest) -> None:
-    """Refuses Terraform's request to create a repository if an update with the same settings would be refused.
-
-    Terraform sends such an update right after the creation. If the update fails, the next run deletes the repository. Other
-    clients are not checked, because gh asks for issues and a wiki by default. The response tells them that both are off.
-    """
-    if req.from_terraform:
-        asked = repository_settings(req)
-        if asked.description or asked.visibility == "public":
-            require_access_control(req)
+    """Decodes and checks a repository's settings. Terraform repeats two fields that it sets through other requests."""
+    asked = decode(req, Settings, REPOSITORY, ignored=["auto_init", "topics"] if from_terraform(req.request.headers) else [])
+    features = asked.security_and_analysis or {}
+    check({"security_and_analysis": [name for name in features if features[name] != {"status": "disabled"}]}, {})
+    if asked.description or asked.archived or asked.visibility == "public" or asked.private is False:
+        require_access_control(req)
+    return asked
 
 
 def require_access_control(req: ApiRequest) -> None:
@@ -69,8 +57,8 @@ def require_access_control(req: ApiRequest) -> None:
 
 def decode(req: ApiRequest, shape: type[Body], fixed: Mapping[str, object], ignored: Collection[str] = ()) -> Body:
     """Decodes the fields of ``shape``. Any other field must be empty, have its value in ``fixed``, or be in ``ignored``."""
-    known = {field.encode_name for field in msgspec.structs.fields(shape)}  # type: ignore[arg-type]
-    check({name: value for name, value in fields(req).items() if name not in (*known, *ignored)}, fixed)
+    known = {*ignored, *shape.__struct_fields__}  # type: ignore[attr-defined]
+    check({name: value for name, value in fields(req).items() if name not in known}, fixed)
     return req.decode_body(shape)
 
 
@@ -83,16 +71,11 @@ def fields(req: ApiRequest) -> dict[str, Any]:
 
 def check(given: Mapping[str, object], fixed: Mapping[str, object]) -> None:
     """Raises ``Problem`` unless each field is empty or has its value in ``fixed``. The message never quotes a given value."""
-    if names := [name for name, value in given.items() if value not in _EMPTY and value != fixed.get(name)][:_NAMES_MAX]:
-        advice = (
-            f"set {name} to {_spelled(fixed[name])}" if name in fixed else f"omit {shortened(name, 40)}" for name in names
-        )
-        raise invalid(f"gitquorum does not support the requested settings, and has changed nothing: {', '.join(advice)}.")
+    if names := [name for name, value in given.items() if value not in (None, "", [], {}, fixed.get(name))][:8]:
+        allowed = {name: f"set {name} to {msgspec.json.encode(value).decode()}" for name, value in fixed.items()}
+        advice = ", ".join(allowed.get(name, f"omit {shortened(name, 40)}") for name in names)
+        raise invalid(f"gitquorum does not support the requested settings, and has changed nothing: {advice}.")
 
 
 def invalid(message: str) -> Problem:
     return problem("invalid-request", message)
-
-
-def _spelled(value: object) -> str:
-    return msgspec.json.encode(value).decode()

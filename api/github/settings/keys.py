@@ -1,11 +1,11 @@
 """Deploy keys. A title that is a valid key name becomes the key's name. Any other title is stored beside a derived name."""
 
 import re
+from functools import partial
 from itertools import count
 from typing import Annotated
 
 from msgspec import Meta, Struct
-from starlette.responses import Response
 
 from api.github.request import ApiRequest
 from api.github.settings import fixed, records
@@ -23,16 +23,15 @@ class _NewKey(Struct):
     read_only: bool | None = False
 
 
-async def index(req: ApiRequest) -> Response:
-    keys = (await records.current(req)).repository(req.register.repository).keys
-    return req.answer([_shown(req, name, keys[name]) for name in records.page(req, sorted(keys))])
+async def index(req: ApiRequest) -> list[Json]:
+    return [_shown(req, *each) for each in req.paged(sorted(req.settings(req.register).keys.items()))]
 
 
-async def show(req: ApiRequest) -> Response:
-    return req.answer(_shown(req, *await _named(req)))
+async def show(req: ApiRequest) -> Json:
+    return _shown(req, *_named(req, req.snapshot))
 
 
-async def create(req: ApiRequest) -> Response:
+async def create(req: ApiRequest) -> Json:
     def still_unused(access: Snapshot) -> None:
         if name in _names(access.repository(req.register.repository)):
             raise problem("conflict", f"Another request has just added a credential named {name}. Try again.")
@@ -44,28 +43,21 @@ async def create(req: ApiRequest) -> Response:
         raise fixed.invalid(f"Invalid key: {error}.") from error
     if asked.title and not asked.title.isprintable():
         raise fixed.invalid("Invalid title: must contain only printable characters.")
-    used = _names((await records.current(req)).repository(req.register.repository))
-    comment = " ".join(asked.key.split()[2:])
+    used, comment = _names(req.settings(req.register)), " ".join(asked.key.split()[2:])
     stem = re.sub(r"[^A-Za-z0-9._-]+", "-", asked.title or comment).lstrip("._-")[:60] or "key"
     name = next(each for number in count(1) if (each := stem if number == 1 else f"{stem}-{number}") not in used)
     key = Key(line, "read" if asked.read_only else "write", title="" if asked.title == name else asked.title or "")
-    await records.edit_repository(req, {"keys": {name: {"key": line, "may": key.may, "title": key.title}}}, still_unused)
-    return req.answer(_shown(req, name, key), 201)
+    await records.edit(req, {"keys": {name: {"key": line, "may": key.may, "title": key.title}}}, still_unused)
+    return _shown(req, name, key)
 
 
-async def delete(req: ApiRequest) -> Response:
-    def still_there(access: Snapshot) -> None:
-        found = access.repository(req.register.repository).keys.get(name)
-        if found is None or found.key != key.key:
-            raise records.not_found()
-
-    name, key = await _named(req)
-    await records.edit_repository(req, {"keys": {name: None}}, still_there)
-    return req.answer(None, 204)
+async def delete(req: ApiRequest) -> None:
+    """Looks the ID up again before the edit, because another key may have taken the name."""
+    await records.edit(req, {"keys": {_named(req, req.snapshot)[0]: None}}, partial(_named, req))
 
 
-async def _named(req: ApiRequest) -> tuple[str, Key]:
-    for name, key in (await records.current(req)).repository(req.register.repository).keys.items():
+def _named(req: ApiRequest, access: Snapshot) -> tuple[str, Key]:
+    for name, key in access.repository(req.register.repository).keys.items():
         if str(_id(name, key)) == req.parts["key"]:
             return name, key
     raise records.not_found()

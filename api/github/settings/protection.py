@@ -21,12 +21,10 @@ from node.access.protect import ALWAYS
 from node.access.records import ROLES, Protection
 from node.access.ref_patterns import lookup
 from node.access.rules import Right
-from node.access.snapshot import Snapshot
 from node.workers.objects.shapes import Json, escaped
 
-_FIXED = dict.fromkeys(
-    ("required_linear_history", "required_conversation_resolution", "required_signatures", "allow_fork_syncing"), False
-)
+_LACKING = "required_linear_history required_conversation_resolution required_signatures allow_fork_syncing"
+_FIXED = dict.fromkeys(_LACKING.split(), False)
 _WRITERS = frozenset({"read", "write"})
 
 
@@ -48,22 +46,20 @@ class _Rule(Struct):
     """Either value is accepted: the restrictions always apply to creating the branch, too."""
 
 
-async def show(req: ApiRequest) -> Response:
+async def show(req: ApiRequest) -> Json | Response:
     """The route needs only read access, because its path may instead name a branch that ends in ``/protection``."""
     if f"{_ref(req)}/protection" in req.register.refs:
         return await refs.branch(replace(req, parts={**req.parts, "ref": f"{req.parts['ref']}/protection"}))
     await req.service.access.require(req.by, Right.ADMIN, await req.target())
-    access = await records.current(req)
-    return req.answer(_shown(req, access, _rule(req)))
+    return _shown(req, _rule(req))
 
 
-async def update(req: ApiRequest) -> Response:
+async def update(req: ApiRequest) -> Json:
     asked = fixed.decode(req, _Rule, _FIXED)
     if asked.required_status_checks is not None or asked.required_pull_request_reviews is not None:
-        return await records.unsupported("required_status_checks or required_pull_request_reviews", req)
+        raise fixed.invalid("gitquorum does not support required_status_checks or required_pull_request_reviews.")
     if bool(asked.allow_force_pushes) != bool(asked.allow_deletions):
         raise fixed.invalid("allow_force_pushes and allow_deletions must be equal, because one rule controls both.")
-    await records.current(req)
     if _ref(req) not in req.register.refs:
         raise records.not_found("Branch not found")
     if asked.allow_force_pushes and (pattern := _forbids_force(req)):
@@ -72,35 +68,27 @@ async def update(req: ApiRequest) -> Response:
     pushers = ["write"] if asked.restrictions is None else await _listed(req, asked.restrictions)
     push, force = [] if asked.lock_branch else pushers, ["write"] if asked.allow_force_pushes else []
     rule = Protection((*push, *(() if push == ["write"] else exempt)), (*force, *exempt))
-    access = await records.edit_repository(req, {"protect": {_ref(req): {"push": rule.push, "force": rule.force}}})
-    return req.answer(_shown(req, access, rule))
+    await records.edit(req, {"protect": {_ref(req): {"push": rule.push, "force": rule.force}}})
+    return _shown(req, rule)
 
 
-async def delete(req: ApiRequest) -> Response:
-    await records.current(req)
+async def delete(req: ApiRequest) -> None:
     _rule(req)
-    await records.edit_repository(req, {"protect": {_ref(req): None}})
-    return req.answer(None, 204)
+    await records.edit(req, {"protect": {_ref(req): None}})
 
 
-async def part(name: str, req: ApiRequest) -> Response:
+async def part(name: str, req: ApiRequest) -> object:
     """Shows the part of a rule that a link in the rule leads to."""
-    shown = _shown(req, await records.current(req), _rule(req)).get(name)
-    if shown is None:
-        raise records.not_found("Push restrictions not enabled")
-    if "kind" in req.parts and req.parts["kind"] not in ("users", "teams", "apps"):
-        raise records.not_found()
-    return req.answer(shown[req.parts["kind"]] if "kind" in req.parts else shown)
-
-
-async def signatures(req: ApiRequest) -> Response:
-    return req.answer({"url": f"{_url(req)}/required_signatures", "enabled": False})
+    shown, kind = _shown(req, _rule(req)).get(name), req.parts.get("kind")
+    if shown is None or kind not in (None, "users", "teams", "apps"):
+        raise records.not_found("Not Found" if shown else "Push restrictions not enabled")
+    return shown[kind] if kind else shown
 
 
 async def _listed(req: ApiRequest, asked: _Restrictions) -> list[str]:
     fixed.check({"restrictions.apps": asked.apps}, {})
     users = [name.lower() for name in asked.users or ()]
-    if not all(map(req.service.access.snapshot.user, users)):
+    if not all(map(req.snapshot.user, users)):
         raise fixed.invalid("Invalid users: each must be the name of an account.")
     return sorted({*users, *await teams.groups_of(req, asked.teams or [])})
 
@@ -119,24 +107,17 @@ def _rule(req: ApiRequest) -> Protection:
 
 def _other_rules(req: ApiRequest) -> dict[str, Protection]:
     """Returns the rules for patterns and for the default branch that also cover this branch. A push must satisfy them all."""
-    ref, rules = _ref(req), {} if req.service.access.open else {**ALWAYS, **req.settings(req.register).protect}
-    return {
-        pattern: rule
-        for pattern, rule in rules.items()
-        if pattern != ref and lookup({req.register.head if pattern == "HEAD" else pattern: "yes"})(ref)
-    }
+    ref, head = _ref(req), req.register.head
+    rules = {} if req.service.access.open else {**ALWAYS, **req.settings(req.register).protect}
+    return {each: rules[each] for each in rules if each != ref and lookup({head if each == "HEAD" else each: "yes"})(ref)}
 
 
 def _forbids_force(req: ApiRequest) -> str:
     return next((pattern for pattern, rule in _other_rules(req).items() if _WRITERS.isdisjoint(rule.force)), "")
 
 
-def _url(req: ApiRequest) -> str:
-    return f"{req.api_url}/branches/{escaped(req.parts['ref'])}/protection"
-
-
-def _shown(req: ApiRequest, access: Snapshot, rule: Protection) -> Json:
-    url, names = _url(req), sorted(set(rule.push).difference(ROLES))
+def _shown(req: ApiRequest, rule: Protection) -> Json:
+    url, names = f"{req.api_url}/branches/{escaped(req.parts['ref'])}/protection", sorted(set(rule.push).difference(ROLES))
     restricted, forced = _WRITERS.isdisjoint(rule.push), not _WRITERS.isdisjoint(rule.force) and not _forbids_force(req)
     flags = {**_FIXED, "allow_force_pushes": forced, "allow_deletions": forced}
     flags |= {"lock_branch": restricted and not names, "block_creations": restricted}
@@ -147,8 +128,8 @@ def _shown(req: ApiRequest, access: Snapshot, rule: Protection) -> Json:
         shown["restrictions"] = {
             "url": f"{url}/restrictions",
             **{f"{kind}_url": f"{url}/restrictions/{kind}" for kind in ("users", "teams", "apps")},
-            "users": [owner_of(req, name) for name in names if access.user(name)],
-            "teams": [teams.shown(req, team) for team in teams.granted(req, access, names)],
+            "users": [owner_of(req, name) for name in names if req.snapshot.user(name)],
+            "teams": [teams.shown(req, team) for team in teams.granted(req, names)],
             "apps": [],
         }
     return shown

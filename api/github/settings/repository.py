@@ -1,8 +1,8 @@
-"""Changes a repository's name, default branch, description, visibility and archived flag."""
+"""Changes a repository's name, default branch, description, visibility, archived flag and topics."""
 
 from dataclasses import replace
 
-from msgspec import UNSET
+from msgspec import UNSET, Struct
 from starlette.responses import Response
 
 from api.github import repositories
@@ -14,11 +14,17 @@ from node.protocol.model.names import RepositoryName
 from node.workers.objects.shapes import Json
 
 
+class _Topics(Struct):
+    names: list[str]
+
+
 async def update(req: ApiRequest) -> Response:
     """Validates the whole request first. The name, the default branch and the other settings are then three separate writes."""
-    asked = fixed.repository_settings(req)
-    await records.current(req)
-    patch, head = _patch(req, asked), branch_ref(asked.default_branch) or req.register.head
+    asked, settings = fixed.repository_settings(req), req.settings(req.register)
+    public = asked.visibility == "public" if asked.visibility else None if asked.private is None else not asked.private
+    if asked.private is not None and asked.private == public:
+        raise fixed.invalid("The fields private and visibility contradict each other.")
+    head = branch_ref(asked.default_branch) or req.register.head
     if head != req.register.head and head not in req.register.refs:
         raise fixed.invalid(f"Cannot change the default branch: the branch {asked.default_branch} does not exist.")
     if asked.name is not None and asked.name != req.name.name:
@@ -26,32 +32,22 @@ async def update(req: ApiRequest) -> Response:
     if head != req.register.head:
         require_committed(req, await req.service.writes.set_head(await req.target(), head, by=req.by))
         await req.read_repository()
-    if patch:
-        await records.edit_repository(req, patch)
+    about = None if asked.description is UNSET else asked.description or ""
+    wanted = {"about": about, "public": public, "archived": asked.archived}
+    if patch := {name: value for name, value in wanted.items() if value not in (None, getattr(settings, name))}:
+        await records.edit(req, patch)
     return await repositories.show(req)
 
 
-async def replace_topics(req: ApiRequest) -> Response:
-    if fixed.fields(req).get("names") != []:
-        return await records.unsupported("topics", req)
-    return await records.constant({"names": []}, req)
+async def topics(req: ApiRequest) -> Json:
+    return {"names": req.settings(req.register).topics}
 
 
-def _patch(req: ApiRequest, asked: fixed.Settings) -> Json:
-    """Returns the changes to the repository's record."""
-    public = {asked.visibility == "public"} if asked.visibility else set()
-    public |= set() if asked.private is None else {not asked.private}
-    if len(public) > 1:
-        raise fixed.invalid("The fields private and visibility contradict each other.")
-    about = None if asked.description is UNSET else asked.description or ""
-    wanted, settings = (
-        {"about": about, "public": next(iter(public), None), "archived": asked.archived},
-        req.settings(req.register),
-    )
-    patch = {name: value for name, value in wanted.items() if value not in (None, getattr(settings, name))}
-    if patch:
-        fixed.require_access_control(req)
-    return patch
+async def replace_topics(req: ApiRequest) -> Json:
+    names = tuple(sorted({name.lower() for name in fixed.decode(req, _Topics, {}).names}))
+    if names != req.settings(req.register).topics:
+        await records.edit(req, {"topics": names})
+    return {"names": names}
 
 
 async def _renamed(req: ApiRequest, name: RepositoryName) -> ApiRequest:
@@ -60,6 +56,6 @@ async def _renamed(req: ApiRequest, name: RepositoryName) -> ApiRequest:
         await records.committed(req, await req.service.names.rename(await req.target(), name, by=req.by))
     except NameTaken as taken:
         raise fixed.invalid(f"Cannot rename the repository: {taken}.") from taken
-    req = replace(req, created=req.service.access.snapshot.lists.named(req.register))
+    req = replace(req, created=req.name)
     await req.read_repository()
     return req

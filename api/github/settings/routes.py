@@ -7,16 +7,36 @@ from starlette.responses import Response
 
 from api.authorization import ANYBODY, Needs
 from api.github.request import ApiRequest
-from api.github.settings import collaborators, hooks, keys, protection, repository, teams
-from api.github.settings.records import constant, unsupported
+from api.github.settings import collaborators, fixed, hooks, keys, protection, repository, teams
 from api.web.addresses import ADMIN, FETCH
 
-Row = tuple[str, str, Needs, Callable[[ApiRequest], Awaitable[Response]]]
+Handler = Callable[[ApiRequest], Awaitable[object]]
+"""Returns the content of a response, ``None`` if there is no content, or a whole response."""
+
+
+async def serve(handler: Handler, req: ApiRequest) -> Response:
+    """Runs a handler on records that a majority has confirmed. After a stale 404, Terraform would create a resource again."""
+    if req.found is None and "repo" in req.parts:
+        await req.read_repository()
+    if not req.service.access.open:
+        await req.service.access.refresh()
+    if isinstance(content := await handler(req), Response):
+        return content
+    return req.answer(content, 204 if content is None else 201 if req.request.method == "POST" else 200)
+
+
+async def _constant(content: object, req: ApiRequest) -> object:
+    return content
+
+
+async def _unsupported(feature: str, req: ApiRequest) -> None:
+    raise fixed.invalid(f"gitquorum does not support {feature}, and has changed nothing.")
+
 
 _ONE = "/repos/{owner}/{repo}"
 _RULE = _ONE + "/branches/{ref:path}/protection"
 
-_OF_TEAM: tuple[Row, ...] = (
+_OF_TEAM = (
     ("GET", "", ANYBODY, teams.show),
     ("PATCH", "", ANYBODY, teams.update),
     ("DELETE", "", ANYBODY, teams.delete),
@@ -30,12 +50,12 @@ _OF_TEAM: tuple[Row, ...] = (
     ("DELETE", _ONE, ADMIN, teams.remove_repository),
 )
 
-ROUTES: tuple[Row, ...] = (
+ROUTES: tuple[tuple[str, str, Needs, Handler], ...] = (
     ("PATCH", _ONE, ADMIN, repository.update),
-    ("GET", _ONE + "/topics", FETCH, partial(constant, {"names": []})),
+    ("GET", _ONE + "/topics", FETCH, repository.topics),
     ("PUT", _ONE + "/topics", ADMIN, repository.replace_topics),
-    ("PUT", _ONE + "/vulnerability-alerts", ADMIN, partial(unsupported, "vulnerability alerts")),
-    ("DELETE", _ONE + "/vulnerability-alerts", ADMIN, partial(constant, None)),
+    ("PUT", _ONE + "/vulnerability-alerts", ADMIN, partial(_unsupported, "vulnerability alerts")),
+    ("DELETE", _ONE + "/vulnerability-alerts", ADMIN, partial(_constant, None)),
     ("GET", _ONE + "/keys", ADMIN, keys.index),
     ("POST", _ONE + "/keys", ADMIN, keys.create),
     ("GET", _ONE + "/keys/{key}", ADMIN, keys.show),
@@ -51,7 +71,7 @@ ROUTES: tuple[Row, ...] = (
     ("PUT", _ONE + "/collaborators/{account}", ADMIN, collaborators.add),
     ("DELETE", _ONE + "/collaborators/{account}", ADMIN, collaborators.remove),
     ("GET", _ONE + "/collaborators/{account}/permission", ADMIN, collaborators.permission),
-    ("GET", _ONE + "/invitations", ADMIN, partial(constant, [])),
+    ("GET", _ONE + "/invitations", ADMIN, partial(_constant, [])),
     ("GET", _ONE + "/teams", ADMIN, teams.of_repository),
     ("GET", _RULE, FETCH, protection.show),
     ("PUT", _RULE, ADMIN, protection.update),
@@ -59,16 +79,15 @@ ROUTES: tuple[Row, ...] = (
     ("GET", _RULE + "/enforce_admins", ADMIN, partial(protection.part, "enforce_admins")),
     ("GET", _RULE + "/restrictions", ADMIN, partial(protection.part, "restrictions")),
     ("GET", _RULE + "/restrictions/{kind}", ADMIN, partial(protection.part, "restrictions")),
-    ("GET", _RULE + "/required_signatures", ADMIN, protection.signatures),
-    ("POST", _RULE + "/required_signatures", ADMIN, partial(unsupported, "required signatures")),
-    ("DELETE", _RULE + "/required_signatures", ADMIN, partial(constant, None)),
-    ("DELETE", _RULE + "/required_pull_request_reviews", ADMIN, partial(constant, None)),
-    ("DELETE", _RULE + "/required_status_checks", ADMIN, partial(constant, None)),
+    ("GET", _RULE + "/required_signatures", ADMIN, partial(protection.part, "required_signatures")),
+    ("POST", _RULE + "/required_signatures", ADMIN, partial(_unsupported, "required signatures")),
+    ("DELETE", _RULE + "/required_signatures", ADMIN, partial(_constant, None)),
+    ("DELETE", _RULE + "/required_pull_request_reviews", ADMIN, partial(_constant, None)),
     ("GET", "/orgs/{org}/teams", ANYBODY, teams.index),
     ("POST", "/orgs/{org}/teams", ANYBODY, teams.create),
     *(
         (method, team + path, needs, answer)
-        for team in ("/orgs/{org}/teams/{team}", "/organizations/{org_id}/team/{id}")
+        for team in ("/orgs/{org}/teams/{team}", "/organizations/{org_id}/team/{team_id}")
         for method, path, needs, answer in _OF_TEAM
     ),
 )

@@ -18,6 +18,7 @@ _FLAGS = {
     "public": "public access",
     "archived": "archived flag",
     "about": "description",
+    "topics": "topics",
     "quota_bytes": "quota",
     "archive_lfs": "large files in archives",
     "lost_files": "accepted loss of large files",

@@ -1,5 +1,5 @@
-"""Restores the repository settings that grant no access: branch protection, the archived flag, the description, and the
-settings for large files.
+"""Restores the repository settings that grant no access: branch protection, the archived flag, the description, the topics,
+and the settings for large files.
 
 These settings may forbid the restore's own pushes, so they are written after the refs. Until then, an interim record reserves
 the protected refs for admins. If the restore is interrupted, the next run recognizes the interim record and replaces it.
@@ -57,5 +57,5 @@ def _restrictions(record: Record, names: Collection[str]) -> Record:
         pattern: {action: [name for name in allowed if name in names] for action, allowed in rule.items()}
         for pattern, rule in record.get("protect", {}).items()
     }
-    kept: Record = {field: record[field] for field in ("about", "archived", "archive_lfs", "lost_files") if field in record}
-    return {**kept, "protect": rules}
+    kept = ("about", "topics", "archived", "archive_lfs", "lost_files")
+    return {field: record[field] for field in kept if field in record} | {"protect": rules}

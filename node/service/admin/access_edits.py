@@ -53,6 +53,7 @@ FORGET_S = 2.0
 """How long the reply to a deletion waits for the repository's access record to be removed."""
 
 Patch = Mapping[str, object]
+Check = Callable[[Snapshot], object]
 Needed = Mapping[Name, Right]
 """The rights that an edit requires. There is always at least one."""
 
@@ -114,7 +115,7 @@ class AccessEdits:
         self._turns: WeakValueDictionary[Name, asyncio.Lock] = WeakValueDictionary()
         self._waiting: Counter[str] = Counter()
 
-    async def edit(self, by: Credential, patch: Patch, expect: Callable[[Snapshot], None] | None = None) -> Outcome | None:
+    async def edit(self, by: Credential, patch: Patch, expect: Check | None = None) -> Outcome | None:
         """Changes accounts, groups and rights (``access/edit.py``). Returns ``None`` if the patch changes nothing.
 
         ``expect`` is called with the records to which the patch is about to be applied, and may raise to cancel the edit.

@@ -95,7 +95,8 @@ class HookService:
         return await self._edits.change(by, needed | {record: Right.ADMIN}, wished)
 
     def _with_fields(self, hook: Hook, fields: Mapping[str, object]) -> Hook:
-        """Returns the hook with these fields, after encrypting a new secret and checking the target of a new URL."""
+        """Returns the hook with these fields, after encrypting a new secret. A new URL or secret needs a target that this node
+        lists, because a node without ``hook_targets`` has no key to encrypt with."""
         delivery = self._sender.delivery
         if secret := str(fields.get("secret", "")):
             if len(secret.encode()) > SECRET_BYTES_MAX:
@@ -105,7 +106,7 @@ class HookService:
             changed = msgspec.convert(msgspec.to_builtins(hook) | fields, Hook)
         except msgspec.ValidationError as error:
             raise RecordRefused(str(error)) from error
-        if "url" in fields and (obstacle := delivery.unlisted(changed)):
+        if ("url" in fields or secret) and (obstacle := delivery.unlisted(changed)):
             raise RecordRefused(f"{obstacle}: ask an operator to list it in node.toml on every node")
         return changed
 

@@ -46,6 +46,7 @@ resource "github_repository" "web" {
   visibility  = var.changed ? "public" : "private"
   auto_init   = true
   has_issues  = var.issues
+  topics      = var.changed ? ["shop"] : ["site", "go"]
 }
 resource "github_repository_deploy_key" "flux" {
   repository = github_repository.web.name
@@ -166,6 +167,7 @@ def test_opentofu_applies_changes_and_destroys_a_configuration(nodes, receiver, 
     assert first["acme/web"]["grants"] == {"bob": "read", team: "write"}
     assert first["acme/web"]["protect"] == {"refs/heads/main": {"push": [team, "ada", "admin"], "force": ["admin"]}}
     assert [each["may"] for each in first["acme/web"]["keys"].values()] == ["read"]
+    assert first["acme/web"]["topics"] == ["go", "site"]
     assert first[team]["members"] == {"eve": "read"}
     kind, body = push("one", "first secret")
     assert (kind, json.loads(parse_qs(body)["payload"][0])["ref"]) == ("application/x-www-form-urlencoded", "refs/heads/main")

@@ -34,6 +34,8 @@ FROM_TERRAFORM = {
     "auto_init": True,
     "archived": False,
     "license_template": "",
+    "topics": ["shop"],
+    "security_and_analysis": {"secret_scanning": {"status": "disabled"}},
     "has_issues": False,
     "allow_merge_commit": True,
     "merge_commit_title": "MERGE_MESSAGE",
@@ -100,11 +102,13 @@ async def check_refusals(here, ada):
     for case in [
         *(("PATCH", REPOSITORY, {"description": "new", **body}, words) for body, words in patches),
         ("PATCH", REPOSITORY, {"homepage": " " * 65_536}, "at most", 413),
-        ("PUT", "topics", {"names": ["shop"]}, "topics"),
+        ("PUT", "topics", {"names": ["two words"]}, "topics"),
+        ("PATCH", REPOSITORY, {"topics": ["shop"]}, "omit topics"),
         ("PUT", "vulnerability-alerts", None, "vulnerability alerts"),
         ("POST", "keys", {"key": "ssh-ed25519 AAAA"}, "damaged"),
         ("POST", "keys", {"key": public_line(), "title": "a\nb"}, "printable"),
         ("POST", "hooks", {"config": {}}, "config.url"),
+        ("POST", "hooks", {"config": {"url": URL, "content_type": "xml"}}, "content_type"),
         ("POST", "hooks", {"config": {"url": "https://other.example.org/"}}, "hook_targets"),
         ("POST", "hooks", {"config": {"url": URL, "insecure_ssl": "1"}}, "insecure_ssl"),
         ("POST", "hooks", {"config": {"url": URL, "secret": "s" * 1025}}, "1024 bytes"),
@@ -127,6 +131,8 @@ async def check_refusals(here, ada):
     ]:
         await ada.refuses(*case)
     await ada("POST", "/api/v3/orgs/acme/repos", {"name": "new", "has_issues": True}, 422, accept=TERRAFORM)
+    for method, path, status in (("POST", "pages", 404), ("PUT", "vulnerability-alerts", 422)):
+        assert "terraform untaint" in (await ada(method, path, {}, status, accept=TERRAFORM)).json["message"]
     assert here.service.access.snapshot.records == before
     shown = await ada.get(REPOSITORY)
     assert (shown["name"], shown["default_branch"]) == ("web", "main")
@@ -134,14 +140,19 @@ async def check_refusals(here, ada):
 
 
 async def check_repository(here, ada):
-    shown = await ada.shows("FullRepository", "PATCH", REPOSITORY, FROM_TERRAFORM)
+    shown = await ada.shows("FullRepository", "PATCH", REPOSITORY, FROM_TERRAFORM, accept=TERRAFORM)
     assert (shown["has_issues"], shown["allow_merge_commit"], shown["merge_commit_title"]) == (False, True, "MERGE_MESSAGE")
     body = {"name": "Shop", "description": "The shop", "visibility": "public", "default_branch": "next", "archived": True}
     assert body.items() <= (await ada.shows("FullRepository", "PATCH", REPOSITORY, body)).items()
     assert here.service.access.snapshot.named("acme/shop").archived
     body = {"name": "web", "description": None, "private": True, "default_branch": "main", "archived": False}
     assert body.items() <= (await ada("PATCH", "/api/v3/repos/acme/shop", body)).json.items()
-    assert await ada.shows("Topic", "PUT", "topics", {"names": []}) == await ada.get("topics") == {"names": []}
+    for given, names in ((["Shop", "go", "go"], ["go", "shop"]), ([], [])):
+        assert await ada.shows("Topic", "PUT", "topics", {"names": given}) == await ada.get("topics") == {"names": names}
+        assert (await ada.get(REPOSITORY))["topics"] == names
+        query = '{repository(owner:"acme",name:"web"){repositoryTopics(first:9){nodes{topic{name}}}}}'
+        found = (await ada("POST", "/api/graphql", {"query": query})).json["data"]["repository"]["repositoryTopics"]
+        assert [each["topic"]["name"] for each in found["nodes"]] == names
     await ada("DELETE", "vulnerability-alerts", status=204)
     tag = (await ada("GET", REPOSITORY)).headers["etag"]
     await ada("GET", REPOSITORY, status=304, if_none_match=tag)
@@ -212,6 +223,12 @@ async def check_hooks(here, ada, root):
     await ada("POST", f"{path}/pings", status=204)
     await event("second", form=True)
 
+    # A node without hook_targets has no key, so it must not store a secret.
+    config = sender.delivery._config
+    sender.delivery._config = config.model_copy(update={"hook_targets": ()})
+    await ada.refuses("PATCH", path, {"config": {"secret": "third"}}, "hook_targets")
+    sender.delivery._config = config
+
     await ada("PUT", "collaborators/eve", {"permission": "admin"})
     eve = Client(here, "eve", set())
     assert await eve.get("hooks") == []
@@ -264,7 +281,6 @@ async def check_teams(here, root, ada, eve):
         assert [each["login"] for each in await eve.shows("SimpleUser", "GET", f"{team}/members?role=member")] == ["bob"]
         await eve("DELETE", f"{team}/memberships/bob", status=204)
         await eve("GET", f"{team}/memberships/bob", status=404)
-        assert (await eve.shows("TeamFull", "PATCH", team, {"description": None}))["description"] is None
         await eve("PATCH", team, {"name": "Admins"}, 403)
         with pytest.raises(AccessRefused):
             await here.service.edits.edit(Credential.of("eve-all"), {stored: {"team": {"organization": "qa"}}})
@@ -279,9 +295,10 @@ async def check_teams(here, root, ada, eve):
         shown = await ada.shows("TeamRepository", "GET", grant, accept="application/vnd.github.v3.repository+json")
         assert (shown["role_name"], shown["permissions"]["admin"]) == ("write", False)
         assert [each["full_name"] for each in await eve.shows("MinimalRepository", "GET", f"{team}/repos")] == [WEB]
-        assert [(each["slug"], each["permission"]) for each in await ada.shows("Team", "GET", "teams")] == [
-            ("web-team", "push")
-        ]
+        (shown,) = await ada.shows("Team", "GET", "teams")
+        assert (shown["slug"], shown["permission"], shown["description"]) == ("web-team", "push", None)
+        assert (await eve.get(team))["description"] == body["description"]
+        assert (await eve.shows("TeamFull", "PATCH", team, {"description": None}))["description"] is None
         await ada("DELETE", grant, status=204)
         await eve("GET", REPOSITORY, status=404)
         await ada("PUT", grant)
@@ -323,7 +340,7 @@ async def check_protection(here, ada, bob, eve):
     await bob("DELETE", "git/refs/heads/next")
 
     assert not (await ada.shows("ProtectedBranchAdminEnforced", "GET", f"{RULE}/required_signatures"))["enabled"]
-    for part in ("/required_signatures", "/required_status_checks", "/required_pull_request_reviews", ""):
+    for part in ("/required_signatures", "/required_pull_request_reviews", ""):
         await ada("DELETE", RULE + part, status=204)
     assert here.service.access.snapshot.named(WEB).protect.keys() == {"refs/heads/next"}
     await ada.create("refs", ref="refs/heads/data/protection", sha=(await ada.get("branches/main"))["commit"]["sha"])
@@ -338,13 +355,14 @@ async def test_an_open_cluster_refuses_settings_that_need_access_control(tmp_pat
         await here.create(WEB)
         await api.refuses("PATCH", REPOSITORY, {"name": "shop", "description": "new"}, "access control")
         await api.refuses("POST", "keys", {"key": public_line()}, "access control")
-        assert (await api("PATCH", REPOSITORY, FROM_TERRAFORM)).json["name"] == "web"
+        assert (await api("PATCH", REPOSITORY, FROM_TERRAFORM, accept=TERRAFORM)).json["name"] == "web"
 
 
 @pytest.mark.parametrize(
     ("name", "fields"),
     [
         ("acme-web", {"kind": "group", "team": {"organization": "acme", "name": "Web"}}),
+        (WEB, {"topics": ["shop"]}),
         (WEB, {"keys": {"a-b": {"key": "ssh-ed25519 AAAA", "title": "a b"}}}),
         *(
             ("hook:ci", {"kind": "hook", "url": URL, "repos": [WEB], "by": "ada", "since": 0, "format": "github", **field})

@@ -17,7 +17,7 @@ from tests.unit.api.test_authorization import (
 )
 
 RULE = "~/branches/{ref}/protection"
-TEAMS = ("/orgs/{org}/teams/{team}", "/organizations/{org_id}/team/{id}")
+TEAMS = ("/orgs/{org}/teams/{team}", "/organizations/{org_id}/team/{team_id}")
 ROWS = (
     (EVERYBODY, "GET", "/ /meta /rate_limit /repositories/{id}"),
     (ANYBODY, "POST", "/graphql"),
@@ -48,7 +48,7 @@ ROWS = (
     (ADMINS, "PUT", f"~/topics ~/vulnerability-alerts ~/collaborators/{{account}} {RULE}"),
     (ADMINS, "PATCH", "~ ~/hooks/{hook}"),
     (ADMINS, "DELETE", f"~/vulnerability-alerts ~/keys/{{key}} ~/hooks/{{hook}} ~/collaborators/{{account}} {RULE}"),
-    (ADMINS, "DELETE", f"{RULE}/required_signatures {RULE}/required_pull_request_reviews {RULE}/required_status_checks"),
+    (ADMINS, "DELETE", f"{RULE}/required_signatures {RULE}/required_pull_request_reviews"),
     *((ANYBODY, method, "/orgs/{org}/teams") for method in ("GET", "POST")),
     *((ANYBODY, method, team) for team in TEAMS for method in ("GET", "PATCH", "DELETE")),
     *((ANYBODY, "GET", f"{team}/members {team}/repos") for team in TEAMS),
