@@ -222,7 +222,7 @@ class ApiRequest(PageRequest):
     def paging(self, default: int = 30) -> Paging:
         return Paging(self.number("page", 1, PAGES_MAX), self.number("per_page", 0, max(100, default)) or default)
 
-    def paged(self, items: Sequence[Item]) -> Sequence[Item]:
+    def page_of(self, items: Sequence[Item]) -> Sequence[Item]:
         """Returns the requested page of a list, and sets the ``Link`` header."""
         self.link(paging := self.paging(), len(items))
         return items[paging.window]

@@ -17,7 +17,7 @@ async def index(req: ApiRequest) -> list[Json]:
     included = rights if affiliation == "all" else req.settings(req.register).grants
     excluded = {owner, *req.snapshot.members(owner)} if affiliation == "outside" else ()
     found = [each for each, right in rights.items() if right >= least and each in included and each not in excluded]
-    return [owner_of(req, each) | role_of(rights[each]) for each in req.paged(found)]
+    return [owner_of(req, each) | role_of(rights[each]) for each in req.page_of(found)]
 
 
 async def check(req: ApiRequest) -> None:

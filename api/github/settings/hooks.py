@@ -30,7 +30,7 @@ class _Hook(Struct):
 
 
 async def index(req: ApiRequest) -> list[Json]:
-    return [_shown(req, *each) for each in req.paged(_visible(req))]
+    return [_shown(req, *each) for each in req.page_of(_visible(req))]
 
 
 async def show(req: ApiRequest) -> Json:

@@ -24,7 +24,7 @@ class _NewKey(Struct):
 
 
 async def index(req: ApiRequest) -> list[Json]:
-    return [_shown(req, *each) for each in req.paged(sorted(req.settings(req.register).keys.items()))]
+    return [_shown(req, *each) for each in req.page_of(sorted(req.settings(req.register).keys.items()))]
 
 
 async def show(req: ApiRequest) -> Json:

@@ -55,7 +55,7 @@ class _Membership(Struct):
 async def index(req: ApiRequest) -> list[Json]:
     organization, teams = await _in_organization(req)
     visible = [team for team in teams if team.group != organization and req.may(Right.ADMIN, team.group)]
-    return [shown(req, team) for team in req.paged(visible)]
+    return [shown(req, team) for team in req.page_of(visible)]
 
 
 async def show(req: ApiRequest) -> Json:
@@ -85,7 +85,7 @@ async def delete(req: ApiRequest) -> None:
 async def members(req: ApiRequest) -> list[Json]:
     wanted, team = req.choice("role", "all", "member", "maintainer"), await _named(req)
     accounts = [account for account, role in _members(req, team).items() if wanted in ("all", _MEMBERSHIPS[role])]
-    return [owner_of(req, account) for account in req.paged(accounts)]
+    return [owner_of(req, account) for account in req.page_of(accounts)]
 
 
 async def member(req: ApiRequest) -> Json:
@@ -109,13 +109,13 @@ async def remove_member(req: ApiRequest) -> None:
 
 async def of_repository(req: ApiRequest) -> list[Json]:
     grants = req.settings(req.register).grants
-    return [shown(req, team, grants[team.group]) for team in req.paged(granted(req, sorted(grants)))]
+    return [shown(req, team, grants[team.group]) for team in req.page_of(granted(req, sorted(grants)))]
 
 
 async def repositories(req: ApiRequest) -> list[Json]:
     """Lists the team's repositories that the caller may read."""
     roles = await _roles(req, await _named(req))
-    found = await req.service.directory.located(req.paged([each for each in roles if req.may(Right.FETCH, each)]))
+    found = await req.service.directory.located(req.page_of([each for each in roles if req.may(Right.FETCH, each)]))
     return [summary(req, each) | role_of(RIGHTS[roles[each.repository]]) for each in found]
 
 
