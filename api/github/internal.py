@@ -13,7 +13,9 @@ from api.problems import problem
 from api.request_log import log_entry_of
 
 _CONSISTENCY = CONSISTENCY_HEADER.lower().encode()
-_INHERITED = frozenset(b"host authorization private-token job-token deploy-token traceparent".split()) | {_CONSISTENCY}
+_INHERITED = frozenset(b"host authorization private-token job-token deploy-token traceparent user-agent".split()) | {
+    _CONSISTENCY
+}
 
 
 async def call(

@@ -2,7 +2,7 @@
 
 from base64 import b64encode
 from dataclasses import replace
-from typing import Annotated, Literal
+from typing import Annotated
 
 import msgspec
 from msgspec import Meta, Struct
@@ -29,14 +29,14 @@ _PROFILE = {
     **dict.fromkeys(("created_at", "updated_at"), timestamp(0)),
 }
 _UNSUPPORTED = ("license_template", "gitignore_template", "homepage", "team_id", "is_template", "custom_properties")
-"""The fields that a request to create a repository must leave empty."""
+"""These fields of a new repository are refused from gh. Other programs may send them, because release 0.3.0 ignored them."""
 
 
 class _NewRepository(Struct):
     name: str
     description: Annotated[str, Meta(max_length=160)] | None = None
     private: bool | None = None
-    visibility: Literal["public", "private", ""] | None = None
+    visibility: str | None = None
     auto_init: bool | None = False
 
 
@@ -109,7 +109,8 @@ async def create(req: ApiRequest) -> Response:
     """Creates a repository. Unlike on GitHub, the repository is private by default."""
     if from_terraform(req.request.headers):  # other clients are not checked, because gh asks for issues and a wiki by default
         fixed.repository_settings(req)  # if Terraform's update after the creation were refused, it would delete the repository
-    fixed.check({name: value for name, value in fixed.fields(req).items() if value and name in _UNSUPPORTED}, {})
+    elif req.request.headers.get("user-agent", "").startswith("GitHub CLI"):
+        fixed.check({name: value for name, value in fixed.fields(req).items() if value and name in _UNSUPPORTED}, {})
     asked = req.decode_body(_NewRepository)
     name = RepositoryName.new(f"{req.parts.get('owner') or _own_name(req)}/{asked.name}")
     new = _created(req, name, await req.service.names.create(name, by=req.by, head=None, key=None))

@@ -121,6 +121,7 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
         assert f"https://{HOST}/ada/own" in await gh("repo create own --private")
         assert "needs admin on acmee" in await gh("repo create acmee/app --private --add-readme", fails=True)
         assert "omit license_template" in await gh("repo create acme/new --private --license mit", fails=True)
+        assert "omit homepage" in await gh("repo create acme/new --private --homepage https://example.org", fails=True)
         assert "exists" in await gh("repo create acme/lib --public", fails=True)
         await everywhere(lambda access: access.lists.holder("ada/own"))
         await gh.lists("repo list", "ada/own")

@@ -101,8 +101,6 @@ async def check_lists(ada, guest, monkeypatch):
         assert re.findall(r'rel="(\w+)"', (await ada("GET", f"{V3}/user/repos?per_page=1")).headers["link"]) == ["next"]
         patch.setattr(listing, "SCAN_S", 0)
         await ada("GET", f"{V3}/repositories/1", status=503)
-    for field in {"gitignore_template": "Go"}, {"homepage": "https://example.org"}, {"visibility": "internal"}:
-        assert next(iter(field)) in (await ada("POST", f"{V3}/user/repos", {"name": "new", **field}, 422)).json["message"]
 
     monkeypatch.setattr(listing, "ORIGINS_MAX", 4)
     for query in ("type=x", "visibility=x", "affiliation=owner,x", "sort=x", "direction=x", "since=x", "type=forks"):
