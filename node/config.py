@@ -21,7 +21,7 @@ from node.common.fault_points import FaultPoint
 from node.common.text.files import read_toml
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import check_node_id, check_owner, check_token_name
-from node.protocol.model.quorum import VoterSet, majority, quorum
+from node.protocol.model.quorum import VoterSet, quorum
 from node.protocol.timing import Timing
 
 Positive = Annotated[float, Field(gt=0, le=86_400)]
@@ -684,11 +684,6 @@ class Config(BaseSettings):
     @property
     def timing(self) -> Timing:
         return Timing(prepare_s=self.prepare_timeout_s, abort_s=self.abort_timeout_s)
-
-    @property
-    def survives(self) -> int:
-        """How many nodes can fail without stopping writes."""
-        return len(self.members) - max(self.write_quorum, majority(len(self.members)))
 
 
 def is_protected(url: str) -> bool:

@@ -71,11 +71,6 @@ class Round:
         return self.acknowledged / self.attempts if self.attempts else None
 
     @property
-    def in_doubt_s(self) -> float | None:
-        """The longest time in doubt."""
-        return max((doubt.seconds for doubt in self.doubts if doubt.seconds is not None), default=None)
-
-    @property
     def ok(self) -> bool:
         return not self.problems
 

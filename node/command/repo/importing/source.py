@@ -83,10 +83,6 @@ class Remote:
         return done.stdout
 
 
-def list_refs(source: str) -> str:
-    return Remote(source).listing()
-
-
 def branch_in(listing: str) -> str | None:
     """Returns the default branch in ``git ls-remote --symref`` output, if any. The fallback is a branch at HEAD's commit."""
     refs, pointed = {}, None

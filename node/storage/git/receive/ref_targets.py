@@ -16,8 +16,6 @@ from node.storage.git.refs import storable
 
 TAG_DEPTH_MAX = 32
 
-NAMES = {EntryKind.COMMIT: "commit", EntryKind.TREE: "tree", EntryKind.BLOB: "blob", EntryKind.TAG: "tag"}
-
 
 class ObjectLookup:
     """Looks up objects in pack folders, in the given order. Opens packs as needed, and closes them all at the end."""
