@@ -34,20 +34,6 @@ from node.storage.journal.tables import epochs
 from node.storage.journal.tables.rows import read_record_row
 from node.storage.lock import LOCK_NAME
 
-_TABLES = (
-    "registers",
-    "accepted",
-    "refs",
-    "packs",
-    "files",
-    "locks",
-    "history",
-    "history_blocks",
-    "history_txns",
-    "history_keys",
-    "pack_uses",
-)
-
 _FILES = (FILE_NAME, f"{FILE_NAME}-wal", f"{FILE_NAME}-shm")
 
 log = structlog.get_logger()
@@ -155,7 +141,7 @@ def drop_damaged(db: sqlite3.Connection) -> None:
     """Drops damaged rows. Allowed only while the node is marked as rejoining, so that it relearns them from a majority."""
     for repository in damaged_records(db):
         db.execute("DELETE FROM registers WHERE repository = ?", (repository,))
-    for table in _TABLES[1:]:
+    for table in epochs.REPOSITORY_TABLES[1:]:
         db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
 
 

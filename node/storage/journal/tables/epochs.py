@@ -37,6 +37,21 @@ Run = Callable[[Callable[[sqlite3.Connection], Any]], Coroutine[Any, Any, Any]]
 RECORDS_PAGE_BYTES_MAX = 16 * 1024**2
 """The maximum size of the accepted changes' text in one page of records. A page always contains at least one record."""
 
+REPOSITORY_TABLES = (
+    "registers",
+    "accepted",
+    "refs",
+    "packs",
+    "files",
+    "locks",
+    "history",
+    "history_blocks",
+    "history_txns",
+    "history_keys",
+    "pack_uses",
+)
+"""The tables that hold the rows of a repository. ``registers`` comes first."""
+
 TABLES = """
 -- how often the journal was opened and by which process last, acceptor records written, now and when that process began, and
 -- what it is worth (R4); sum is over this row but for writes, and over all that is enrolled
@@ -302,17 +317,5 @@ def _clear(db: sqlite3.Connection, record: MemberRecord, incarnation: int, incar
 
 
 def _forget(db: sqlite3.Connection, repository: RepoId) -> None:
-    for table in (
-        "registers",
-        "accepted",
-        "refs",
-        "packs",
-        "files",
-        "locks",
-        "history",
-        "history_blocks",
-        "history_txns",
-        "history_keys",
-        "pack_uses",
-    ):
+    for table in REPOSITORY_TABLES:
         db.execute(f"DELETE FROM {table} WHERE repository = ?", (repository,))
