@@ -6,11 +6,11 @@ repository; ``membership.py`` ensures that. In a cluster with lists this restore
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine
-from typing import Any
+from collections.abc import Callable
 
 import structlog
 
+from node.common.tasks import Tasks
 from node.membership.pack_check import check_packs
 from node.membership.restore import Restoring
 from node.membership.restore_lists import may_be_complete, restore_lists
@@ -71,7 +71,7 @@ class Rejoining:
         self._members = grantors(cluster.nodes)
         self._machine = self._new_machine()
         self._events: asyncio.Queue[RejoinEvent] = asyncio.Queue()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         self._restores: set[asyncio.Task[None]] = set()
         self._wake_at: float | None = None
         self._contradiction = ""
@@ -104,9 +104,7 @@ class Rejoining:
                     self._machine = self._new_machine()
                     self._feed(Begin())
         finally:
-            for task in self._tasks:
-                task.cancel()
-            await asyncio.gather(*self._tasks, return_exceptions=True)
+            await self._tasks.end()
 
     async def _next(self) -> RejoinEvent:
         timeout_s = None if self._wake_at is None else max(0.0, self._wake_at - self._env.clock.now())
@@ -127,15 +125,15 @@ class Rejoining:
     def _perform(self, effect: RejoinEffect) -> None:
         match effect:
             case Ask(to, message):
-                self._spawn(self._request(to, message))
+                self._tasks.spawn(self._request(to, message))
             case Keep(incarnation):
-                self._spawn(self._keep(incarnation))
+                self._tasks.spawn(self._keep(incarnation))
             case Restore():
-                restore = self._spawn(self._restore(effect))
+                restore = self._tasks.spawn(self._restore(effect))
                 self._restores.add(restore)
                 restore.add_done_callback(self._restores.discard)
             case Clear():
-                self._spawn(self._clear(effect))
+                self._tasks.spawn(self._clear(effect))
             case Wake(at):
                 self._wake_at = at
             case Note(reason):
@@ -240,17 +238,6 @@ class Rejoining:
             problem = str(error)
         finally:
             self._events.put_nowait(Cleared(problem))
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._ended)
-        return task
-
-    def _ended(self, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
-        if not task.cancelled() and (error := task.exception()) is not None:
-            log.error("task failed", exc_info=error)
 
 
 def grantors(nodes: Nodes) -> VoterSet:
