@@ -21,6 +21,7 @@ import aiohttp
 from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
 from broker.http_exchange import CONNECT_TIMEOUT_S, IDLE_S, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
+from node.common.tasks import cancel_all
 from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import peer_context, unverified_context
 from node.peers.retry_budget import RetryBudget
@@ -295,9 +296,7 @@ class DirectTransport:
                 held.popleft().set_result(b"")
         if self._sending:
             await asyncio.wait(self._sending, timeout=STOP_S)
-        for task in self._sending:
-            task.cancel()
-        await asyncio.gather(*self._sending, return_exceptions=True)
+        await cancel_all(self._sending)
 
     async def renew_copies(self, *, empty: bool) -> None:
         """Does nothing, because this transport keeps no copies of messages."""

@@ -25,6 +25,7 @@ from api.git.side_band import RESULT
 from api.problems import Problem, problem
 from api.request_log import log_entry_of
 from api.server.connection import RELAYED
+from node.common.tasks import cancel_all
 from node.config import Config
 from node.ports.errors import ReadUnavailable
 from node.protocol.model.ids import RepoId
@@ -176,9 +177,7 @@ class _Relay:
                 return self._failure(lost)
             await self._report_unknown(lost)
         finally:
-            relaying.cancel()
-            watching.cancel()
-            await asyncio.gather(relaying, watching, return_exceptions=True)
+            await cancel_all([relaying, watching])
         if not self._finished:
             await self._finish()
         return None

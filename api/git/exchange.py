@@ -23,6 +23,7 @@ from api.git.pkt import pkt
 from api.problems import CONTENT_TYPE as PROBLEM_JSON
 from api.problems import Problem
 from api.request_log import log_entry_of
+from node.common.tasks import cancel_all
 from node.common.text.printable import printable_lines
 from node.config import Config
 from node.ports.objects import Stored
@@ -122,9 +123,7 @@ class GitExchange:
             else:
                 self.log_entry.record("left", "the client hung up")
         finally:
-            for task in (sending, watching):
-                task.cancel()
-            await asyncio.gather(sending, watching, return_exceptions=True)
+            await cancel_all([sending, watching])
 
     @property
     def stock_git(self) -> bool:

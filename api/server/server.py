@@ -26,6 +26,7 @@ import uvicorn
 from api.server.connection import Connection, Connections
 from api.server.limits import Limits
 from api.server.tls import TlsLayer
+from node.common.tasks import cancel_all
 from node.config import Config
 from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import ServerCertificate
@@ -70,9 +71,7 @@ async def serve(
     try:
         await server.serve(sockets=listening)
     finally:
-        for watcher in watchers:
-            watcher.cancel()
-        await asyncio.gather(*watchers, return_exceptions=True)
+        await cancel_all(watchers)
         for listener in listening:
             listener.close()
     return server.signalled

@@ -6,7 +6,7 @@ the task in /health for as long as it fails.
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from dataclasses import dataclass
 from typing import Any
 
@@ -88,9 +88,7 @@ class Tasks:
 
     async def end(self) -> None:
         """Cancel all tasks, and wait until they have ended."""
-        for task in list(self._running):
-            task.cancel()
-        await self.finished()
+        await cancel_all(self._running)
 
     async def finished(self) -> None:
         """Wait until all tasks have ended."""
@@ -100,3 +98,10 @@ class Tasks:
         self._running.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("task failed", **self._about, exc_info=error)
+
+
+async def cancel_all(tasks: Collection[asyncio.Task[Any]]) -> None:
+    """Cancels the tasks, and waits until they have ended. Their results and exceptions are discarded."""
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)

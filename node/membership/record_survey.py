@@ -6,6 +6,7 @@ from contextlib import suppress
 
 import structlog
 
+from node.common.tasks import cancel_all
 from node.config import Config
 from node.peers.peers import Peers
 from node.ports.errors import TransportError
@@ -55,9 +56,7 @@ async def survey(
             done, asking = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
             await asyncio.gather(*done)
     finally:
-        for task in asking:
-            task.cancel()
-        await asyncio.gather(*asking, return_exceptions=True)
+        await cancel_all(asking)
     accept_loss = sources is not None and sources <= pages.keys()
     verdicts = {each: decide(me, each, first, pages, accept_loss=accept_loss) for each, first in first_voters.items()}
     if any(isinstance(verdict, Restore) for verdict in verdicts.values()):

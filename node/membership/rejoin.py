@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import structlog
 
-from node.common.tasks import Tasks
+from node.common.tasks import Tasks, cancel_all
 from node.membership.pack_check import check_packs
 from node.membership.restore import Restoring
 from node.membership.restore_lists import may_be_complete, restore_lists
@@ -185,10 +185,7 @@ class Rejoining:
 
     async def _end_restores(self) -> None:
         """Stops the restores of an abandoned attempt. A late restore could drop data that the next attempt has learned."""
-        restores = list(self._restores)
-        for restore in restores:
-            restore.cancel()
-        await asyncio.gather(*restores, return_exceptions=True)
+        await cancel_all(self._restores)
 
     async def _restore(self, wanted: Restore) -> None:
         try:

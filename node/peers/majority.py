@@ -8,6 +8,7 @@ more queries than necessary, and wait only briefly for a slow peer.
 import asyncio
 from collections.abc import Iterable
 
+from node.common.tasks import cancel_all
 from node.peers.peers import Peers
 from node.peers.shared_queries import SharedQueries
 from node.ports.errors import ReadUnavailable, TransportError
@@ -46,9 +47,7 @@ class Majority:
         self._queries: dict[NodeId, SharedQueries] = {}
 
     async def close(self) -> None:
-        for task in list(self._late):
-            task.cancel()
-        await asyncio.gather(*self._late, return_exceptions=True)
+        await cancel_all(self._late)
         for queries in list(self._queries.values()):
             await queries.close()
 

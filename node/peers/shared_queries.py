@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
+from node.common.tasks import cancel_all
 from node.ports.errors import PeerUnreachable
 from node.ports.transport import TOGETHER_MAX, Answers, Direct
 from node.protocol.messages import DirectReply, Query
@@ -53,9 +54,7 @@ class SharedQueries:
         return await _result(group.again[query])
 
     async def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_all(self._tasks)
 
     def _join(self, query: Query) -> _Group:
         if (group := self._group) is None or group.closed.is_set():

@@ -14,7 +14,7 @@ from typing import Protocol
 
 import structlog
 
-from node.common.tasks import Tasks
+from node.common.tasks import Tasks, cancel_all
 from node.peers.peers import Peers
 from node.ports.errors import Busy, NodeError, PackRefused, StorageError, TransportError
 from node.ports.objects import ObjectStore
@@ -292,9 +292,7 @@ async def _pages(
                 else:
                     failures.append(f"{holder}: has no newer version")
     finally:
-        for task in asked:
-            task.cancel()
-        await asyncio.gather(*asked, return_exceptions=True)
+        await cancel_all(asked)
 
 
 def _proved(signer: Signer, here: Register, page: HistoryPage, known_committed: Collection[Position]) -> list[Step]:

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import TypeVar
 
+from node.common.tasks import cancel_all
 from node.config import Config
 from node.maintenance.repair.replica_check import ReplicaChecker
 from node.maintenance.repair.sources import HISTORY_PAGE, QUERY_TIMEOUT_S, Unrepaired, matches, sources
@@ -172,6 +173,4 @@ async def _side_by_side(work: Callable[[T], Awaitable[None]], things: Iterable[T
     try:
         await asyncio.gather(*tasks)
     finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(tasks)

@@ -24,6 +24,7 @@ from weakref import WeakValueDictionary
 import structlog
 
 from node.common.bounded_dict import BoundedDict
+from node.common.tasks import cancel_all
 from node.maintenance.repair.replica_check import ReplicaChecker
 from node.maintenance.repair.scrub import Scrub
 from node.ports.errors import NodeError, PermissionDenied, ReadUnavailable
@@ -134,9 +135,7 @@ class ReadRepair:
 
     async def close(self) -> None:
         self._closed = True
-        for check in list(self._checks.values()):
-            check.cancel()
-        await asyncio.gather(*self._checks.values(), return_exceptions=True)
+        await cancel_all(self._checks.values())
 
     # ------------------------------------------------------------ reports
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
 
+from node.common.tasks import cancel_all
 from node.ports.errors import TransportError
 from node.protocol.messages import Stage
 from node.protocol.model.change import PackRef
@@ -86,9 +87,7 @@ class Distributor:
                 if staged >= len(tasks) or (staged >= needed and await self._stragglers(tasks)):
                     return ""
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_all(tasks)
         if staged >= needed:
             return ""
         return f"quorum not reached ({own + staged}/{quorum}): {', '.join(problems)}; nothing was voted on"

@@ -7,6 +7,7 @@ from hashlib import sha256
 
 import structlog
 
+from node.common.tasks import cancel_all
 from node.config import Config
 from node.peers.clocks import ClockQuorum
 from node.peers.nodes import Nodes
@@ -75,9 +76,7 @@ async def missing(bucket: Bucket, files: Collection[LargeFile]) -> set[LargeFile
     except TimeoutError:
         raise BucketUnavailable(f"the bucket did not answer within {LOOKUP_S:g} s") from None
     finally:
-        for task in lookups:
-            task.cancel()
-        await asyncio.gather(*lookups, return_exceptions=True)
+        await cancel_all(lookups)
     return absent
 
 

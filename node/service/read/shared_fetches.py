@@ -18,6 +18,7 @@ from operator import itemgetter
 
 from node.common.bounded_dict import BoundedDict
 from node.common.counts import Load
+from node.common.tasks import cancel_all
 from node.ports.errors import Busy
 from node.ports.objects import ObjectStore
 from node.ports.system import Clock
@@ -206,9 +207,7 @@ class Fetches:
     async def close(self) -> None:
         """Called after the front end has stopped, when no readers are left."""
         tasks = [task for task in self._alive.values() if task is not None]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(tasks)
         for answer in list(self._alive):
             self._drop(answer)
 
