@@ -7,7 +7,6 @@ variables ``GITQUORUM_…``. All other code gets a ``Config`` and never reads th
 import re
 from collections.abc import Iterator
 from functools import cached_property
-from ipaddress import ip_address
 from pathlib import Path
 from typing import Annotated, Literal, Self
 from urllib.parse import urlsplit
@@ -19,6 +18,7 @@ from node.access.hooks import split_url
 from node.access.records import RESERVED
 from node.common.fault_points import FaultPoint
 from node.common.text.files import read_toml
+from node.common.text.hosts import is_loopback_host
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import check_node_id, check_owner, check_token_name
 from node.protocol.model.quorum import VoterSet, quorum
@@ -616,28 +616,28 @@ class Config(BaseSettings):
 
     def _reached_from_elsewhere(self) -> Iterator[tuple[str, bool]]:
         """Yields the node addresses that are not on loopback, and whether each uses TLS."""
-        if not _is_loopback(self.host):
+        if not is_loopback_host(self.host):
             yield f"host = {self.host}", self.tls_certificate is not None
         for member in self.members:
             parts = urlsplit(member.url)
-            if not _is_loopback(parts.hostname):
+            if not is_loopback_host(parts.hostname):
                 yield member.url, parts.scheme == "https"
 
     def _brokers_elsewhere(self) -> Iterator[tuple[str, bool]]:
         for url in (self.amqp_url or "").split(",") if self.transport == "amqp" else ():
             parts = urlsplit(url.strip())
-            if not _is_loopback(parts.hostname):
+            if not is_loopback_host(parts.hostname):
                 yield f"the broker on {parts.hostname}", parts.scheme == "amqps"
 
     def _receiver_elsewhere(self) -> Iterator[tuple[str, bool]]:
         for name, url in (("otlp_url", self.otlp_url), ("lfs_endpoint", self.lfs_endpoint)):
-            if url and not _is_loopback((parts := urlsplit(url)).hostname):
+            if url and not is_loopback_host((parts := urlsplit(url)).hostname):
                 yield f"{name} = {url}", parts.scheme == "https"
 
     @property
     def is_local(self) -> bool:
         """Whether all addresses of the cluster are on loopback, including the one for clients."""
-        return not any(self._reached_from_elsewhere()) and _is_loopback(urlsplit(self.client_url).hostname)
+        return not any(self._reached_from_elsewhere()) and is_loopback_host(urlsplit(self.client_url).hostname)
 
     @property
     def me(self) -> NodeId:
@@ -689,14 +689,7 @@ class Config(BaseSettings):
 def is_protected(url: str) -> bool:
     """Whether responses from this URL are safe from tampering in transit."""
     parts = urlsplit(url)
-    return parts.scheme == "https" or (parts.scheme == "http" and _is_loopback(parts.hostname))
-
-
-def _is_loopback(host: str | None) -> bool:
-    try:
-        return ip_address(host or "").is_loopback
-    except ValueError:
-        return host == "localhost"  # any other name may resolve to any address
+    return parts.scheme == "https" or (parts.scheme == "http" and is_loopback_host(parts.hostname))
 
 
 def _broker_identity(url: str, number: int) -> tuple[str | None, str | None, str]:

@@ -4,10 +4,10 @@ import json
 import re
 from contextlib import suppress
 from dataclasses import dataclass, field
-from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 from node.command.output import CommandError, Exit
+from node.common.text.hosts import is_loopback_host
 
 PASSWORD_VARIABLE = "GITQUORUM_SMTP_PASSWORD"
 """The password comes from the environment, because every user of the machine can read a command line."""
@@ -33,7 +33,7 @@ class Receiver:
 
     @property
     def is_local(self) -> bool:
-        return _is_loopback(self.host)
+        return is_loopback_host(self.host)
 
 
 def receiver_of(to: str | None, smtp: str | None, password: str | None) -> Receiver | None:
@@ -69,17 +69,10 @@ def _mail(address: str, smtp: str | None, password: str | None) -> Receiver:
         "from": user if user and _ADDRESS.fullmatch(user) else address,
         "smarthost": f"{host}:{server['port']}",
         # Alertmanager takes this option to mean STARTTLS. Port 465 uses TLS from the first byte, so STARTTLS would fail there.
-        "require_tls": not _is_loopback(host) and server["port"] != "465",
+        "require_tls": not is_loopback_host(host) and server["port"] != "465",
     }
     if user:
         if not password:
             raise CommandError(f"--smtp includes a user name, so set the password in {PASSWORD_VARIABLE}", Exit.USAGE)
         settings |= {"auth_username": user, "auth_password": password}
     return Receiver("email", host, settings)
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

@@ -1,9 +1,9 @@
 """Parses a node's URL as a user types it, and decides where a token may be sent."""
 
-from ipaddress import ip_address
 from urllib.parse import quote, urlsplit
 
 from node.command.output import CommandError, Exit
+from node.common.text.hosts import is_loopback_host
 
 
 def node_url(text: str) -> str:
@@ -23,11 +23,7 @@ def node_url(text: str) -> str:
 
 
 def is_loopback(url: str) -> bool:
-    host = urlsplit(url).hostname or ""
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
+    return is_loopback_host(urlsplit(url).hostname)
 
 
 def may_share_token(entry: str, peer: str) -> bool:
