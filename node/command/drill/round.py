@@ -16,6 +16,7 @@ from node.command.drill.doubts import Doubts, PushInDoubt
 from node.command.drill.load import Lane
 from node.command.drill.push import Client, Fate, Pushed
 from node.command.drill.targets import Fault, Target
+from node.command.local.sockets import wait_for
 from node.command.output import CommandError
 
 BEFORE_S = 1.0
@@ -126,7 +127,8 @@ def run_round(
     try:
         for thread in (*lanes, doubts):
             thread.start()
-        _wait(lambda: all(lane.acknowledged() for lane in lanes), FIRST_PUSH_TIMEOUT_S, "no push gets through before the fault")
+        if not wait_for(lambda: all(lane.acknowledged() for lane in lanes), FIRST_PUSH_TIMEOUT_S, POLL_S):
+            raise CommandError("no push gets through before the fault")
         time.sleep(BEFORE_S)
         fault_at = time.monotonic()
         try:
@@ -220,23 +222,13 @@ def version_of(target: Target, repository: str) -> int | None:
 
 def all_equal(targets: Sequence[Target], repository: str, timeout_s: float = EQUAL_TIMEOUT_S) -> bool:
     """Whether all replicas catch up in time, have the same digest, and have no change in doubt."""
-    give_up_at = time.monotonic() + timeout_s
-    while True:
+
+    def equal() -> bool:
         replicas: list[dict[str, Any]] = []
         with suppress(NodeSilent):
             answer = get(targets[0].url, f"/repos/{repository}/replicas", 5.0, local=True)
             replicas = answer.body.get("replicas", []) if answer.ok else []
         states = {(each.get("state"), each.get("digest")) for each in replicas}
-        if len(replicas) == len(targets) and len(states) == 1 and next(iter(states))[0] == "current":
-            return True
-        if time.monotonic() >= give_up_at:
-            return False
-        time.sleep(POLL_S)
+        return len(replicas) == len(targets) and len(states) == 1 and next(iter(states))[0] == "current"
 
-
-def _wait(condition: Callable[[], bool], timeout_s: float, what: str) -> None:
-    give_up_at = time.monotonic() + timeout_s
-    while not condition():
-        if time.monotonic() >= give_up_at:
-            raise CommandError(what)
-        time.sleep(POLL_S)
+    return wait_for(equal, timeout_s, POLL_S)
