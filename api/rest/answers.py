@@ -1,6 +1,8 @@
 """Builds REST responses: the JSON body, the headers for a read's version and consistency, and links to the next page."""
 
+import json
 from collections.abc import Mapping
+from typing import Any
 from urllib.parse import urlencode
 
 from fastapi import Request, Response
@@ -21,6 +23,11 @@ def answer(
         headers={"Cache-Control": "no-store", **(headers or {})},
         media_type="application/json",
     )
+
+
+def plain_answer(body: Mapping[str, Any], status: int = 200) -> Response:
+    """Builds a JSON response for a route that has no model."""
+    return Response(json.dumps(body).encode(), status, {"Cache-Control": "no-store"}, "application/json")
 
 
 def read_headers(register: Register | None, consistency: ReadConsistency) -> dict[str, str]:

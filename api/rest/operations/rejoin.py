@@ -4,15 +4,14 @@ In an open cluster, the path exists only for requests from the node's own machin
 omits it.
 """
 
-import json
-from collections.abc import Mapping
 from ipaddress import ip_address
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 from fastapi import APIRouter, Request, Response
 
 from api.problems import problem
+from api.rest.answers import plain_answer
 from api.rest.bodies import read_json
 from node.config import Config
 from node.membership.membership import Membership
@@ -46,8 +45,8 @@ class RejoinRoutes:
             if not wanted.dry_run:
                 await self._rejoins.rejoin_from(sources)
         except RejoinRefused as error:
-            return _json({"problem": str(error)}, 409)
-        return _json({"plan": plan, "begun": not wanted.dry_run}, 200 if wanted.dry_run else 202)
+            return plain_answer({"problem": str(error)}, 409)
+        return plain_answer({"plan": plan, "begun": not wanted.dry_run}, 200 if wanted.dry_run else 202)
 
 
 def _loopback(host: str) -> bool:
@@ -55,8 +54,3 @@ def _loopback(host: str) -> bool:
         return ip_address(host).is_loopback
     except ValueError:
         return False
-
-
-def _json(body: Mapping[str, Any], status: int) -> Response:
-    content = json.dumps(body).encode()
-    return Response(content, status_code=status, headers={"Cache-Control": "no-store"}, media_type="application/json")

@@ -4,15 +4,12 @@ These routes are not part of the public API or its OpenAPI document. Only a clus
 as a repository's current name if that name exists, and otherwise as an ID. With ``?id``, the path is always an ID.
 """
 
-import json
-from collections.abc import Mapping
 from dataclasses import asdict
-from typing import Any
 
 from fastapi import APIRouter, Depends, Response
 
+from api.rest.answers import plain_answer
 from api.rest.parameters import Name, only
-from node.maintenance.repair.repairer import RepairReport
 from node.maintenance.repair.scrub import Scrub
 
 
@@ -31,30 +28,21 @@ class RepairRoutes:
     async def state(self) -> Response:
         """Returns the scrub's progress and results."""
         state = self._integrity.state()
-        return _json({**asdict(state), "reports": [_report(report) for report in state.reports]})
+        return plain_answer({**asdict(state), "reports": [asdict(report) for report in state.reports]})
 
     async def begin_all(self) -> Response:
         """Starts a check of all repositories. Answers 202 with the number of the run."""
-        return _json({"run": self._integrity.begin(None)}, 202)
+        return plain_answer({"run": self._integrity.begin(None)}, 202)
 
     async def begin_one(self, name: Name) -> Response:
         """Starts a check of one repository."""
-        return _json({"run": self._integrity.begin(name.key)}, 202)
+        return plain_answer({"run": self._integrity.begin(name.key)}, 202)
 
     async def examine(self, name: Name) -> Response:
         """Reports the repository's damage on this node without changing anything."""
         plan = await self._integrity.examine(name.key)
-        return _json({"repo_id": str(name), "found": list(plan.found), "would": plan.would})
+        return plain_answer({"repo_id": str(name), "found": list(plan.found), "would": plan.would})
 
     async def repair(self, name: Name) -> Response:
         """Checks the repository and repairs any damage. Responds only when finished, which may take a long time."""
-        return _json(_report(await self._integrity.repair(name.key)))
-
-
-def _report(report: RepairReport) -> dict[str, Any]:
-    return asdict(report)
-
-
-def _json(body: Mapping[str, Any], status: int = 200) -> Response:
-    content = json.dumps(body).encode()
-    return Response(content, status_code=status, headers={"Cache-Control": "no-store"}, media_type="application/json")
+        return plain_answer(asdict(await self._integrity.repair(name.key)))
