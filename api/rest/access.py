@@ -14,7 +14,7 @@ from api.problems import problem
 from api.rest.answers import answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
-from api.rest.outcomes import committed_on, note, raise_aborted, unsettled
+from api.rest.outcomes import committed_on, note, unconfirmed
 from api.rest.parameters import Cursor, Fresh, HistoryLimit, Limit, Name, Since, only, read_cursor, write_cursor
 from api.rest.schemas.access import (
     AccessChange,
@@ -329,10 +329,8 @@ def not_committed(outcome: Outcome) -> Response | None:
     match outcome.kind:
         case OutcomeKind.COMMITTED:
             return None
-        case OutcomeKind.UNKNOWN:
-            return unsettled(REGISTER, outcome)
-        case OutcomeKind.ABORTED:
-            raise_aborted(outcome)
+        case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
+            return unconfirmed(REGISTER, outcome)
         case OutcomeKind.REJECTED:
             raise problem("bad-record", f"Not written: {outcome.reason}.")
 

@@ -9,7 +9,7 @@ from api.authorization import by
 from api.rest.answers import answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
-from api.rest.outcomes import note, raise_aborted, unsettled
+from api.rest.outcomes import note, unconfirmed
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, Cursor, Limit, Name, only, read_cursor, write_cursor
 from api.rest.schemas.common import at
 from api.rest.schemas.names import Named, Trashed, TrashPage, TrashSettings
@@ -113,9 +113,7 @@ class NameRoutes:
 
     def _answer(self, request: Request, name: RepositoryName, outcome: Outcome | None) -> Response:
         note(request, outcome)
-        if outcome and outcome.kind is OutcomeKind.UNKNOWN:
-            return unsettled(name, outcome)
         if outcome and outcome.kind is not OutcomeKind.COMMITTED:
-            raise_aborted(outcome)
+            return unconfirmed(name, outcome)
         shown, txn = self._service.access.snapshot.lists.name_of(name.key), outcome.txn if outcome else ""
         return answer(Named(repo_id=shown, id=name.key, changed=outcome is not None, transaction_id=txn))

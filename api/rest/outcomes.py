@@ -10,7 +10,7 @@ from api.problems import problem
 from api.request_log import log_entry_of
 from api.rest.answers import answer
 from api.rest.schemas.outcomes import NodeVote, Unsettled
-from node.protocol.consensus.outcome import Outcome, VoterReport
+from node.protocol.consensus.outcome import Outcome, OutcomeKind, VoterReport
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
 
@@ -54,6 +54,13 @@ def origin(outcome: Outcome, me: NodeId) -> NodeId:
 
 def votes_of(reports: tuple[VoterReport, ...]) -> list[NodeVote]:
     return [NodeVote(node_id=report.node, vote=report.vote, reason=report.reason) for report in reports]
+
+
+def unconfirmed(name: RepositoryName, outcome: Outcome) -> Response:
+    """Returns the 202 response for an unknown outcome, or raises the 503 for an aborted change."""
+    if outcome.kind is OutcomeKind.UNKNOWN:
+        return unsettled(name, outcome)
+    raise_aborted(outcome)
 
 
 def unsettled(name: RepositoryName, outcome: Outcome) -> Response:

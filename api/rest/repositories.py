@@ -19,7 +19,7 @@ from api.rest.bodies import read_json
 from api.rest.histories import history_page
 from api.rest.idempotency import Content, KeyMemory, check_outcome
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, create_body, documented
-from api.rest.outcomes import committed, note, raise_aborted, unsettled
+from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import (
     PAGE_MAX,
     Cursor,
@@ -242,10 +242,8 @@ class RepositoryRoutes:
                     201,
                     _version(outcome),
                 )
-            case OutcomeKind.UNKNOWN:
-                return unsettled(name, outcome)
-            case OutcomeKind.ABORTED:
-                raise_aborted(outcome)
+            case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
+                return unconfirmed(name, outcome)
             case OutcomeKind.REJECTED:
                 raise problem(
                     "repository-exists",
@@ -268,10 +266,8 @@ class RepositoryRoutes:
                 listing = self._service.access.snapshot.lists.get(name.key)
                 until = at(listing.until_ms) if listing and listing.state == "trash" else None
                 return answer(Deleted(**committed(name, outcome, self._config.me), expires_at=until), 200, _version(outcome))
-            case OutcomeKind.UNKNOWN:
-                return unsettled(name, outcome)
-            case OutcomeKind.ABORTED:
-                raise_aborted(outcome)
+            case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
+                return unconfirmed(name, outcome)
             case OutcomeKind.REJECTED:
                 raise problem("repository-absent", repo_id=str(name))
 
@@ -283,10 +279,8 @@ class RepositoryRoutes:
         match outcome.kind:
             case OutcomeKind.COMMITTED:
                 return answer(Edited(**committed(name, outcome, self._config.me), head=head), 200, _version(outcome))
-            case OutcomeKind.UNKNOWN:
-                return unsettled(name, outcome)
-            case OutcomeKind.ABORTED:
-                raise_aborted(outcome)
+            case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
+                return unconfirmed(name, outcome)
             case OutcomeKind.REJECTED:
                 raise problem("invalid-request", f"{name} was not changed: {outcome.reason}.")
 
@@ -302,10 +296,8 @@ class RepositoryRoutes:
                 return answer(
                     Marked(**committed(name, outcome, self._config.me), keeps_from=keeps_from), 200, _version(outcome)
                 )
-            case OutcomeKind.UNKNOWN:
-                return unsettled(name, outcome)
-            case OutcomeKind.ABORTED:
-                raise_aborted(outcome)
+            case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
+                return unconfirmed(name, outcome)
             case OutcomeKind.REJECTED:
                 raise problem("invalid-request", f"{name} was not swept: {outcome.reason}.")
 

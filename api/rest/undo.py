@@ -12,7 +12,7 @@ from api.problems import problem
 from api.rest.answers import answer, link_next, read_headers
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, WRITE_PROBLEMS, body_of, documented
-from api.rest.outcomes import committed, note, raise_aborted, unsettled
+from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import Fresh, Limit, Name, only
 from api.rest.schemas.outcomes import Unsettled
 from api.rest.schemas.undo import RESTORE_BODY, RefChange, Reflog, RefRestored, RestoreRef
@@ -87,10 +87,8 @@ class UndoRoutes:
         except NotRestored as error:
             raise problem("ref-not-restored", f"{update.ref}: {error}.") from error
         note(request, outcome)
-        if outcome.kind is OutcomeKind.UNKNOWN:
-            return unsettled(name, outcome)
-        if outcome.kind is OutcomeKind.ABORTED:
-            raise_aborted(outcome)
+        if outcome.kind in (OutcomeKind.UNKNOWN, OutcomeKind.ABORTED):
+            return unconfirmed(name, outcome)
         shown = RefRestored(**committed(name, outcome, self._config.me), ref=update.ref, old=asked.expected, new=update.new)
         return answer(shown, 200, position_headers(outcome.position))
 
