@@ -35,7 +35,6 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused, leading_to
 from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.registry import Registry
 
 TRIES = 3
 """The number of attempts to rebuild the register. An attempt fails if history grows during the rebuild."""
@@ -44,11 +43,8 @@ TRIES = 3
 class JournalRepair:
     """Repairs the damage that a check of the journal has found."""
 
-    def __init__(
-        self, env: Environment, storage: Storage, cluster: ClusterView, registry: Registry, checker: ReplicaChecker
-    ) -> None:
+    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, checker: ReplicaChecker) -> None:
         self._env, self._storage, self._cluster = env, storage, cluster
-        self._registry = registry
         self._checker = checker
 
     async def run(self, repository: RepoId, actions: list[str]) -> None:

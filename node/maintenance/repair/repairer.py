@@ -101,7 +101,7 @@ class Repair:
         self._checker = checker
         self._membership = membership
         self._files = FileRepair(env.config, storage, cluster.peers, registry, checker)
-        self._rows = JournalRepair(env, storage, cluster, registry, checker)
+        self._rows = JournalRepair(env, storage, cluster, checker)
         self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
         self._under_way: dict[RepoId, _Running] = {}
         self._repair_numbers = BoundedDict[RepoId, int](REPAIR_NUMBERS_MAX)
