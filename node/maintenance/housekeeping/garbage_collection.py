@@ -115,7 +115,8 @@ class GarbageCollector:
         for pack in sorted(_marked(register), key=size_of)[:0:-1]:
             if size_of(pack) < repack.PIECE_BYTES * REUSED_SHARE_MIN:
                 break
-            reusable = await repacker.is_reusable(register.name, pack, _stored(register), roots)
+            examine = partial(repacker.is_reusable, register.name, pack, _stored(register), roots)
+            reusable = await self._replacing.make(ChangeKind.SWEEP, register, (), examine)
             if reusable and await self._storage.store.stage_linked(register.name, pack):
                 register = await self._store_piece(register, pack, roots)
         return register
@@ -129,12 +130,8 @@ class GarbageCollector:
 
     async def _store_piece(self, register: Register, piece: PackRef, roots: set[Oid]) -> Register:
         """Verifies and commits a staged piece. Returns the repository's new value."""
-
-        async def checked() -> PackRef:
-            await self._replacing.repacker.check_piece(register.name, piece, register.needs(0).packs, roots)
-            return piece
-
-        await self._replacing.make(ChangeKind.SWEEP, register, (), checked)
+        check = partial(self._replacing.repacker.check_piece, register.name, piece, register.needs(0).packs, roots)
+        await self._replacing.make(ChangeKind.SWEEP, register, (), check)
         await self._replacing.propose(ChangeKind.SWEEP, register, piece, register.marked_packs, part="piece")
         log.info("sweep piece stored", repository=register.repository, bytes=size_of(piece))
         after = await self._replacing.newest_on_disk(register)

@@ -7,7 +7,7 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import Literal
+from typing import Literal, TypeVar
 
 import structlog
 
@@ -26,6 +26,8 @@ from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 from node.replica.transfer.distribute import Distributor
+
+T = TypeVar("T")
 
 BEHIND_S = 5.0
 """How long a node waits for the packs that it needs to read."""
@@ -76,9 +78,10 @@ class PackReplacement:
         return repacker
 
     async def make(
-        self, kind: ChangeKind, register: Register, packs: Sequence[PackRef], checked: Callable[[], Awaitable[PackRef]]
-    ) -> PackRef:
-        """Runs ``checked`` to build and verify a replacement for ``packs``. Calls must not overlap (K8)."""
+        self, kind: ChangeKind, register: Register, packs: Sequence[PackRef], checked: Callable[[], Awaitable[T]]
+    ) -> T:
+        """Runs ``checked`` to build or verify a replacement for ``packs``, once ``register`` is on disk. A failure starts a
+        search for damage. Calls must not overlap (K8)."""
         marked = register.marked if kind is ChangeKind.SWEEP else 0
         if self._storage.store.free_bytes() - sum(map(size_of, packs)) < self._env.config.free_bytes_min:
             raise DiskFull("there is not enough free disk space")

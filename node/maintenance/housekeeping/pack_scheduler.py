@@ -140,8 +140,10 @@ class PackScheduler:
 
     async def _began_sweep(self, register: Register) -> bool:
         """Whether this node wrote the mark. The other nodes leave the sweep to that node for a long time."""
-        entries = await self._storage.journal.history(register.repository, register.marked - 1, 1)
-        return any(entry.change.requests[0].node == self._env.config.me for entry in entries)
+        with suppress(NodeError):  # a snapshot may have skipped the mark (K10)
+            entries = await self._storage.journal.history(register.repository, register.marked - 1, 1)
+            return any(entry.change.requests[0].node == self._env.config.me for entry in entries)
+        return False
 
     async def check(self, sender: NodeId, message: Stage) -> str:
         """Calls ``PackReplacement.check``. Also postpones this node's job, because a peer is already doing the same work."""
@@ -177,8 +179,9 @@ class PackScheduler:
         register = move.register
         repository, now = register.repository, self._env.clock.now()
         if move.swept and register.exists:
-            self._sweeps.pop(repository, None)
             self._swept.add(repository)
+            if not register.marked_packs:  # a restart or a snapshot must not postpone a sweep that is still running
+                self._sweeps.pop(repository, None)
         if move.marked is None and (repository in self._sweeps or not (move.replaced or move.checked or move.walked)):
             return
         if register.marked_packs:

@@ -13,6 +13,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from typing import Any
 
+from node.access.records import SYSTEM
 from node.access.rules import Credential, Right, Who, client_of
 from node.catalog.repositories import Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
@@ -146,7 +147,8 @@ class Forks:
         since, head, finished = fork.deleted_at_version, None, False
         while since < fork.position.version and (page := await self._storage.journal.history(name.key, since, 16)):
             for request in (each for entry in page if entry.change.kind not in MAINTENANCE for each in entry.change.requests):
-                if request.parent != parent.repository:
+                is_sweep_piece = request.actor == SYSTEM and request.packs and not request.updates
+                if request.parent != parent.repository and not is_sweep_piece:
                     return None, finished
                 head = head or request.head
                 finished |= any(update.ref == head for update in request.updates)

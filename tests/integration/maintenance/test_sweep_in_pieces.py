@@ -9,15 +9,18 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.maintenance.housekeeping import garbage_collection
+from node.maintenance.housekeeping.repack import RepackJob
 from node.ports.errors import PackRefused
 from node.protocol import repack
+from node.protocol.consensus.outcome import OutcomeKind
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from tests.integration.maintenance.test_garbage_collection import SOON, TOPIC, _hurry, mark, names, swept  # noqa: F401
+from tests.integration.maintenance.test_garbage_collection import SOON, TOPIC, _hurry, create, held_up, mark, names, swept  # noqa: F401
 from tests.support.in_process import insides
 from tests.support.in_process.repacked import push
-from tests.support.in_process.runtime import A, InProcessCluster
+from tests.support.in_process.runtime import A, B, InProcessCluster
 from tests.support.values.git import MAIN, NAME, Thing, history
+from tests.support.waiting import until
 
 
 @pytest.fixture(autouse=True)
@@ -67,6 +70,28 @@ async def test_a_sweep_reuses_a_clean_pack_and_continues_after_a_restart(tmp_pat
         assert [after.packs[piece.name] for piece in pieces] == [halfway.packs[piece.name] for piece in pieces]
         assert sum(line["event"] == "sweep piece stored" for line in logs) == 3
         assert after.pack_bytes < 320_000
+
+
+async def test_a_second_node_finishes_a_sweep_after_a_push_of_garbage_and_a_repack(tmp_path: Path) -> None:
+    async with InProcessCluster(disks=tmp_path, join_quiet_s=3600.0, **SOON) as cluster:  # no node steps in by itself
+        main = await filled(cluster)
+        await push(cluster, A, TOPIC, None, revived := history(1, b"deleted, and pushed again\n", main[-1]))
+        await push(cluster, A, TOPIC, revived[-1], [])
+        reached, go_on = held_up(insides.sweeping(cluster[A].runtime), "_rewrite")
+        await mark(cluster)
+        await asyncio.wait_for(reached.wait(), 60)
+        assert (await create(cluster, B, TOPIC, revived[-1])).kind is OutcomeKind.COMMITTED
+        second: Any = insides.sweeping(cluster[B].runtime)
+        halfway = await cluster.read(B)
+        reused, pushed = halfway.needs(halfway.marked).packs
+        await RepackJob(second._env.clock, second._replacing).join(halfway, (reused, pushed))
+        await second.sweep(await cluster.read(B))
+        assert await swept(cluster) == names(*main, *revived)
+
+        with capture_logs() as logs:
+            go_on.set()
+            await until(lambda: any(line["event"] in ("packs not swept", "packing called off") for line in logs), 60)
+        assert await swept(cluster) == names(*main, *revived)
 
 
 async def test_pieces_need_level_3_and_are_refused_with_surplus_or_missing_objects(
