@@ -1,12 +1,11 @@
 """The account page: the viewer's identity, groups, tokens and keys. A new token's secret is shown only once."""
 
-from collections.abc import Awaitable, Callable, Mapping
 from typing import Literal
 
 from starlette.responses import Response
 
 from api.web import forms, keys, sign_in
-from api.web.forms import Fields, NotDone, SubmittedForm
+from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.edit import TokenExists
 from node.access.records import tokens_of
@@ -22,9 +21,9 @@ MAY: dict[Literal["read", "write", "all"], str] = {
 DAYS = {"7": "a week", "30": "30 days", "90": "90 days", "365": "a year", "never": "until it is revoked"}
 
 
-async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
+async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     """Shows the account. As in REST, only a token with full permissions can list the other tokens."""
-    access, typed = req.service.access, typed or SubmittedForm()
+    access = req.service.access
     await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
     who = req.who = await access.require(req.by, Right.FETCH, SELF)
     snapshot, current = access.snapshot, who.name.rpartition("/")[2]
@@ -47,20 +46,18 @@ async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
 
 
 async def change(req: PageRequest) -> Page | Response:
-    fields = await req.form()
-    try:
-        with forms.refusals(req, "name"):
-            if req.service.access.open or not req.service.access.snapshot.user(req.who.holder):
-                raise NotDone("Not done: sign in with an account to create or revoke tokens.", 403)
-            what = what if (what := fields.get("do", "")) in CHANGES else "make"
-            return await CHANGES[what](req, req.who.holder, fields) or forms.redirect(f"{req.here}?done={what}#{what}")
-    except NotDone as why:
-        return await show(req, SubmittedForm(fields, why))
+    changes = {"": _create, **CHANGES}
+    has_account = req.service.access.snapshot.user(req.who.holder)
+    return await forms.submit(req, changes if has_account else dict.fromkeys(changes, _refuse), show, at="name")
 
 
-async def _create(req: PageRequest, holder: str, fields: Fields) -> Page:
+async def _refuse(req: PageRequest, fields: Fields) -> None:
+    raise NotDone("Not done: sign in with an account to create or revoke tokens.", 403)
+
+
+async def _create(req: PageRequest, fields: Fields) -> Page:
     """Creates a token and shows it without a redirect, so the secret is never stored. Resubmitting creates no second token."""
-    name, days = fields.get("name", "").strip(), fields.get("days", "")
+    holder, name, days = forms.record_of(req), fields.get("name", "").strip(), fields.get("days", "")
     may = next((each for each in MAY if each == fields.get("may")), None)
     if may is None or days not in DAYS:
         raise NotDone("Not done: choose a scope and a lifetime for the token.")
@@ -74,24 +71,19 @@ async def _create(req: PageRequest, holder: str, fields: Fields) -> Page:
         raise NotDone(message, 409, "name") from None
     forms.check(req, made.outcome, then=f"If {name} appears in the list, revoke it: its secret was never shown.")
     title, tab = ("Your new token", "account") if holder == req.who.holder else (f"New token for {holder}", "admin")
-    page = req.page("token.html", title, status=201, tab=tab, made=made, MAY=MAY)
-    page.secret = True
-    return page
+    return req.page("secret.html", title, status=201, tab=tab, secret=True, made=made, MAY=MAY)
 
 
-async def _revoke(req: PageRequest, holder: str, fields: Fields) -> Page | Response | None:
+async def _revoke(req: PageRequest, fields: Fields) -> Response | None:
     """Revokes a token. Like the CLI, it also revokes the token's predecessor if the token was rotated."""
-    name = check_token_name(fields.get("name", ""))
-    own = req.who.name in (f"{holder}/{name}", f"{holder}/{name}~")
+    holder, name = forms.record_of(req), check_token_name(fields.get("name", ""))
+    own = not req.by.login and req.who.name in (f"{holder}/{name}", f"{holder}/{name}~")
     message = "Clients that use it lose access. That cannot be undone."
     message += " You are signed in with it: you need another token to come back." if own else ""
-    asked = await forms.edit(req, fields, {holder: {"tokens": {name: None, f"{name}~": None}}}, f"Revoke {name}", message)
-    return asked or (await sign_in.end(req) if own else None)
+    forms.confirm(req, fields, f"Revoke {name}", message)
+    await forms.edit(req, {"tokens": {name: None, f"{name}~": None}})
+    return await sign_in.end(req) if own else None
 
 
-CHANGES: Mapping[str, Callable[[PageRequest, str, Fields], Awaitable[Page | Response | None]]] = {
-    "make": _create,
-    "revoke": _revoke,
-    **keys.CHANGES,
-}
-"""The forms for the tokens and keys of a given account. The administration pages use them too."""
+CHANGES: dict[str, forms.Change] = {"make": _create, "revoke": _revoke, **keys.CHANGES}
+"""The forms for the tokens and keys of an account. The administration pages use them too."""

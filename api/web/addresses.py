@@ -10,22 +10,8 @@ from dataclasses import dataclass
 from starlette.types import ASGIApp
 
 from api.authorization import ANYBODY, EVERYBODY, Needs, On
-from api.web import (
-    account,
-    cluster,
-    company_login,
-    contents,
-    downloads,
-    new,
-    pushes,
-    releases,
-    repositories,
-    settings,
-    sign_in,
-    trash,
-    undo,
-)
-from api.web.admin import accounts, groups, hooks
+from api.web import account, cluster, contents, downloads, new, pushes, releases, repositories, settings, sign_in, trash, undo
+from api.web.admin import hooks, owners
 from api.web.page_request import Page, PageRequest
 from node.access.rules import Right
 
@@ -60,8 +46,8 @@ ADDRESSES = (
     _site("/", VISITOR, repositories.index),
     _site("/-/sign-in", EVERYBODY, sign_in.ask),
     _site("/-/sign-in", EVERYBODY, sign_in.begin, "POST"),
-    _site("/-/sign-in/(?P<issuer>[^/]+)", EVERYBODY, company_login.start),
-    _site("/-/sign-in/(?P<issuer>[^/]+)/callback", EVERYBODY, company_login.finish),
+    _site("/-/sign-in/(?P<issuer>[^/]+)", EVERYBODY, sign_in.go_to_issuer),
+    _site("/-/sign-in/(?P<issuer>[^/]+)/callback", EVERYBODY, sign_in.return_from_issuer),
     _site("/-/sign-out", EVERYBODY, sign_in.end, "POST"),
     _site("/-/new", ANYBODY, new.ask),
     _site("/-/new", ANYBODY, new.create, "POST"),
@@ -69,14 +55,14 @@ ADDRESSES = (
     _site("/-/trash", ANYBODY, trash.undelete, "POST"),
     _site("/-/account", ANYBODY, account.show),
     _site("/-/account", ANYBODY, account.change, "POST"),
-    _site("/-/admin/accounts", CLUSTER_ADMIN, accounts.index),
-    _site("/-/admin/accounts", CLUSTER_ADMIN, accounts.add, "POST"),
-    _site("/-/admin/accounts/(?P<name>[^/]+)", CLUSTER_ADMIN, accounts.show),
-    _site("/-/admin/accounts/(?P<name>[^/]+)", CLUSTER_ADMIN, accounts.change, "POST"),
-    _site("/-/admin/groups", FULL_TOKEN, groups.index),
-    _site("/-/admin/groups", CLUSTER_ADMIN, groups.add, "POST"),
-    _site("/-/admin/groups/(?P<name>[^/]+)", FULL_TOKEN, groups.show),
-    _site("/-/admin/groups/(?P<name>[^/]+)", FULL_TOKEN, groups.change, "POST"),
+    _site("/-/admin/(?P<kind>account)s", CLUSTER_ADMIN, owners.index),
+    _site("/-/admin/(?P<kind>account)s", CLUSTER_ADMIN, owners.add, "POST"),
+    _site("/-/admin/(?P<kind>account)s/(?P<name>[^/]+)", CLUSTER_ADMIN, owners.show),
+    _site("/-/admin/(?P<kind>account)s/(?P<name>[^/]+)", CLUSTER_ADMIN, owners.change, "POST"),
+    _site("/-/admin/(?P<kind>group)s", FULL_TOKEN, owners.index),
+    _site("/-/admin/(?P<kind>group)s", CLUSTER_ADMIN, owners.add, "POST"),
+    _site("/-/admin/(?P<kind>group)s/(?P<name>[^/]+)", FULL_TOKEN, owners.show),
+    _site("/-/admin/(?P<kind>group)s/(?P<name>[^/]+)", FULL_TOKEN, owners.change, "POST"),
     _site("/-/admin/webhooks", FULL_TOKEN, hooks.show),
     _site("/-/admin/webhooks", FULL_TOKEN, hooks.change, "POST"),
     _site("/-/cluster", EVERYBODY, cluster.show),

@@ -6,6 +6,7 @@ decides whether the action is allowed.
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from typing import Any
 from urllib.parse import unquote
 
 from starlette.responses import RedirectResponse, Response
@@ -57,32 +58,44 @@ class SubmittedForm:
         return self.why.status if self.why else 200
 
 
+UNSENT = SubmittedForm()
+
+
+@dataclass(slots=True, eq=False)
+class Unconfirmed(Exception):
+    """A change must first be confirmed on ``page``."""
+
+    page: Page
+
+
 Change = Callable[[PageRequest, Fields], Awaitable[Page | Response | None]]
 """Handles one form. It returns ``None`` if the change is done and the form's page should be shown again."""
 
 
 async def submit(
-    req: PageRequest, changes: Mapping[str, Change], show: Callable[[PageRequest, SubmittedForm], Awaitable[Page]]
+    req: PageRequest, changes: Mapping[str, Change], show: Callable[[PageRequest, SubmittedForm], Awaitable[Page]], at: str = ""
 ) -> Page | Response:
     """Runs the change that the field ``do`` selects. If the change is refused, ``show`` renders the page with the reason."""
     fields = await req.form()
     if (what := fields.get("do", "")) not in changes:
         raise problem("invalid-request", "The form data is invalid. Reload the page and try again.")
     try:
-        with refusals(req):
-            return await changes[what](req, fields) or redirect(f"{req.here}?done={what}#{what}")
+        with refusals(req, at):
+            return await changes[what](req, fields) or redirect(f"{_address(req)}?done={what}#{what}")
+    except Unconfirmed as question:
+        return question.page
     except NotDone as why:
         return await show(req, SubmittedForm(fields, why))
 
 
-async def edit(
-    req: PageRequest, fields: Fields, patch: Mapping[str, object], title: str, message: str, *, opens: bool = False
-) -> Page | None:
-    """Returns a confirmation page, or applies the patch to the access records once the user has confirmed."""
-    if asked := question(req, fields, title, message, opens=opens):
-        return asked
-    check(req, await req.service.edits.edit(req.by, patch))
-    return None
+def record_of(req: PageRequest) -> str:
+    """Returns the name of the access record that the page manages: a repository, a named owner, or the viewer's account."""
+    return str(req.name).lower() if req.found else req.parts.get("name", req.who.holder)
+
+
+async def edit(req: PageRequest, patch: object) -> None:
+    """Applies a merge patch to the page's access record."""
+    check(req, await req.service.edits.edit(req.by, {record_of(req): patch}))
 
 
 @contextmanager
@@ -126,24 +139,25 @@ def check_token(req: PageRequest, fields: Fields) -> None:
         raise NotDone(f"Not done: the value you entered is not {wanted}.", 403, "token")
 
 
-def question(req: PageRequest, fields: Fields, title: str, message: str, *, opens: bool = False, back: str = "") -> Page | None:
-    """Returns a confirmation page, or ``None`` once the user has confirmed. The page resubmits the fields, with ``sure``."""
+def confirm(req: PageRequest, fields: Fields, title: str, message: str, *, opens: bool = False) -> None:
+    """Raises ``Unconfirmed`` until the user has confirmed. The confirmation page resubmits the fields, with ``sure``."""
     if req.service.access.open or ("sure" in fields and not opens):
-        return None
+        return
     typed = SubmittedForm(fields)
     if "sure" in fields:
         try:
-            check_token(req, fields)
+            return check_token(req, fields)
         except NotDone as why:
             typed = SubmittedForm(fields, why)
-        else:
-            return None
     kept = {name: value for name, value in fields.items() if name not in ("account", "token", "sure")}
-    tab = "settings" if req.found else "" if back else "admin" if "/-/admin/" in req.here else "account"
-    back = back or (req.links("settings") if req.found else req.here)
-    return req.page(
-        "question.html", title, status=typed.status, tab=tab, message=message, opens=opens, kept=kept, back=back, typed=typed
-    )
+    tab = "settings" if req.found else req.request.scope["path"].split("/")[2]  # such as "account" or "admin"
+    values: dict[str, Any] = {"message": message, "opens": opens, "kept": kept, "back": _address(req), "typed": typed}
+    raise Unconfirmed(req.page("question.html", title, status=typed.status, tab=tab, **values))
+
+
+def _address(req: PageRequest) -> str:
+    """Returns the address of the page that has the form. A repository may just have been renamed."""
+    return req.links("settings") if req.found else req.here
 
 
 def redirect(address: str) -> Response:

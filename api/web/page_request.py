@@ -5,11 +5,12 @@ from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 from typing import Any
-from urllib.parse import parse_qsl, quote, urlsplit
+from urllib.parse import parse_qsl, quote
 
 from jinja2 import Environment
 from starlette.requests import Request
 
+from api.addresses import base_url
 from api.problems import problem
 from api.rest.bodies import read_body
 from api.sub_path import root_of
@@ -117,9 +118,7 @@ class PageRequest:
 
     @property
     def site_url(self) -> str:
-        """The URL to which an issuer sends the browser back: ``public_url``, or else the host that the browser has used."""
-        own = urlsplit(self.config.client_url)
-        return self.config.public_url or f"{own.scheme}://{self.request.headers.get('host', own.netloc)}"
+        return base_url(self.config, self.request.scope)
 
     @property
     def login_words(self) -> list[str]:
@@ -182,5 +181,5 @@ class PageRequest:
     def render(self, template: str, **values: Any) -> bytes:
         return templates().get_template(template).render(req=self, **values).encode("utf-8", "replace")
 
-    def page(self, template: str, title: str, *, status: int = 200, tab: str = "", **values: Any) -> Page:
-        return Page(title, self.render(template, title=title, **values), status, tab)
+    def page(self, template: str, title: str, *, status: int = 200, tab: str = "", secret: bool = False, **values: Any) -> Page:
+        return Page(title, self.render(template, title=title, **values), status, tab, secret=secret)

@@ -1,22 +1,31 @@
 """The forms that give and withdraw a role: a group's members on its page, and a repository's grants in its settings."""
 
+from starlette.responses import Response
+
 from api.web import forms
 from api.web.forms import Fields, NotDone
-from api.web.page_request import Page, PageRequest
+from api.web.page_request import PageRequest
 from node.access.records import ROLES
+from node.access.rules import Right
+from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import check_owner
 
-ACTIONS = ("grant", "withdraw")
 
-
-async def change(req: PageRequest, record: str, fields: Fields) -> Page | None:
+async def _change(req: PageRequest, fields: Fields) -> Response | None:
     """Every new role needs the token again, even a lower one, because another admin may just have withdrawn the old role."""
-    name, role = check_owner(fields.get("name", "").strip().lower()), fields.get("role")
-    part, scope = ("grants", record) if "/" in record else ("members", f"the group {record} and all its repositories")
+    record, name, role = forms.record_of(req), check_owner(fields.get("name", "").strip().lower()), None
+    part, scope = ("grants", record) if req.found else ("members", f"the group {record} and all its repositories")
     if fields["do"] == "withdraw":
-        message = f"{name} keeps any access that comes from other groups and grants."
-        return await forms.edit(req, fields, {record: {part: {name: None}}}, f"Remove {name} from {record}", message)
-    if role not in ROLES:
+        forms.confirm(req, fields, f"Remove {name} from {record}", f"{name} keeps any access from other groups and grants.")
+    elif (role := fields.get("role")) in ROLES:
+        forms.confirm(req, fields, f"Give {name} the {role} role", f"The role applies to {scope}.", opens=True)
+    else:
         raise NotDone("Not done: choose a role.")
-    title, message = f"Give {name} the {role} role", f"The role applies to {scope}."
-    return await forms.edit(req, fields, {record: {part: {name: role}}}, title, message, opens=True)
+    await forms.edit(req, {part: {name: role}})
+    await req.service.access.try_refresh()
+    if not req.may(Right.ADMIN, req.name.key if req.found else OwnerId(record)):  # the viewer may no longer see this page
+        return forms.redirect(f"{req.root}/" if req.found else f"{req.root}/-/admin/groups")
+    return None
+
+
+CHANGES: dict[str, forms.Change] = {"grant": _change, "withdraw": _change}

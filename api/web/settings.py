@@ -4,28 +4,27 @@ Changes that can remove a protection ask for the token again. That includes a ne
 """
 
 import asyncio
-from collections.abc import Mapping
 from itertools import islice
 
 from starlette.responses import Response
 
-from api.problems import problem, shortened
+from api.problems import shortened
 from api.web import forms, keys, roles
 from api.web.admin.hooks import remove as remove_hook
-from api.web.forms import ROWS_MAX, Fields, NotDone, SubmittedForm
+from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.hooks import patterns_of
 from node.access.protect import ALWAYS, full_pattern
 from node.access.records import SYSTEM, Protection, RepositoryRecord
-from node.access.rules import CLUSTER, Right, roles_of
+from node.access.rules import Right, roles_of
 from node.protocol.model.names import RepositoryName
 
 HEADS = "refs/heads/"
 
 
-async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
+async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     """Shows the settings, with the same hooks that REST lists: the viewer's own hooks, or all hooks for a cluster admin."""
-    access, key, typed = req.service.access, req.name.key, typed or SubmittedForm()
+    access, key = req.service.access, req.name.key
     hooks = await req.service.hooks.states(req.by)  # this asks a majority for the newest records
     await access.require(req.by, Right.ADMIN, key)
     snapshot, now, refs = access.snapshot, access.now, req.register.refs
@@ -40,81 +39,62 @@ async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
         record=snapshot.repository(key),
         head=req.register.head.removeprefix(HEADS),
         branches=branches,
-        always=ALWAYS,
         rules={**ALWAYS, **snapshot.repository(key).protect},
         roles=holders,
-        hooks=[each for each in hooks if set(each.hook.repos) & set(patterns_of(_record(req)))][:ROWS_MAX],
-        all_hooks=req.may(Right.ADMIN, CLUSTER),
+        hooks=[each for each in hooks if set(each.hook.repos) & set(patterns_of(forms.record_of(req)))][:ROWS_MAX],
         trash_days=_trash_days(req),
         ROWS_MAX=ROWS_MAX,
     )
 
 
 async def change(req: PageRequest) -> Page | Response:
-    fields = await req.form()
-    if (what := fields.get("do", "")) not in _CHANGES:
-        raise problem("invalid-request", "The form data is invalid. Reload the page and try again.")
-    try:
-        if req.service.access.open and what not in ("branch", "rename", "delete"):
-            raise NotDone("Not done: an open cluster does not have this setting.")
-        with forms.refusals(req):
-            asked = await _CHANGES[what](req, fields)
-    except NotDone as why:
-        return await show(req, SubmittedForm(fields, why))
-    if what == "delete" and not asked:
-        return forms.redirect(f"{req.root}/-/trash")
-    if what in roles.ACTIONS and not asked:
-        await req.service.access.try_refresh()
-        if not req.may(Right.ADMIN, req.name.key):  # the viewer has given up the role that this page needs
-            return forms.redirect(f"{req.root}/")
-    return asked or forms.redirect(f"{req.links('settings')}?done={what}#{what}")
+    unavailable = dict.fromkeys(_OF_THE_RECORD, _refuse) if req.service.access.open else {}
+    return await forms.submit(req, _OF_THE_REPOSITORY | _OF_THE_RECORD | unavailable, show)
 
 
-async def _describe(req: PageRequest, fields: Fields) -> Page | None:
-    await _patch(req, {"about": forms.about_in(fields)})
-    return None
+async def _refuse(req: PageRequest, fields: Fields) -> None:
+    raise NotDone("Not done: an open cluster does not have this setting.")
 
 
-async def _set_head(req: PageRequest, fields: Fields) -> Page | None:
+async def _describe(req: PageRequest, fields: Fields) -> None:
+    await forms.edit(req, {"about": forms.about_in(fields)})
+
+
+async def _set_head(req: PageRequest, fields: Fields) -> None:
     head, old = forms.branch_in(fields), req.register.head
     if head == old and not req.old:
-        return None
+        return
     message = f"The rule for the default branch then no longer protects {old.removeprefix(HEADS)}."
-    if asked := forms.question(req, fields, f"Make {head.removeprefix(HEADS)} the default branch", message, opens=True):
-        return asked
+    forms.confirm(req, fields, f"Make {head.removeprefix(HEADS)} the default branch", message, opens=True)
     forms.check(req, await req.service.writes.set_head(req.name, head, by=req.by))
-    return None
 
 
-async def _rename(req: PageRequest, fields: Fields) -> Page | None:
+async def _rename(req: PageRequest, fields: Fields) -> None:
     old, new = req.name, RepositoryName.new(fields.get("name", "").strip())
     if str(old) == str(new):
-        return None
+        return
     message = "The old name keeps working until it is used again."
     if new.owner_id != old.owner_id:
         message += f" The repository then belongs to {new.owner}, and loses its grants, tokens, deploy keys and CI jobs."
-    if asked := forms.question(req, fields, f"Rename {old} to {new}", message, opens=True):
-        return asked
+    forms.confirm(req, fields, f"Rename {old} to {new}", message, opens=True)
     forms.check(req, await req.service.names.rename(old, new, by=req.by))
-    return None
 
 
-async def _delete(req: PageRequest, fields: Fields) -> Page | None:
+async def _delete(req: PageRequest, fields: Fields) -> Response:
     """Moves the repository to the trash. The web UI never deletes one permanently."""
     if not _trash_days(req):
         raise NotDone("Not done: this repository cannot be moved to the trash.")
     message = f"Clones and pushes stop working. An admin of {req.name.owner} can undelete it."
-    if asked := forms.question(req, fields, f"Move {req.name} to the trash", message, opens=True):
-        return asked
+    forms.confirm(req, fields, f"Move {req.name} to the trash", message, opens=True)
     forms.check(req, await req.service.names.delete(req.name, by=req.by, key=None))
-    return None
+    return forms.redirect(f"{req.root}/-/trash")
 
 
 def _trash_days(req: PageRequest) -> int:
     return 0 if req.name.owner_id == SYSTEM else req.service.access.snapshot.lists.trash_days
 
 
-async def _protect(req: PageRequest, fields: Fields) -> Page | None:
+async def _protect(req: PageRequest, fields: Fields) -> None:
     """Sets a protection rule. If the rule lists any names, the user must re-enter the token, because the rule may replace a
     stricter one that was just added. If the rule lists no names, no token is needed, because it cannot widen access."""
     typed = fields.get("pattern", "").strip()
@@ -124,55 +104,33 @@ async def _protect(req: PageRequest, fields: Fields) -> Page | None:
     except ValueError as error:
         raise NotDone(f"Not done: {shortened(str(error), forms.MESSAGE_LENGTH_MAX)}.") from error
     message = " ".join(f"Who may {how}: {', '.join(names)}." for how, names in lists.items())
-    if lists and (asked := forms.question(req, fields, f"Set the rule for {typed}", message, opens=True)):
-        return asked
-    await _patch(req, {"protect": {full_pattern(typed): lists}})
-    return None
+    if lists:
+        forms.confirm(req, fields, f"Set the rule for {typed}", message, opens=True)
+    await forms.edit(req, {"protect": {full_pattern(typed): lists}})
 
 
-async def _unprotect(req: PageRequest, fields: Fields) -> Page | None:
+async def _unprotect(req: PageRequest, fields: Fields) -> None:
     pattern = fields.get("pattern", "")
     message = "The default rule applies again." if pattern in ALWAYS else "Other rules still apply."
-    if asked := forms.question(req, fields, f"Remove the rule for {pattern.removeprefix(HEADS)}", message, opens=True):
-        return asked
-    await _patch(req, {"protect": {pattern: None}})
-    return None
+    forms.confirm(req, fields, f"Remove the rule for {pattern.removeprefix(HEADS)}", message, opens=True)
+    await forms.edit(req, {"protect": {pattern: None}})
 
 
-async def _set_visibility(req: PageRequest, fields: Fields) -> Page | None:
+async def _set_visibility(req: PageRequest, fields: Fields) -> None:
     public = fields.get("to") == "public"
     title = f"Make {req.name} {'public' if public else 'private'}"
     who = "Anyone who can reach this server" if public else "Only those who are listed under Permissions"
-    patch = {_record(req): {"public": public}}
-    return await forms.edit(req, fields, patch, title, f"{who} can then read its files and history.", opens=public)
+    forms.confirm(req, fields, title, f"{who} can then read its files and history.", opens=public)
+    await forms.edit(req, {"public": public})
 
 
-async def _change_grant(req: PageRequest, fields: Fields) -> Page | None:
-    return await roles.change(req, _record(req), fields)
-
-
-async def _change_keys(req: PageRequest, fields: Fields) -> Page | None:
-    return await keys.CHANGES[fields["do"]](req, _record(req), fields)
-
-
-async def _patch(req: PageRequest, patch: Mapping[str, object]) -> None:
-    forms.check(req, await req.service.edits.edit(req.by, {_record(req): patch}))
-
-
-def _record(req: PageRequest) -> str:
-    """Returns the key of the repository's settings, which is its lowercase name, not its id."""
-    return str(req.name).lower()
-
-
-_CHANGES = {
+_OF_THE_REPOSITORY: dict[str, forms.Change] = {"branch": _set_head, "rename": _rename, "delete": _delete}
+_OF_THE_RECORD: dict[str, forms.Change] = {
     "about": _describe,
-    "branch": _set_head,
-    "rename": _rename,
-    "delete": _delete,
     "protect": _protect,
     "unprotect": _unprotect,
     "visibility": _set_visibility,
     "hook": remove_hook,
-    **dict.fromkeys(roles.ACTIONS, _change_grant),
-    **dict.fromkeys(keys.CHANGES, _change_keys),
+    **roles.CHANGES,
+    **keys.CHANGES,
 }

@@ -1,19 +1,26 @@
-"""Signing in and out. The form accepts a token or JWT that git uses as its password, or the secret from ``gitquorum open``."""
+"""Signing in and out: with a token or JWT that git uses as its password, the secret from ``gitquorum open``, or an issuer.
+
+A signed cookie carries a sign-in through an issuer, so its two routes may run on different nodes. Such a session has no token
+to enter again. To confirm a form that widens access, the person repeats the sign-in, and gets a second, short-lived cookie.
+"""
 
 import re
 from urllib.parse import urlsplit
 
 from starlette.responses import RedirectResponse, Response
 
-from api.authorization import refusal
 from api.request_log import log_entry_of
-from api.web.page_request import Page, PageRequest
-from node.access import logins, sessions
-from node.access.rules import SELF, Credential, Right, Ruling
-from node.ports.errors import AccessRefused
-from node.service.access.code_flow import IssuerUnavailable, SignInRefused
+from api.web.frame import framed
+from api.web.page_request import CONFIRMATION_COOKIE, NotFound, Page, PageRequest
+from node.access import sessions
+from node.access.records import RecordRefused
+from node.access.rules import Credential
+from node.config import Issuer
+from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavailable
 
-COOKIE = "gitquorum"
+COOKIE, ATTEMPT_COOKIE = "gitquorum", "gitquorum-sign-in"
+BACK_LENGTH_MAX = 600
+"""A sign-in through an issuer drops a longer return address, because the address might not fit into the cookie."""
 
 _OWN = re.compile(r"/(?![/\\])[!-~]{0,2000}")
 """Matches a path on this server. Browsers treat ``//host`` and ``/\\host`` as another host, and strip tabs and newlines."""
@@ -21,64 +28,94 @@ _OWN = re.compile(r"/(?![/\\])[!-~]{0,2000}")
 
 async def ask(req: PageRequest) -> Page | Response:
     """Shows the form. ``next`` defaults to the referrer, so that pages need not embed their URL and all 404s are identical."""
-    back = own_path(req.query("next") or _referrer(req))
+    back = _own(req.query("next") or _referrer(req))
     return RedirectResponse(req.root + back, 303) if req.service.access.open else _form(req, back)
 
 
 async def begin(req: PageRequest) -> Page | Response:
-    access, form = req.service.access, await req.form()
-    back, secret = own_path(form.get("next", "")), form.get("token", "").strip()
+    form = await req.form()
+    back, secret = _own(form.get("next", "")), form.get("token", "").strip()
     if not secret:
-        return _form(req, back, "Paste your token.")
-    if logins.is_jwt(secret) and not access.open:
-        try:
-            return with_session(req, back, await req.service.sign_ins.pasted(secret))
-        except SignInRefused as refused:
-            return _form(req, back, _sentence(refused))
-    by = access.signing_in(secret)
-    decision = await access.decide(by, Right.FETCH, SELF)
-    if decision.answer is Ruling.UNKNOWN:
-        raise AccessRefused(decision)
-    if decision.answer is not Ruling.ALLOWED:
-        return _form(req, back, refusal(decision).detail)
-    return with_session(req, back, by)
+        return _form(req, back, 422, problem="Paste your token.")
+    try:
+        return _with_session(req, back, await req.service.sign_ins.pasted(secret))
+    except SignInRefused as refused:
+        return _form(req, back, 422, problem=f"Not signed in: {refused}")
 
 
 async def end(req: PageRequest) -> Response:
-    return with_session(req, "/", None)
+    return _with_session(req, "/", None)
 
 
-def refused_page(req: PageRequest, back: str, error: Exception) -> Page:
-    """Shows the form again after a sign-in through an issuer has failed."""
-    log_entry_of(req.request.scope).record("refused", str(error))
-    status = 503 if isinstance(error, IssuerUnavailable) else 422
-    return req.page("sign_in.html", "Sign in", status=status, tab="sign-in", back=back, problem="", failure=_sentence(error))
+async def go_to_issuer(req: PageRequest) -> Page | Response:
+    """Redirects to the issuer. Pages link to this route, because their security policy stops forms that lead to other sites."""
+    issuer, back, confirms = _issuer(req), _own(req.query("next")), req.query("confirm") and "confirm"
+    callback = f"{req.site_url}/-/sign-in/{issuer.name}/callback"
+    try:
+        attempt, url = await req.service.sign_ins.start(issuer, callback, again=bool(confirms))
+    except SignInRefused as refused:
+        return _refused(req, back, refused)
+    words = (*attempt, back if len(back) <= BACK_LENGTH_MAX else "/", confirms)
+    answer = RedirectResponse(url, 303, {"cache-control": "no-store"})
+    cookie = req.service.access.seal(sessions.ATTEMPT, words, sessions.ATTEMPT_S)
+    return _set_cookie(req, answer, ATTEMPT_COOKIE, cookie, sessions.ATTEMPT_S)
 
 
-def with_session(req: PageRequest, to: str, by: Credential | None) -> Response:
+async def return_from_issuer(req: PageRequest) -> Page | Response:
+    access, issuer = req.service.access, _issuer(req)
+    words = access.unseal(sessions.ATTEMPT, req.request.cookies.get(ATTEMPT_COOKIE, ""))
+    if words is None:
+        reason = "this sign-in has expired, or was not started in this browser: sign in again"
+        return _refused(req, "/", SignInRefused(reason))
+    *attempt, back, confirms = words
+    try:
+        by = await req.service.sign_ins.finish(issuer, Attempt(*attempt), req.request.query_params)
+        if confirms and not (by.login and req.login_words == [by.login.issuer, by.login.subject]):
+            raise SignInRefused(f"this login of {issuer.name} is not the login of your session, so nothing was confirmed")
+    except (SignInRefused, RecordRefused) as refused:
+        return _refused(req, back, refused)
+    if confirms:
+        page = req.page("confirmed.html", "Confirmed", secret=True, minutes=sessions.CONFIRMATION_S // 60)
+        cookie = access.seal(sessions.CONFIRMATION, req.login_words, sessions.CONFIRMATION_S)
+        answer = _set_cookie(req, await framed(req, page), CONFIRMATION_COOKIE, cookie, sessions.CONFIRMATION_S)
+    else:
+        answer = _with_session(req, back, by)
+    return _set_cookie(req, answer, ATTEMPT_COOKIE, "", 0)
+
+
+def _issuer(req: PageRequest) -> Issuer:
+    if (issuer := req.service.sign_ins.issuers.get(req.parts["issuer"])) is None:
+        raise NotFound
+    return issuer
+
+
+def _refused(req: PageRequest, back: str, error: Exception) -> Page:
+    """Shows the form again after a sign-in through an issuer has failed. A final period would become part of a command."""
+    unavailable = isinstance(error, SignInUnavailable)
+    log_entry_of(req.request.scope).record("failed" if unavailable else "refused", str(error))
+    return _form(req, back, 503 if unavailable else 422, failure=f"Not signed in: {error}")
+
+
+def _form(req: PageRequest, back: str, status: int = 200, *, problem: str = "", failure: str = "") -> Page:
+    return req.page("sign_in.html", "Sign in", status=status, tab="sign-in", back=back, problem=problem, failure=failure)
+
+
+def _with_session(req: PageRequest, to: str, by: Credential | None) -> Response:
     """Redirects to a path on this server, and starts a session for ``by``. With ``None``, it ends the session."""
     answer = RedirectResponse(req.root + to, 303, {"cache-control": "no-store"})
     if req.root:  # also delete a cookie from before public_url had a path; otherwise the user would stay signed in
         answer.delete_cookie(COOKIE)
+    if CONFIRMATION_COOKIE in req.request.cookies:  # a confirmation must not outlive its session
+        _set_cookie(req, answer, CONFIRMATION_COOKIE, "", 0)
     value, for_s = (req.service.access.begin_session(by), sessions.lifetime_s(by)) if by else ("", 0)
-    return set_cookie(req, answer, COOKIE, value, for_s)
+    return _set_cookie(req, answer, COOKIE, value, for_s)
 
 
-def set_cookie(req: PageRequest, answer: Response, name: str, value: str, for_s: int) -> Response:
+def _set_cookie(req: PageRequest, answer: Response, name: str, value: str, for_s: int) -> Response:
     site = req.request.headers["origin"] if req.request.method == "POST" else req.site_url
     secure = site.lower().startswith("https:")
     answer.set_cookie(name, value, max_age=for_s, path=req.root or "/", httponly=True, samesite="lax", secure=secure)
     return answer
-
-
-def _form(req: PageRequest, back: str, problem: str = "") -> Page:
-    status = 422 if problem else 200
-    return req.page("sign_in.html", "Sign in", status=status, tab="sign-in", back=back, problem=problem, failure="")
-
-
-def _sentence(error: Exception) -> str:
-    """Returns the message without a final period, which would become part of a command at its end."""
-    return f"Not signed in: {error}"
 
 
 def _referrer(req: PageRequest) -> str:
@@ -91,5 +128,5 @@ def _referrer(req: PageRequest) -> str:
     return f"{parts.path.removeprefix(req.root)}?{parts.query}".rstrip("?") if here else ""
 
 
-def own_path(address: str) -> str:
+def _own(address: str) -> str:
     return address if _OWN.fullmatch(address) and not address.startswith("/-/sign-") else "/"

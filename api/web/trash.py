@@ -4,14 +4,14 @@ from starlette.responses import Response
 
 from api.rest.schemas.common import at
 from api.web import forms
-from api.web.forms import ROWS_MAX, NotDone, SubmittedForm
+from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.ports.errors import RepositoryAbsent
 from node.protocol.model.names import RepositoryName, check_repo_id
 
 
-async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
-    typed, rows = typed or SubmittedForm(), await req.service.names.trash(req.by, req.query("after"), ROWS_MAX + 1)
+async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
+    rows = await req.service.names.trash(req.by, req.query("after"), ROWS_MAX + 1)
     return req.page(
         "trash.html",
         "Trash",
@@ -25,19 +25,16 @@ async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
 
 
 async def undelete(req: PageRequest) -> Page | Response:
+    return await forms.submit(req, {"": _undelete}, show)
+
+
+async def _undelete(req: PageRequest, fields: Fields) -> Response:
     """Undeletes a repository. That restores its grants and tokens, so the user must enter the token again."""
-    fields = await req.form()
+    repository, name = check_repo_id(fields.get("id", "")), RepositoryName.new(fields.get("name", "").strip())
+    message = "Its settings are restored too. Grants, tokens, deploy keys and CI jobs are restored only for the same owner."
+    forms.confirm(req, fields, f"Undelete {name}", message, opens=True)
     try:
-        with forms.refusals(req):
-            repository, name = check_repo_id(fields.get("id", "")), RepositoryName.new(fields.get("name", "").strip())
-            message = (
-                "Its settings are restored too. Grants, tokens, deploy keys and CI jobs are restored only for the same owner."
-            )
-            if asked := forms.question(req, fields, f"Undelete {name}", message, opens=True, back=f"{req.root}/-/trash"):
-                return asked
-            forms.check(req, await req.service.names.undelete(repository, name, by=req.by))
-    except NotDone as why:
-        return await show(req, SubmittedForm(fields, why))
+        forms.check(req, await req.service.names.undelete(repository, name, by=req.by))
     except RepositoryAbsent:
-        return await show(req, SubmittedForm(fields, NotDone("Not done: it is no longer in the trash.", 404)))
+        raise NotDone("Not done: it is no longer in the trash.", 404) from None
     return forms.redirect(f"{req.root}/{name}")

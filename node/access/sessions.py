@@ -20,7 +20,7 @@ LOGIN_LEVEL = 3
 """The lowest cluster level at which every node accepts the session of a company login."""
 
 ATTEMPT, ATTEMPT_S = Form("sign-in", 7), 600
-"""A sign-in that has been sent to an issuer (``api/web/company_login.py``), and how long it may take."""
+"""A sign-in that has been sent to an issuer (``api/web/sign_in.py``), and how long it may take."""
 CONFIRMATION, CONFIRMATION_S = Form("confirmation", 2), 300
 """The issuer and subject of a repeated sign-in, and how long it confirms forms that widen access."""
 

@@ -11,7 +11,7 @@ import pytest
 from axe_playwright_python.base import AXE_SCRIPT
 from playwright.sync_api import Browser, Page
 
-from api.web import addresses, company_login, contents
+from api.web import addresses, contents, sign_in
 from tests.browser.chromium import tab
 from tests.browser.scene import HOSTILE, HOSTILE_BRANCH, LONG, SCRIPT, Scene
 
@@ -133,7 +133,7 @@ def examine(page: Page, views: Sequence[tuple[int, str, object]] = VIEWS) -> Non
 def test_every_page_route_is_covered_by_a_visit() -> None:
     showing = {each for each in addresses.ADDRESSES if each.method == "GET" and not each.download}
     visited = {addresses.find("GET", unquote(urlsplit(each.path).path))[0] for each in VISITS.values()}
-    need_an_issuer = {company_login.start, company_login.finish}  # test_company_login.py visits these routes
+    need_an_issuer = {sign_in.go_to_issuer, sign_in.return_from_issuer}  # test_company_login.py visits these routes
     assert {each.answer for each in showing - visited} - need_an_issuer == {contents.of_other_servers}  # it only redirects
 
 

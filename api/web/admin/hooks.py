@@ -3,7 +3,7 @@
 from starlette.responses import Response
 
 from api.web import forms
-from api.web.forms import Fields, NotDone, SubmittedForm
+from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.edit import HookAbsent
 from node.access.hooks import Format, hook_name
@@ -13,30 +13,27 @@ from node.ports.errors import AccessRefused, RepositoryAbsent
 FORMATS: dict[str, Format | None] = {"gitquorum": None, "github": "github", "slack": "slack"}
 
 
-async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
-    hooks, typed = req.paged(await req.service.hooks.states(req.by)), typed or SubmittedForm()
-    page = req.page("admin_hooks.html", "Webhooks", status=typed.status, tab="admin", typed=typed, hooks=hooks)
-    page.secret = "url" in typed.fields  # a refused form shows the URL again, and its path may be a secret
-    return page
+async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
+    hooks = req.paged(await req.service.hooks.states(req.by))
+    secret = "url" in typed.fields  # a refused form shows the URL again, and its path may be a secret
+    return req.page("admin_hooks.html", "Webhooks", status=typed.status, tab="admin", secret=secret, typed=typed, hooks=hooks)
 
 
 async def change(req: PageRequest) -> Page | Response:
     return await forms.submit(req, {"add": _add, "test": _test, "hook": remove}, show)
 
 
-async def remove(req: PageRequest, fields: Fields) -> Page | None:
+async def remove(req: PageRequest, fields: Fields) -> None:
     name = fields.get("name", "")
     hook_name(name)
     message = "The webhook is removed from all its repositories. Pending events are discarded."
-    if asked := forms.question(req, fields, f"Remove the webhook {name}", message):
-        return asked
+    forms.confirm(req, fields, f"Remove the webhook {name}", message)
     try:
         forms.check(req, await req.service.hooks.remove(req.by, name))
     except AccessRefused as refused:
         if refused.decision.answer is Ruling.HIDDEN:  # another request has already removed the hook
             raise HookAbsent(name) from refused
         raise
-    return None
 
 
 async def _add(req: PageRequest, fields: Fields) -> Page:
@@ -52,9 +49,7 @@ async def _add(req: PageRequest, fields: Fields) -> Page:
             raise
         raise NotDone("Not done: one of the repositories does not exist, or you may not read it.", at="repos") from refused
     forms.check(req, made.outcome, then=f"If {name} appears in the list, remove it: its secret was never shown.")
-    page = req.page("admin_hook_added.html", f"Webhook {name} added", status=201, tab="admin", made=made)
-    page.secret = True
-    return page
+    return req.page("secret.html", f"Webhook {name} added", status=201, tab="admin", secret=True, made=made)
 
 
 async def _test(req: PageRequest, fields: Fields) -> None:

@@ -1,63 +1,123 @@
-"""The parts that the pages of accounts and groups share: listing, finding, adding and removing a record."""
+"""The lists of accounts and groups, and the page of each one. The route's part ``kind`` is ``account`` or ``group``.
+
+A group's admins manage its members. Everything else needs a cluster admin.
+"""
 
 import asyncio
-from typing import TypeVar
+from typing import Any
 
 from starlette.responses import Response
 
-from api.web import forms
-from api.web.forms import Fields, NotDone, SubmittedForm
+from api.web import account, forms, roles
+from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access.records import Group, User
-from node.access.rules import CLUSTER, Right
+from node.access.rules import Right
 from node.protocol.model.ids import OwnerId
-from node.protocol.model.names import check_owner
+from node.protocol.model.names import check_owner, check_token_name
 
-Owner = TypeVar("Owner", User, Group)
+_KINDS: dict[str, type[User | Group]] = {"account": User, "group": Group}
+
+_FLAGS = {
+    # action: (patch, question, consequence, whether the action widens access)
+    "promote": ({"admin": True}, "Make {} a cluster admin", "A cluster admin controls every repository and account.", True),
+    "demote": ({"admin": False}, "Withdraw the admin role from {}", "The account keeps its groups and grants.", False),
+    "disable": ({"disabled": True}, "Disable {}", "Its access ends. Tokens that it made for others still work.", False),
+    "enable": ({"disabled": False}, "Enable {}", "The account's tokens, keys and logins work again.", True),
+}
 
 
-async def index(req: PageRequest, kind: type[Owner], typed: SubmittedForm | None) -> Page:
+async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     """Lists the records of one kind that the viewer administers. ``q`` filters the list by name."""
-    access, wanted, typed = req.service.access, req.query("q").strip().lower(), typed or SubmittedForm()
-    await access.try_refresh()
-    snapshot, everything = access.snapshot, req.may(Right.ADMIN, CLUSTER)
-    names = snapshot.records if everything else [n for n in snapshot.groups.get(req.who.holder, ()) if _manages(req, n)]
+    await req.service.access.try_refresh()
+    snapshot, kind, wanted = req.service.access.snapshot, _KINDS[req.parts["kind"]], req.query("q").strip().lower()
+    names = snapshot.records if req.is_admin else [n for n in snapshot.groups.get(req.who.holder, ()) if _manages(req, n)]
     found = await asyncio.to_thread(lambda: sorted(n for n in names if wanted in n and isinstance(snapshot.records[n], kind)))
-    title = "Accounts" if kind is User else "Groups"
-    values = {"typed": typed, "names": req.paged(found), "wanted": wanted, "snapshot": snapshot, "adds": everything}
-    return req.page("admin_owners.html", title, status=typed.status, tab="admin", **values)
+    values: dict[str, Any] = {"typed": typed, "names": req.paged(found), "wanted": wanted, "snapshot": snapshot}
+    return req.page("admin_owners.html", f"{req.parts['kind'].title()}s", status=typed.status, tab="admin", **values)
 
 
-async def find(req: PageRequest, kind: type[Owner]) -> tuple[str, Owner]:
-    """Returns the name and record of the requested page. Raises ``NotFound`` unless the viewer administers the record."""
-    access, name = req.service.access, req.parts["name"]
-    await access.try_refresh()
-    if not (isinstance(record := access.snapshot.records.get(name), kind) and _manages(req, name)):
+async def add(req: PageRequest) -> Page | Response:
+    return await forms.submit(req, {"add": _add}, index, at="name")
+
+
+async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
+    record, name, snapshot = await _find(req), req.parts["name"], req.service.access.snapshot
+    if isinstance(record, User):
+        groups = req.paged([(group, snapshot.members(group)[name]) for group in snapshot.groups.get(name, ())])
+        values: dict[str, Any] = {"user": record, "groups": groups, "MAY": account.MAY, "DAYS": account.DAYS}
+    else:
+        values = {"group": record, "filled_by": [each.name for each in req.config.issuers if name in each.filled_groups]}
+    return req.page(f"admin_{req.parts['kind']}.html", name, status=typed.status, tab="admin", typed=typed, **values)
+
+
+async def change(req: PageRequest) -> Page | Response:
+    changes = _OF_AN_ACCOUNT if isinstance(await _find(req), User) else roles.CHANGES
+    return await forms.submit(req, {"remove": _remove, **changes}, show)
+
+
+async def _find(req: PageRequest) -> User | Group:
+    """Returns the record of the requested page. Raises ``NotFound`` unless the viewer administers the record."""
+    await req.service.access.try_refresh()
+    record = req.service.access.snapshot.records.get(req.parts["name"])
+    if not (isinstance(record, _KINDS[req.parts["kind"]]) and _manages(req, req.parts["name"])):
         raise NotFound
-    return name, record
-
-
-async def add(req: PageRequest, fields: Fields, kind: str) -> Page | Response:
-    await req.service.access.require(req.by, Right.ADMIN, CLUSTER)
-    with forms.refusals(req, "name"):
-        name, noun = check_owner(fields.get("name", "").strip()), "account" if kind == "user" else kind
-        message = f"The {noun} will own every repository whose name begins with {name}/. It cannot be renamed."
-        if asked := forms.question(req, fields, f"Add the {noun} {name}", message, opens=True):
-            return asked
-        outcome = await req.service.edits.edit(req.by, {name: {"kind": kind}})
-    if outcome is None:
-        raise NotDone(f"Not done: the {noun} {name} already exists.", 409, "name")
-    forms.check(req, outcome)
-    return forms.redirect(f"{req.here}/{name}")
-
-
-async def remove(req: PageRequest, fields: Fields) -> Page | Response:
-    """Removes an account or a group. The removal is permanent, so the user must enter the token again."""
-    name = req.parts["name"]
-    message = f"The name can never be used again. The repositories of {name} are kept, and belong to the cluster's admins."
-    asked = await forms.edit(req, fields, {name: None}, f"Remove {name}", message, opens=True)
-    return asked or forms.redirect(f"{req.here.rpartition('/')[0]}?done=remove")
+    return record
 
 
 def _manages(req: PageRequest, name: str) -> bool:
     return req.may(Right.ADMIN, OwnerId(name))
+
+
+async def _add(req: PageRequest, fields: Fields) -> Response:
+    name, kind = check_owner(fields.get("name", "").strip()), req.parts["kind"]
+    message = f"The {kind} will own every repository whose name begins with {name}/. It cannot be renamed."
+    forms.confirm(req, fields, f"Add the {kind} {name}", message, opens=True)
+    if (outcome := await req.service.edits.edit(req.by, {name: {"kind": "user" if kind == "account" else kind}})) is None:
+        raise NotDone(f"Not done: the {kind} {name} already exists.", 409, "name")
+    forms.check(req, outcome)
+    return forms.redirect(f"{req.here}/{name}")
+
+
+async def _remove(req: PageRequest, fields: Fields) -> Response:
+    """Removes an account or a group. The removal is permanent, so the user must enter the token again."""
+    name = req.parts["name"]
+    message = f"The name can never be used again. The repositories of {name} are kept, and belong to the cluster's admins."
+    forms.confirm(req, fields, f"Remove {name}", message, opens=True)
+    await forms.edit(req, None)
+    return forms.redirect(f"{req.here.rpartition('/')[0]}?done=remove")
+
+
+async def _set_flag(req: PageRequest, fields: Fields) -> None:
+    name, (patch, title, message, opens) = req.parts["name"], _FLAGS[fields["do"]]
+    if name == req.who.holder and not opens:
+        message += " This is your own account, so you will lose access to this page."
+    forms.confirm(req, fields, title.format(name), message, opens=opens)
+    await forms.edit(req, patch)
+
+
+async def _link(req: PageRequest, fields: Fields) -> None:
+    name, issuer, subject = req.parts["name"], check_token_name(fields.get("issuer", "")), fields.get("subject", "").strip()
+    if not subject:
+        raise NotDone("Not done: enter the subject.", at="subject")
+    message = f"The person whose subject at {issuer} is {subject} can then sign in as {name}."
+    forms.confirm(req, fields, f"Link {name} to {issuer}", message, opens=True)
+    await forms.edit(req, {"links": {issuer: subject}})
+
+
+async def _unlink(req: PageRequest, fields: Fields) -> None:
+    """If the issuer creates accounts, unlinking can widen access: the login of a disabled account could get a new account."""
+    issuer = check_token_name(fields.get("issuer", ""))
+    opens = any(each.name == issuer and each.create_accounts for each in req.config.issuers)
+    message = "The sessions of this login end. The account keeps its tokens and keys."
+    message += " The person can then get a new account by signing in under another name." if opens else ""
+    forms.confirm(req, fields, f"Unlink {req.parts['name']} from {issuer}", message, opens=opens)
+    await forms.edit(req, {"links": {issuer: None}})
+
+
+_OF_AN_ACCOUNT: dict[str, forms.Change] = {
+    "link": _link,
+    "unlink": _unlink,
+    **dict.fromkeys(_FLAGS, _set_flag),
+    **account.CHANGES,
+}

@@ -23,6 +23,9 @@ from node.service.access.issuers import BadAnswer, Issuers, KeysUnknown, Metadat
 REDEEM_S = 10.0
 """The timeout for redeeming a code, including the request for further claims."""
 
+Fields = Mapping[str, Any]
+"""A query, an answer of the issuer, or a set of claims."""
+
 _ERROR_CODE = re.compile(r"[a-z_]{1,40}")
 
 
@@ -30,8 +33,8 @@ class SignInRefused(Exception):
     """A sign-in has failed. The message tells the user what to do."""
 
 
-class IssuerUnavailable(SignInRefused):
-    """The issuer did not answer, or its answer cannot be used."""
+class SignInUnavailable(SignInRefused):
+    """A sign-in has failed because of the issuer or the cluster, and a later attempt may succeed."""
 
 
 class Attempt(NamedTuple):
@@ -62,9 +65,7 @@ async def start(issuers: Issuers, issuer: Issuer, redirect_uri: str, *, again: b
     return attempt, endpoint._replace(query=urlsplit(url).query).geturl()
 
 
-async def finish(
-    issuers: Issuers, issuer: Issuer, attempt: Attempt, query: Mapping[str, str], now_s: int
-) -> tuple[Login, Mapping[str, Any]]:
+async def finish(issuers: Issuers, issuer: Issuer, attempt: Attempt, query: Fields, now_s: int) -> tuple[Login, Fields]:
     """Redeems the code in the callback's ``query``. Returns the verified login and the person's claims."""
     if attempt.issuer != issuer.name or not secrets.compare_digest(query.get("state", "").encode(), attempt.state.encode()):
         raise SignInRefused("this response does not belong to the last sign-in that this browser started: sign in again")
@@ -86,7 +87,7 @@ async def finish(
                 claims = {**more, **claims}
     except (BadAnswer, aiohttp.ClientError, OSError, ValueError) as error:  # TimeoutError is an OSError
         reason = str(error) or "no answer in time"
-        raise IssuerUnavailable(f"could not complete the sign-in with {issuer.name} ({reason}): try again") from error
+        raise SignInUnavailable(f"could not complete the sign-in with {issuer.name} ({reason}): try again") from error
     return login, claims
 
 
@@ -95,17 +96,15 @@ async def _metadata(issuers: Issuers, issuer: Issuer) -> Metadata:
         metadata = await issuers.metadata(issuer)
         usable = all(is_protected(url or "") for url in (metadata.authorization_endpoint, metadata.token_endpoint))
     except KeysUnknown:
-        raise IssuerUnavailable(f"this node cannot load the settings of {issuer.name}: try again in a minute") from None
+        raise SignInUnavailable(f"this node cannot load the settings of {issuer.name}: try again in a minute") from None
     except ValueError:
         usable = False
     if not usable:
-        raise IssuerUnavailable(f"{issuer.name} publishes no https:// endpoints for sign-in: ask an operator")
+        raise SignInUnavailable(f"{issuer.name} publishes no https:// endpoints for sign-in: ask an operator")
     return metadata
 
 
-async def _redeem(
-    session: aiohttp.ClientSession, issuer: Issuer, metadata: Metadata, attempt: Attempt, code: str
-) -> Mapping[str, Any]:
+async def _redeem(session: aiohttp.ClientSession, issuer: Issuer, metadata: Metadata, attempt: Attempt, code: str) -> Fields:
     """Exchanges the code for tokens. The client secret is sent as Basic authentication, unless the issuer lacks that method."""
     headers = {"Content-Type": "application/x-www-form-urlencoded"}
     methods = metadata.token_endpoint_auth_methods_supported or ("client_secret_basic",)
@@ -126,17 +125,15 @@ async def _redeem(
     return tokens
 
 
-async def _verify(
-    issuers: Issuers, issuer: Issuer, attempt: Attempt, id_token: str, now_s: int
-) -> tuple[Login, Mapping[str, Any]]:
+async def _verify(issuers: Issuers, issuer: Issuer, attempt: Attempt, id_token: str, now_s: int) -> tuple[Login, Fields]:
     """Validates an ID token (OpenID Connect Core 1.0, section 3.1.3.7)."""
     by, claimed = await issuers.credential(id_token, now_s, id_token_of=issuer), logins.claimed(id_token)
     if by.login is None or claimed is None:
-        raise IssuerUnavailable(by.unsure) if by.unsure else SignInRefused(by.flaw)
+        raise SignInUnavailable(by.unsure) if by.unsure else SignInRefused(by.flaw)
     if claimed.claims.get("nonce") != attempt.nonce or claimed.claims.get("azp", issuer.client_id) != issuer.client_id:
         raise SignInRefused(f"{issuer.name} issued this ID token for another sign-in: sign in again")
     return by.login, claimed.claims
 
 
-def _error_code(answer: Mapping[str, Any]) -> str:
+def _error_code(answer: Fields) -> str:
     return code if _ERROR_CODE.fullmatch(code := str(answer.get("error", ""))) else "no reason given"

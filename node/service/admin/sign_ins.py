@@ -12,34 +12,36 @@ from urllib.parse import unquote, urlsplit
 
 import structlog
 
-from node.access import sessions
+from node.access import logins, sessions
 from node.access.edit import edited
 from node.access.records import RESERVED, Group
 from node.access.rules import CLUSTER, RIGHTS, SELF, Credential, Login, Right, Ruling
 from node.access.snapshot import Snapshot
+from node.catalog.repositories import Listing
 from node.config import Config, Issuer
-from node.ports.errors import AccessRefused, Busy
+from node.ports.errors import AccessRefused
 from node.ports.levels import LevelStore
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import too_low
 from node.protocol.model.names import NameRefused, check_owner
 from node.service.access import code_flow
 from node.service.access.authorizer import Access
-from node.service.access.code_flow import Attempt, SignInRefused
+from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavailable
 from node.service.admin.access_edits import AccessEdits, Patch
 from node.service.read.directory import Directory
 
 REDEEMING_MAX = 32
 """The maximum number of codes that a node redeems concurrently."""
+TRASH_PAGE = 10_000
 
-Trash = Callable[[Credential, str, int], Awaitable[Sequence[tuple[str, object]]]]
-"""Lists the IDs in the trash that follow a given ID (``NameService.trash``)."""
+Trash = Callable[[Credential, str, int], Awaitable[Sequence[tuple[str, Listing]]]]
+"""Lists the repositories in the trash that follow a given ID (``NameService.trash``)."""
 
 log = structlog.get_logger()
 
 
 class SignIns:
-    """Signs people in through an issuer. Each method may raise ``SignInRefused``."""
+    """Signs people in to the web UI. Each method may raise ``SignInRefused``."""
 
     def __init__(
         self, config: Config, levels: LevelStore, access: Access, edits: AccessEdits, directory: Directory, trash: Trash
@@ -59,7 +61,7 @@ class SignIns:
     async def finish(self, issuer: Issuer, attempt: Attempt, query: Mapping[str, str]) -> Credential:
         """Returns the credential of an enabled account. Also raises the errors of ``AccessEdits.edit``."""
         if self._redeeming.locked():
-            raise Busy(f"{REDEEMING_MAX} sign-ins are in progress: try again in a moment")
+            raise SignInUnavailable(f"{REDEEMING_MAX} sign-ins are in progress: try again in a moment")
         async with self._redeeming:
             now_s = int(self._access.now.timestamp())
             login, claims = await code_flow.finish(self._access.issuers, issuer, attempt, query, now_s)
@@ -68,7 +70,9 @@ class SignIns:
         return await self._admit(Credential(login=login))
 
     async def pasted(self, secret: str) -> Credential:
-        """Returns the credential for a JWT that was pasted as a token. Its hash lets the same JWT confirm later forms."""
+        """Returns the credential for the secret in the sign-in form. A JWT's hash lets the same JWT confirm later forms."""
+        if self._access.open or not logins.is_jwt(secret):
+            return await self._admit(self._access.signing_in(secret))
         self._check_level()
         by = await self._admit(await self._access.credential(secret))
         return Credential(Credential.of(secret).sha256, login=by.login)
@@ -83,7 +87,7 @@ class SignIns:
             raise AccessRefused(decision)
         if decision.answer is not Ruling.ALLOWED:
             raise SignInRefused(decision.reason)
-        if "/" in decision.who.holder:
+        if by.login and "/" in decision.who.holder:
             raise SignInRefused("this login belongs to a CI job, and only people can sign in: use a token")
         return by
 
@@ -103,7 +107,7 @@ class SignIns:
                 by, {CLUSTER: Right.ADMIN}, lambda access, _: edited(access, _patch(access, login, name, roles))
             )
             if outcome is not None and outcome.kind is not OutcomeKind.COMMITTED:
-                raise Busy("too few nodes confirmed the change to your account: sign in again")
+                raise SignInUnavailable("too few nodes confirmed the change to your account: sign in again")
             await self._access.refresh()
 
     async def _new_name(self, by: Credential, issuer: Issuer, login: Login, claim: object) -> str:
@@ -114,12 +118,18 @@ class SignIns:
             raise _not_created(login, f"the claim {issuer.name_claim} contains no valid account name") from None
         prefix = unquote(urlsplit(self._config.public_url or "").path).lower().strip("/").partition("/")[0]
         reserved = {*RESERVED, prefix, *(group for each in self._config.issuers for group in each.filled_groups)}
-        # Repositories can exist without a record of their owner. A new account of that name would own them.
-        live = [(each.name or each.repository).lower() for each in await self._directory.repositories(f"{name}/", 1)]
-        deleted = [each for each, _ in await self._trash(by, f"{name}/", 1)]
-        if name in reserved or any(each.startswith(f"{name}/") for each in (*live, *deleted)):
+        if name in reserved or await self._owns_repositories(by, f"{name}/"):
             raise _not_created(login, f"the name {name} is taken")
         return name
+
+    async def _owns_repositories(self, by: Credential, prefix: str) -> bool:
+        """Repositories can exist without a record of their owner. A new account of that name would own them."""
+        after = ""
+        while page := await self._trash(by, after, TRASH_PAGE):  # a transferred repository's ID has its first owner's name
+            if any(listing.name.lower().startswith(prefix) for _, listing in page):
+                return True
+            after = page[-1][0]
+        return any([ids async for ids in self._directory.ids(prefix)])
 
 
 def _account_of(access: Snapshot, login: Login) -> str:
@@ -139,6 +149,8 @@ def _patch(access: Snapshot, login: Login, new_name: str, roles: Mapping[str, st
     patch: dict[str, object] = {}
     account = _account_of(access, login)
     if not account and new_name:
+        if access.unreadable:  # the login may belong to the unreadable account, which may be disabled
+            raise SignInUnavailable("this node cannot read every access record: ask an operator")
         if new_name in access.records:
             raise _not_created(login, f"the name {new_name} is taken")
         account, patch[new_name] = new_name, {"kind": "user", "links": {login.issuer: login.subject}}

@@ -16,12 +16,13 @@ import pytest
 from node.access import sessions
 from node.command.local.init import settings_toml
 from node.config import Issuer
+from node.protocol.model.names import RepositoryName
 from node.service.access import code_flow
 from node.service.admin import sign_ins
 from node.service.read.reads import Consistency
 from tests.support.asgi import Answer, ask
 from tests.support.fakes.issuer import FakeIssuer, issuer, other_key
-from tests.support.in_process.runtime import A, B, C
+from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.site import BROWSER, WebSite, site, words
 
 ORIGIN = "https://example.org"
@@ -169,7 +170,7 @@ async def test_a_failure_of_the_issuer_is_explained_without_the_secret(tmp_path:
         assert "no answer in time" in await it.refusal(503)
     monkeypatch.setattr(sign_ins, "REDEEMING_MAX", 0)
     async with world(tmp_path / "busy") as it:
-        assert "This node is busy" in await it.refusal(503)
+        assert "sign-ins are in progress" in await it.refusal(503)
     async with world(tmp_path / "down") as it:
         it.corp.keys = []
         assert "cannot load the settings of corp" in words(await it.browser().send("/git/-/sign-in/corp"))
@@ -180,8 +181,14 @@ async def test_a_first_sign_in_creates_an_account_but_never_takes_a_used_name(tm
         await it.here.edit({"ada": {"kind": "user", "admin": True}, "qa": {"kind": "group"}, "gone": {"kind": "user"}})
         await it.here.edit({"gone": None})
         await it.here.create("orphan/web")
+        await it.here.create("bob/old")
+        names, access = it.here.service.names, it.here.service.access
+        await names.set_trash_days(7, by=OPERATOR)
+        await names.rename(RepositoryName.parse("bob/old"), RepositoryName.new("moved/old"), by=OPERATOR)
+        await names.delete(await access.resolve(RepositoryName.parse("moved/old"), OPERATOR), by=OPERATOR, key=None)
+        assert [(key, each.name) for key, each in await names.trash(OPERATOR, "", 2)] == [("bob/old", "moved/old")]
         it.corp.user_info, before = {"sub": "new"}, dict(it.here.service.access.snapshot.records)
-        for name in ("ada", "Ada@example.org", "bob", "qa", "gone", "orphan", "acme", "admin", "git"):
+        for name in ("ada", "Ada@example.org", "bob", "qa", "gone", "orphan", "moved", "acme", "admin", "git"):
             assert re.search(r"the name \w+ is taken: .* user link", await it.refusal(sub="new", preferred_username=name))
         for name in (None, "two words", 7):
             assert "no valid account name" in await it.refusal(sub="new", preferred_username=name)
@@ -192,6 +199,9 @@ async def test_a_first_sign_in_creates_an_account_but_never_takes_a_used_name(tm
             assert (await browser.account(), it.roles("carol")) == ("carol", {"acme": "read"})
         last = (await it.here.service.access_log.page(0, 100, Consistency.LINEARIZABLE, 0)).changes[-1]
         assert (last.name in ("carol", "acme"), last.actor) == (True, "operator/sign-in-corp")
+        await it.here.edit({"carol": {"admin": True}})
+        unlink = {"do": "unlink", "issuer": "corp", "sure": "yes"}
+        assert "confirm with corp first" in words(await browser.send("/git/-/admin/accounts/bob", unlink))
 
 
 async def test_a_sign_in_adds_and_removes_only_the_mapped_groups(tmp_path: Path) -> None:
@@ -231,6 +241,9 @@ async def test_a_company_login_confirms_a_form_by_signing_in_again(tmp_path: Pat
         assert "confirm with corp first" in words(await bob.send("/git/-/account", form))
         await bob.sign_in(link)
         assert (await bob.send("/git/-/account", form)).status == 201
+        await eve.send("/git/-/sign-out", {"do": ""})
+        await eve.sign_in(sub="00u2")
+        assert (await eve.send("/git/-/account", form)).status == 403
         it.here.cluster[A].clock.ahead_ms = (sessions.CONFIRMATION_S + 5) * 1000
         assert (await bob.send("/git/-/account", {**form, "name": "late"})).status == 403
 
