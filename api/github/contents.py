@@ -1,6 +1,7 @@
 """Files, commits, merges, archives and Git objects."""
 
 import re
+from datetime import UTC, datetime
 
 from msgspec import Struct
 from starlette.responses import RedirectResponse, Response
@@ -170,6 +171,10 @@ def _filters(req: ApiRequest) -> tuple[str, ...]:
         if value := req.query(name):
             options.append(f"--{name}=<{literal_pattern(value)}{'>' if '@' in value else '@'}")
     for name, option in (("since", "--max-age"), ("until", "--min-age")):
-        if (at_s := req.time_s(name)) is not None:
-            options.append(f"{option}={min(max(int(at_s), 0), 2**31 - 1)}")
+        if value := req.query(name):
+            try:
+                date = datetime.fromisoformat(value)
+            except ValueError:
+                raise problem("invalid-request", f"{name} must be a time such as 2026-01-31T12:00:00Z.") from None
+            options.append(f"{option}={min(max(int(date.replace(tzinfo=date.tzinfo or UTC).timestamp()), 0), 2**31 - 1)}")
     return tuple(options)

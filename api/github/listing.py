@@ -1,15 +1,12 @@
-"""Selects and orders the repositories of a list, for REST and GraphQL alike. Every filter is either applied or refused.
+"""Selects the repositories of a list, for REST and GraphQL alike. Every filter is either applied or refused.
 
 A list scans the names of its owner, or of the cluster, and lets other tasks run between pages of names. Voters are queried only
 up to the end of the requested page.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Iterator
-from contextlib import aclosing, asynccontextmanager, suppress
-from dataclasses import dataclass
-from functools import partial
-from math import inf
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 
 from api.github.request import ApiRequest
 from api.problems import problem
@@ -23,63 +20,40 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 
-ORIGINS_MAX = 1000
-"""The most repositories that a list may filter by fork or sort by creation. Both need one history lookup per repository."""
 COUNTED_MAX = 20_000
-"""The most repositories that are counted beyond the requested page, if the list is sorted by name."""
+"""The most repositories that are counted beyond the requested page."""
 SCAN_S = 20.0
-AFFILIATIONS = ("owner", "collaborator", "organization_member")
+VISIBILITIES = ("public", "private", "internal")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Filter:
-    """The conditions and the order of a list. The defaults match every repository."""
+def filter_of(req: ApiRequest) -> Callable[[RepoId], bool]:
+    """Returns the test for the filters in the query of a REST request. Raises ``Problem`` for an unsupported filter."""
+    kind, visibility = req.choice("type", "all", "owner", *VISIBILITIES), req.choice("visibility", "all", *VISIBILITIES)
+    wanted, visibilities = set(req.query("affiliation").replace(",", " ").split()), {kind, visibility} & set(VISIBILITIES)
+    only_own = kind == "owner" and "owner" not in req.parts
+    if wanted - {"owner", "collaborator", "organization_member"}:
+        raise problem("invalid-request", "Invalid affiliation: must be a list of owner, collaborator, organization_member.")
+    if req.query("since") or req.query("before"):
+        raise problem("invalid-request", "Cannot select repositories by time: omit since and before.")
 
-    owner: str = ""
-    visibilities: Collection[str] = ("public", "private")
-    affiliations: Collection[str] | None = None
-    archived: bool | None = None
-    fork: bool | None = None
-    since_s: float | None = None
-    before_s: float | None = None
-    sort: str = "full_name"
-    descending: bool = False
+    def matches(repository: RepoId) -> bool:
+        settings, holder = req.snapshot.repository(repository), req.who.holder
+        is_visible = visibilities <= {"public" if settings.public else "private"}
+        if not is_visible or not (wanted or only_own):
+            return is_visible
+        owner, groups = req.snapshot.lists.name_of(repository).lower().partition("/")[0], req.snapshot.groups.get(holder, ())
+        affiliated = {"owner": owner == holder or req.service.access.open, "collaborator": holder in settings.grants}
+        affiliated["organization_member"] = any(group == owner or group in settings.grants for group in groups)
+        return (affiliated["owner"] or not only_own) and (not wanted or any(affiliated[each] for each in wanted))
 
-
-def filter_of(req: ApiRequest) -> Filter:
-    """Reads the filter from the path and the query of a REST request. Raises ``Problem`` for an unsupported value."""
-    owner, visibilities = req.parts.get("owner", "").lower(), ("public", "private", "internal")
-    of_user = "/users/" in req.request.scope["route"].path  # type=member would reveal the grants of that user
-    kind = req.choice("type", "all", "owner", "forks", "sources", *visibilities, *(() if of_user else ("member",)))
-    visibility = req.choice("visibility", "all", *visibilities)
-    sort = req.choice("sort", "full_name", "created", "updated", "pushed")
-    affiliations = set(req.query("affiliation").lower().replace(",", " ").split())
-    if affiliations - set(AFFILIATIONS):
-        raise problem("invalid-request", f"Invalid affiliation: must be a list of {', '.join(AFFILIATIONS)}.")
-    by_type = AFFILIATIONS[1:] if kind == "member" else AFFILIATIONS[:1] if kind == "owner" and not owner else None
-    return Filter(
-        owner=owner,
-        visibilities=[each for each in visibilities if {kind, visibility}.intersection(visibilities) <= {each}],
-        affiliations=affiliations.intersection(by_type or AFFILIATIONS) if affiliations else by_type,
-        fork={"forks": True, "sources": False}.get(kind),
-        since_s=req.time_s("since"),
-        before_s=req.time_s("before"),
-        sort=sort,
-        descending=req.choice("direction", *(("asc", "desc") if sort == "full_name" else ("desc", "asc"))) == "desc",
-    )
+    return matches
 
 
-async def select(req: ApiRequest, wanted: Filter, window: slice) -> tuple[list[Register], int]:
-    """Returns one page of the matching repositories, and the number of matches. Beyond the page, that number includes names
-    whose creation is unfinished, and may stop at ``COUNTED_MAX``."""
-    by_origin = wanted.fork is not None or wanted.sort == "created"
-    by_change = wanted.sort in ("updated", "pushed") or (wanted.since_s, wanted.before_s) != (None, None)
-    enough = inf if by_origin or by_change or wanted.descending else window.stop + COUNTED_MAX
+async def select(req: ApiRequest, owner: str, matches: Callable[[RepoId], bool], window: slice) -> tuple[list[Register], int]:
+    """Returns one page of the matching repositories in the order of their names, and the number of matches. Beyond the page,
+    that number includes names whose creation is unfinished, and may stop at ``COUNTED_MAX``."""
     async with _turn(req):
-        ids = await _readable(req, wanted.owner, partial(_matches, req, wanted), enough)
-        ids = await _by_origin(req, wanted, ids) if by_origin else ids
-        ids = await _by_last_change(req, wanted, ids) if by_change else ids
-        ids, found, located = ids[::-1] if wanted.descending else ids, list[Register](), 0
+        ids, found, located = await _readable(req, owner, matches, window.stop + COUNTED_MAX), list[Register](), 0
         while located < len(ids) and len(found) <= window.stop:
             batch = ids[located : located + min(window.stop + 1 - len(found), PAGE_MAX)]
             found += await req.service.directory.located(batch)
@@ -103,7 +77,7 @@ async def _turn(req: ApiRequest) -> AsyncIterator[None]:
         raise problem("busy", f"The search for repositories took more than {SCAN_S:g} s. Name an owner, or retry.") from None
 
 
-async def _readable(req: ApiRequest, owner: str, matches: Callable[[RepoId], bool], enough: float) -> list[RepoId]:
+async def _readable(req: ApiRequest, owner: str, matches: Callable[[RepoId], bool], enough: int) -> list[RepoId]:
     """Returns the IDs of the matching repositories that the caller may read, sorted by name. Stops once there are enough."""
     access, ids = req.service.access, list[RepoId]()
     unlisted = REGISTER.key if access.open and access.snapshot.lists.enabled else None  # as in the native list
@@ -120,50 +94,3 @@ async def change_after(req: ApiRequest, name: RepositoryName, version: int) -> R
         for entry in await req.service.inspector.history(name, version, 1):
             return entry.change.requests[0]
     return None
-
-
-def _matches(req: ApiRequest, wanted: Filter, repository: RepoId) -> bool:
-    settings = req.service.access.snapshot.repository(repository)
-    return (
-        ("public" if settings.public else "private") in wanted.visibilities
-        and wanted.archived in (None, settings.archived)
-        and (wanted.affiliations is None or any(each in wanted.affiliations for each in _affiliations(req, repository)))
-    )
-
-
-def _affiliations(req: ApiRequest, repository: RepoId) -> Iterator[str]:
-    access, holder = req.service.access.snapshot, req.who.holder
-    name, grants = access.lists.name_of(repository).lower(), access.repository(repository).grants
-    owner = name.partition("/")[0]
-    if owner == holder or req.service.access.open:
-        yield "owner"
-    if holder in grants or holder == name:
-        yield "collaborator"
-    if any(group == owner or group in grants for group in access.groups.get(holder, ())):
-        yield "organization_member"
-
-
-async def _by_origin(req: ApiRequest, wanted: Filter, ids: list[RepoId]) -> list[RepoId]:
-    """Applies the fork filter and the order of creation, which only the first change of each repository records."""
-    if len(ids) > ORIGINS_MAX:
-        said = f"Cannot select forks or sort by creation among more than {ORIGINS_MAX} repositories. Narrow the list first."
-        raise problem("invalid-request", said)
-    created_ms: dict[RepoId, int] = {}
-    for repository in ids:
-        first = await change_after(req, RepositoryName.parse(repository), 0)
-        if wanted.fork in (None, bool(first and first.parent)):
-            created_ms[repository] = first.at_ms if first else 0
-    return sorted(created_ms, key=created_ms.__getitem__) if wanted.sort == "created" else list(created_ms)
-
-
-async def _by_last_change(req: ApiRequest, wanted: Filter, ids: list[RepoId]) -> list[RepoId]:
-    """Applies the time filters and the order of last changes. A repository counts as oldest if none of its nodes answers."""
-    changed_ms, missing = dict.fromkeys(ids, 0), set(ids)
-    async with aclosing(req.service.directory.latest()) as rows:
-        while missing and (row := await anext(rows, None)):
-            if row.repository in missing:
-                missing.remove(row.repository)
-                changed_ms[row.repository] = row.at_ms
-    ids = [each for each in ids if wanted.since_s is None or changed_ms[each] >= wanted.since_s * 1000]
-    ids = [each for each in ids if wanted.before_s is None or changed_ms[each] < wanted.before_s * 1000]
-    return sorted(ids, key=changed_ms.__getitem__) if wanted.sort in ("updated", "pushed") else ids

@@ -17,7 +17,7 @@ from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import check_media_type
 from api.rest.openapi import BODY_PROBLEMS, WRITE_PROBLEMS, body_of, documented
-from api.rest.outcomes import committed, note, raise_aborted, unsettled
+from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import KeyHeader, Name, key_of, only
 from api.rest.schemas.commits import EXAMPLE, FilesCommitted
 from api.rest.schemas.outcomes import Unsettled
@@ -56,10 +56,8 @@ class CommitRoutes:
         async with self._backend.open(request) as req:
             result, outcome = await _Commit(req, key).run()
         note(request, outcome)
-        if outcome.kind is OutcomeKind.UNKNOWN:
-            return unsettled(name, outcome)
-        if outcome.kind is OutcomeKind.ABORTED:
-            raise_aborted(outcome)
+        if outcome.kind in (OutcomeKind.UNKNOWN, OutcomeKind.ABORTED):
+            return unconfirmed(name, outcome)
         fields = committed(name, outcome, req.config.me) | msgspec.json.decode(result.body)
         return answer(FilesCommitted(**fields, ref=_update(outcome).ref), 201, position_headers(outcome.position))
 

@@ -31,8 +31,6 @@ from node.service.metadata.releases import Asset, Release, changing, check_relea
 from node.workers.objects.calls import CallResult
 from node.workers.objects.shapes import Json, timestamp
 
-TAG_POLLS, TAG_POLL_S = 20, 0.25
-"""How long a release waits for a tag that may have been pushed to an outpost."""
 NAME_LENGTH_MAX = 255
 
 _Name = Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
@@ -61,9 +59,8 @@ class _Fields(Struct):
 
 
 async def index(req: ApiRequest) -> Response:
-    paging, found = req.paging(), await visible_releases(req)
-    req.link(paging, len(found))
-    body = await asyncio.to_thread(lambda: msgspec.json.encode([_shown(req, each) for each in found[paging.window]]))
+    found = req.page_of(await visible_releases(req))
+    body = await asyncio.to_thread(lambda: msgspec.json.encode([_shown(req, each) for each in found]))
     return req.answer(CallResult(body))
 
 
@@ -90,9 +87,8 @@ async def delete(req: ApiRequest) -> Response:
 
 
 async def assets(req: ApiRequest) -> Response:
-    paging, release = req.paging(), await _release(req)
-    req.link(paging, len(release.assets))
-    return req.answer([_shown_asset(req, release, asset) for asset in release.assets[paging.window]])
+    release = await _release(req)
+    return req.answer([_shown_asset(req, release, asset) for asset in req.page_of(release.assets)])
 
 
 async def show_asset(req: ApiRequest) -> ASGIApp:
@@ -180,14 +176,10 @@ async def _ensure_tag(req: ApiRequest, release: Release) -> None:
         return CallResult(oid=oid)
 
     ref = _tag_ref(release)
-    if req.service.outposts.of(req.register.repository):  # a new tag could conflict with a tag that is still at an outpost
-        for _ in range(TAG_POLLS):
-            if ref in req.register.refs:
-                return
-            await asyncio.sleep(TAG_POLL_S)
-            await req.read_repository()
+    if not req.service.outposts.of(req.register.repository):
+        await write_ref(req, ref, build)
+    elif ref not in req.register.refs:  # a new tag could conflict with a tag that is still at an outpost
         raise problem("conflict", f"The tag {release.tag} has not reached the home region. Push the tag, and try again.")
-    await write_ref(req, ref, build)
 
 
 def _tag_ref(release: Release) -> RefName:

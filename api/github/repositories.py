@@ -71,18 +71,12 @@ async def organizations(req: ApiRequest) -> Response:
     return req.answer([organization_of(req, each) for each in req.page_of(groups)])
 
 
-async def public_organizations(req: ApiRequest) -> Response:
-    """Lists a user's public memberships, as GitHub does. Every membership is private in gitquorum."""
-    check_owner(req.parts["owner"].lower())
-    return req.answer([])
-
-
 async def index(req: ApiRequest) -> Response:
     await req.identify()
-    paging, wanted = req.paging(), listing.filter_of(req)
-    found, total = await listing.select(req, wanted, paging.window)
+    paging, owner = req.paging(), req.parts.get("owner", "").lower()
+    found, total = await listing.select(req, owner, listing.filter_of(req), paging.window)
     req.link(paging, total if total < paging.window.stop + listing.COUNTED_MAX else None)
-    return req.answer([summary(req, each) | {"fork": bool(wanted.fork)} for each in found])
+    return req.answer([summary(req, each) for each in found])
 
 
 async def by_id(req: ApiRequest) -> Response:

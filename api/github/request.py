@@ -5,7 +5,6 @@ import re
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from functools import partial
 from io import BytesIO
 from typing import Any, NamedTuple, TypeVar
@@ -210,14 +209,6 @@ class ApiRequest(PageRequest):
         if (value := self.query(name).lower() or allowed[0]) not in allowed:
             raise problem("invalid-request", f"Invalid {name}: must be one of {', '.join(filter(None, allowed))}.")
         return value
-
-    def time_s(self, name: str) -> float | None:
-        """Returns a query parameter that is a time, in seconds since 1970. A time without a zone is in UTC."""
-        try:
-            at = datetime.fromisoformat(self.query(name)) if self.query(name) else None
-        except ValueError:
-            raise problem("invalid-request", f"{name} must be a time such as 2026-01-31T12:00:00Z.") from None
-        return at.replace(tzinfo=at.tzinfo or UTC).timestamp() if at else None
 
     def paging(self, default: int = 30) -> Paging:
         return Paging(self.number("page", 1, PAGES_MAX), self.number("per_page", 0, max(100, default)) or default)

@@ -58,7 +58,7 @@ async def run(req: ApiRequest) -> Json:
         except GraphQLError as error:
             return {"errors": [_shown(req, error)]}
         async with aclosing(Query(req)) as query:
-            result: Any = execute(SCHEMA, document, query.root(), query, asked.variables, asked.operation_name, _resolve)
+            result: Any = execute(SCHEMA, document, query.root(), None, asked.variables, asked.operation_name, _resolve)
             result = await result if is_awaitable(result) else result
     errors = [_shown(req, error) for error in (result.errors or ())[:ERRORS_MAX]]
     return {"data": result.data} | ({"errors": errors} if errors else {})
@@ -92,10 +92,8 @@ def _checked(text: str) -> DocumentNode:
     return document
 
 
-def _resolve(source: Json, info: "GraphQLResolveInfo[Query]", **arguments: Any) -> Any:
+def _resolve(source: Json, info: "GraphQLResolveInfo[None]", **arguments: Any) -> Any:
     value = source[info.field_name]
-    if isinstance(value, str):  # aliases can repeat a large text many times
-        info.context.spend(0, len(value))
     return value(**arguments) if callable(value) else value
 
 

@@ -5,8 +5,7 @@ on different nodes, and it can do nothing that the caller could not do over REST
 """
 
 import asyncio
-from base64 import b64decode
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -20,6 +19,7 @@ from api.github.repositories import owner_of, summary
 from api.github.request import EMPTY, ApiRequest
 from api.problems import problem
 from node.hooks.github import number_of
+from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName, check_owner
 from node.workers.objects.shapes import Json
 
@@ -37,16 +37,10 @@ _CONSTANTS: Json = {
 _REPOSITORY = """id:node_id databaseId:id name:name nameWithOwner:full_name description:description url:html_url sshUrl:ssh_url
     homepageUrl:homepage isPrivate:private isArchived:archived stargazerCount:stargazers_count"""
 _DETAILS = "createdAt:created_at updatedAt:updated_at pushedAt:pushed_at isFork:fork diskUsage:size"
-_RELEASE = """id:node_id databaseId:id name:name tagName:tag_name url:html_url description:body isDraft:draft
-    isPrerelease:prerelease createdAt:created_at publishedAt:published_at"""
+_RELEASE = """id:node_id databaseId:id name:name tagName:tag_name url:html_url isDraft:draft isPrerelease:prerelease
+    createdAt:created_at publishedAt:published_at"""
 _NEW = "name:name description:description homepageUrl:homepage teamId:team_id"
-_SORTS = {"NAME": "full_name", "CREATED_AT": "created", "UPDATED_AT": "updated", "PUSHED_AT": "pushed"}
-_QUALIFIERS: dict[str, Json] = {
-    "sort:updated-desc": {"sort": "updated", "descending": True},
-    **{f"is:{each}": {"visibilities": [each]} for each in ("public", "private", "internal")},
-    **{f"archived:{word}": {"archived": word == "true"} for word in ("true", "false")},
-    **{f"fork:{word}": {"fork": fork} for word, fork in (("true", None), ("only", True), ("false", False))},
-}
+_QUALIFIERS = ("is:public", "is:private", "is:internal", "archived:true", "archived:false", "fork:true", "sort:updated-desc")
 
 
 @dataclass(eq=False)
@@ -72,8 +66,7 @@ class Query:
             "repository": self._named,
             "search": self._search,
             "createRepository": self._create,
-            "archiveRepository": partial(self._archive, archived=True),
-            "unarchiveRepository": partial(self._archive, archived=False),
+            "archiveRepository": self._archive,
         }
 
     async def aclose(self) -> None:
@@ -110,17 +103,10 @@ class Query:
             return None
 
     def _owner(self, login: str) -> Json:
-        def repositories(first: int, after: str | None = None, **given: Any) -> Awaitable[Json]:
-            order = given.get("orderBy") or {"field": "NAME", "direction": "ASC"}
-            wanted = listing.Filter(
-                owner=login.lower(),
-                visibilities=[given["privacy"].lower()] if given.get("privacy") else ["public", "private"],
-                fork=given.get("isFork"),
-                archived=given.get("isArchived"),
-                sort=_SORTS[order["field"]],
-                descending=order["direction"] == "DESC",
-            )
-            return self._list(wanted, first, after)
+        def repositories(first: int, after: str | None = None, privacy: str | None = None, **given: Any) -> Awaitable[Json]:
+            if given.get("isFork") is not None:
+                raise problem("invalid-request", "Cannot select repositories by whether they are forks.")
+            return self._list(login.lower(), [f"is:{privacy.lower()}"] if privacy else [], _window(first, after))
 
         shown, fields = owner_of(self._req, login), {"repositories": repositories, "team": partial(self._team, login)}
         return _renamed(shown, "__typename:type id:node_id login:login name:name url:html_url") | fields
@@ -132,24 +118,24 @@ class Query:
         return {"members": {"nodes": [self._owner(each["login"]) for each in members]}}
 
     async def _search(self, query: str, first: int, after: str | None = None, **_: str) -> Json:
-        """Supports the qualifiers that ``gh repo list`` sends. As on GitHub, forks are omitted unless they are requested."""
-        given: Json = {"fork": False}
-        for word in query.lower().split():
-            key, _colon, value = word.partition(":")
-            if key in ("user", "org") and "owner" not in given:
-                given["owner"] = self._req.login if value == "@me" else check_owner(value)
-            elif word in _QUALIFIERS:
-                given |= _QUALIFIERS[word]
-            else:
-                raise problem("invalid-request", f"Cannot search for {word}: use one user:NAME, and {' '.join(_QUALIFIERS)}.")
-        return await self._list(listing.Filter(**given), first, after)
+        """Supports the qualifiers that ``gh repo list`` sends. Forks are always included."""
+        words = query.lower().split()
+        others = [word for word in words if word not in _QUALIFIERS]
+        if len(others) != 1 or not others[0].startswith("user:"):
+            raise problem("invalid-request", f"Cannot search for {query}: use one user:NAME, and {' '.join(_QUALIFIERS)}.")
+        owner = self._req.login if others[0] == "user:@me" else check_owner(others[0].removeprefix("user:"))
+        return await self._list(owner, words, _window(first, after))
 
-    async def _list(self, wanted: listing.Filter, first: int, after: str | None) -> Json:
-        window = _window(first, after)
+    async def _list(self, owner: str, qualifiers: list[str], window: slice) -> Json:
+        def matches(repository: RepoId) -> bool:
+            settings = self._req.snapshot.repository(repository)
+            facts = "is:public" if settings.public else "is:private", "archived:true" if settings.archived else "archived:false"
+            return all(word in facts for word in qualifiers if word.startswith(("is:", "archived:")))
+
         self.spend(PAGE_MAX)
-        found, total = await listing.select(self._req, wanted, window)
+        found, total = await listing.select(self._req, owner, matches, window)
         nodes = [self._repository(summary(self._req, each), listed=True) for each in found]
-        return _connection(nodes, window, total) | {"totalCount": total, "repositoryCount": total}
+        return _connection(nodes, window.start, total > window.stop) | {"totalCount": total, "repositoryCount": total}
 
     async def _named(self, owner: str, name: str) -> Json:
         if not (shown := await self._get(f"/repos/{RepositoryName.parse(f'{owner}/{name}')}")):
@@ -165,12 +151,12 @@ class Query:
         body = {name: input.get(field) for field, name in _pairs(_NEW)} | {"visibility": input["visibility"].lower()}
         return {"repository": self._repository(await self._rest("POST", path, body))}
 
-    async def _archive(self, input: Json, *, archived: bool) -> Json:
+    async def _archive(self, input: Json) -> Json:
         self.spend(PAGE_MAX)
         await self._req.service.access.try_refresh()  # another node may just have created the repository
         if not (name := await listing.name_of(self._req, input["repositoryId"].removeprefix("R_"))):
             raise RestFailed(404, f"Could not resolve to a Repository with the ID '{input['repositoryId']}'.")
-        return {"repository": self._repository(await self._rest("PATCH", f"/repos/{name}", {"archived": archived}))}
+        return {"repository": self._repository(await self._rest("PATCH", f"/repos/{name}", {"archived": True}))}
 
     def _repository(self, shown: Json, *, listed: bool = False) -> Json:
         path, may = f"/repos/{shown['full_name']}", shown["permissions"]
@@ -181,46 +167,24 @@ class Query:
                     return (await self._get(path) or {}).get(name)
             return (await self._get(path, local=True) or {}).get(name) if listed else shown[name]
 
-        async def is_empty() -> bool:
-            return not await self._get(f"{path}/git/matching-refs", per_page=1)
-
-        topics = [{"topic": {"name": name}} for name in shown["topics"]]
         return {
             **_renamed(shown, _REPOSITORY),
             **{field: partial(detail, name) for field, name in _pairs(_DETAILS)},
             **_CONSTANTS,
-            "repositoryTopics": lambda first=None: {"nodes": topics[:first]},
             "owner": lambda: self._owner(shown["owner"]["login"]),
             "visibility": shown["visibility"].upper(),
-            "isInOrganization": shown["owner"]["type"] == "Organization",
-            "isEmpty": is_empty,
             "viewerPermission": "ADMIN" if may["admin"] else "WRITE" if may["push"] else "READ",
-            "viewerCanAdminister": may["admin"],
             "defaultBranchRef": partial(self._ref, path, f"refs/heads/{shown['default_branch']}"),
             "ref": lambda **given: self._ref(path, given["qualifiedName"]),
-            "object": partial(self._blob, path),
-            "latestRelease": partial(self._latest, path),
             "release": lambda **given: self._tagged(path, given["tagName"]),
             "releases": partial(self._releases, path),
         }
 
     async def _ref(self, path: str, name: str) -> Json | None:
-        for each in [name[5:]] if name.startswith("refs/") else [f"heads/{name}", f"tags/{name}"]:
-            if shown := await self._get(f"{path}/git/ref/{each}"):
-                (kind, _, short), target = each.partition("/"), {"oid": shown["object"]["sha"]}
-                return {"id": shown["node_id"], "name": short, "prefix": f"refs/{kind}/", "target": target}
-        return None
-
-    async def _blob(self, path: str, expression: str) -> Json | None:
-        rev, _, file = expression.partition(":")
-        if (shown := await self._get(f"{path}/contents/{file}", ref=rev)) is None:
-            return None
-        if not isinstance(shown, dict) or shown["type"] != "file":
-            raise problem("invalid-request", "The expression must name a file, as in HEAD:README.md.")
-        self.spend(0, shown["size"])  # aliases can decode one file many times
-        content = b64decode(shown["content"])
-        text = content.decode(errors="replace") if len(content) == shown["size"] and b"\0" not in content else None
-        return {"id": shown["sha"], "oid": shown["sha"], "byteSize": shown["size"], "text": text}
+        if not name.startswith("refs/"):
+            raise problem("invalid-request", "qualifiedName must be the full name of a ref, such as refs/tags/v1.")
+        shown = await self._get(f"{path}/git/ref/{name.removeprefix('refs/')}")
+        return {"id": shown["node_id"], "name": name.split("/", 2)[-1]} if shown else None
 
     def _release(self, path: str, shown: Json) -> Json:
         async def is_latest() -> bool:
@@ -228,29 +192,20 @@ class Query:
 
         return _renamed(shown, _RELEASE) | {"isLatest": is_latest}
 
-    async def _latest(self, path: str) -> Json | None:
-        return self._release(path, shown) if (shown := await self._get(f"{path}/releases/latest")) else None
-
     async def _tagged(self, path: str, tag: str) -> Json | None:
-        """Finds a release by its tag. As on GitHub, REST finds drafts only in the list of releases."""
-        found = [shown] if (shown := await self._get(f"{path}/releases/tags/{tag}")) else []
-        found = found or await self._newest(path, lambda read: any(each["tag_name"] == tag for each in read))
+        """Finds a release by its tag. REST finds drafts only in the list of releases, which starts with the newest drafts."""
+        shown = await self._get(f"{path}/releases/tags/{tag}")
+        found = [shown] if shown else await self._get(f"{path}/releases", per_page=PAGE_MAX) or []
         return next((self._release(path, each) for each in found if each["tag_name"] == tag), None)
 
     async def _releases(self, path: str, first: int, after: str | None = None, **given: Json | None) -> Json:
-        window, ascending = _window(first, after), (given.get("orderBy") or {}).get("direction") == "ASC"
-        found = await self._newest(path, lambda read: not ascending and len(read) > window.stop)
-        nodes = [self._release(path, each) for each in (found[::-1] if ascending else found)[window]]
-        return _connection(nodes, window, len(found))
-
-    async def _newest(self, path: str, is_enough: Callable[[list[Json]], bool]) -> list[Json]:
-        """Reads pages of releases, newest first, until there are enough or none remain."""
-        found: list[Json] = []
-        while len(found) % PAGE_MAX == 0 and not is_enough(found):
-            if not (page := await self._get(f"{path}/releases", per_page=PAGE_MAX, page=len(found) // PAGE_MAX + 1)):
-                break
-            found += page
-        return found
+        """Reads one REST page, so the result can be shorter than ``first`` although more releases follow."""
+        if (given.get("orderBy") or {}).get("direction") == "ASC":
+            raise problem("invalid-request", "Releases can be listed only with the newest first.")
+        page, skipped = divmod(start := _window(first, after).start, PAGE_MAX)
+        found = await self._get(f"{path}/releases", per_page=PAGE_MAX, page=page + 1) or []
+        nodes = [self._release(path, each) for each in found[skipped : skipped + first]]
+        return _connection(nodes, start, len(found) == PAGE_MAX or len(found) > skipped + first)
 
 
 def _pairs(names: str) -> list[list[str]]:
@@ -269,6 +224,5 @@ def _window(first: int, after: str | None) -> slice:
     return slice(start := int(after or 0), start + first)
 
 
-def _connection(nodes: list[Json], window: slice, total: int) -> Json:
-    cursor = str(window.start + len(nodes)) if nodes else None
-    return {"nodes": nodes, "pageInfo": {"hasNextPage": total > window.stop, "endCursor": cursor}}
+def _connection(nodes: list[Json], start: int, has_more: bool) -> Json:
+    return {"nodes": nodes, "pageInfo": {"hasNextPage": has_more, "endCursor": str(start + len(nodes)) if nodes else None}}

@@ -70,18 +70,11 @@ async def check_lists(ada, guest, monkeypatch):
     expected = {
         "/user/repos": "acme/docs acme/web ada/web bob/open bob/shared",
         "/user/repos?visibility=public": "acme/docs bob/open",
-        "/user/repos?type=private&direction=desc": "bob/shared ada/web acme/web",
+        "/user/repos?type=private&sort=created&direction=desc": "acme/web ada/web bob/shared",
         "/user/repos?type=private&visibility=public": "",
         "/user/repos?type=owner": "ada/web",
-        "/user/repos?type=member": "acme/docs acme/web bob/shared",
         "/user/repos?affiliation=owner,collaborator": "ada/web bob/shared",
         "/user/repos?affiliation=organization_member&visibility=private": "acme/web",
-        "/user/repos?type=forks": "ada/web",
-        "/user/repos?sort=created&type=sources": "acme/docs acme/web bob/open bob/shared",
-        "/user/repos?since=2999-01-01T00:00:00Z": "",
-        "/user/repos?before=1970-01-02": "",
-        "/orgs/acme/repos?since=1970-01-02&before=2999-01-01": "acme/docs acme/web",
-        "/orgs/acme/repos?sort=pushed&direction=asc": "acme/web acme/docs",
         "/orgs/acme/repos?type=public": "acme/docs",
         "/orgs/acme/repos?type=internal": "",
         "/users/bob/repos?type=owner": "bob/open bob/shared",
@@ -102,10 +95,8 @@ async def check_lists(ada, guest, monkeypatch):
         patch.setattr(listing, "SCAN_S", 0)
         await ada("GET", f"{V3}/repositories/1", status=503)
 
-    monkeypatch.setattr(listing, "ORIGINS_MAX", 4)
-    for query in ("type=x", "visibility=x", "affiliation=owner,x", "sort=x", "direction=x", "since=x", "type=forks"):
+    for query in ("type=x", "visibility=x", "affiliation=owner,x", "since=2026-01-01", "before=2026-01-01", "type=forks"):
         await ada("GET", f"{V3}/user/repos?{query}", status=422)
-    await ada("GET", f"{V3}/users/bob/repos?type=member", status=422)
 
 
 async def check_graphql(here, ada, bob, guest, monkeypatch):
@@ -116,42 +107,35 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
         found = (await ask(query, api))["errors"][0]
         return f"{found.get('type')}: {found['message']}"
 
-    fields = """{description viewerPermission createdAt isEmpty defaultBranchRef{name target{oid}} ref(qualifiedName:"v9"){id}
-        object(expression:"HEAD:README.md"){...on Blob{text}}}"""
+    fields = '{description viewerPermission createdAt defaultBranchRef{name} ref(qualifiedName:"refs/tags/v9"){id}}'
     one = f'{{repository(owner:"acme",name:"web"){fields}}}'
-    web, tip = await ada.get(f"{V3}/repos/acme/web"), (await ada.get("git/ref/heads/main"))["object"]["sha"]
+    web = await ada.get(f"{V3}/repos/acme/web")
     here.forwarded.clear()
     assert (await ask(one))["data"]["repository"] == {
         "description": "The site",
         "viewerPermission": "ADMIN",
         "createdAt": web["created_at"],
-        "isEmpty": False,
-        "defaultBranchRef": {"name": "main", "target": {"oid": tip}},
+        "defaultBranchRef": {"name": "main"},
         "ref": None,
-        "object": {"text": "# web\n"},
     }
     assert here.forwarded
     assert await error(one, bob) == "NOT_FOUND: Could not resolve to a Repository with the name 'acme/web'."
     await guest("POST", "/api/graphql", {"query": one}, 401)
 
     listed = """query($after:String){repositoryOwner(login:"acme"){repositories(first:1,after:$after){
-        totalCount pageInfo{hasNextPage endCursor} nodes{name isFork isEmpty}}}}"""
+        totalCount pageInfo{hasNextPage endCursor} nodes{name isFork}}}}"""
     first = (await ask(listed))["data"]["repositoryOwner"]["repositories"]
     second = (await ask(listed, after=first["pageInfo"]["endCursor"]))["data"]["repositoryOwner"]["repositories"]
-    assert first["nodes"] + second["nodes"] == [
-        {"name": name, "isFork": False, "isEmpty": name == "docs"} for name in ("docs", "web")
-    ]
+    assert first["nodes"] + second["nodes"] == [{"name": name, "isFork": False} for name in ("docs", "web")]
     assert (first["totalCount"], first["pageInfo"]["hasNextPage"], second["pageInfo"]["hasNextPage"]) == (2, True, False)
     assert (await ask(listed, bob))["data"]["repositoryOwner"]["repositories"]["totalCount"] == 1
 
     create = 'mutation{createRepository(input:{name:"x",visibility:PRIVATE,ownerId:"%s"}){repository{id}}}'
     assert (await error(create % web["owner"]["node_id"], bob)).startswith("FORBIDDEN: This needs admin on acme")
     assert "must be the caller" in await error(create % (await ada.get(f"{V3}/user"))["node_id"], bob)
-    archive = 'mutation{%sRepository(input:{repositoryId:"%s"}){repository{isArchived}}}'
-    assert (await error(archive % ("archive", web["node_id"]), bob)).startswith("NOT_FOUND")
-    for verb, is_archived in ("archive", True), ("unarchive", False):
-        answer = await ask(archive % (verb, web["node_id"]))
-        assert answer == {"data": {f"{verb}Repository": {"repository": {"isArchived": is_archived}}}}
+    archive = 'mutation{archiveRepository(input:{repositoryId:"%s"}){repository{isArchived}}}'
+    assert (await error(archive % web["node_id"], bob)).startswith("NOT_FOUND")
+    assert await ask(archive % web["node_id"]) == {"data": {"archiveRepository": {"repository": {"isArchived": True}}}}
 
     # A page of another site can send a cookie or a saved password, but neither is accepted.
     foreign, body = {"origin": "https://example.org"}, {"query": "{viewer{login}}"}
@@ -164,6 +148,8 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
         '{repository(owner:"acme",name:"web"){pullRequests{totalCount}}}': EXCLUDED,
         '{repository(owner:"acme",name:"web/keys"){id}}': "UNPROCESSABLE",
         '{search(type:REPOSITORY,first:1,query:"language:go"){repositoryCount}}': "Cannot search for language:go",
+        "{viewer{repositories(first:1,isFork:false){totalCount}}}": "whether they are forks",
+        '{repository(owner:"acme",name:"web"){releases(first:1,orderBy:{field:CREATED_AT,direction:ASC}){nodes{id}}}}': "new",
         "{viewer{repositories(first:101){totalCount}}}": "first must be 0 to 100",
         '{repository(owner:"acme",name:"web")' + "{parent" * 12 + "{id" + "}" * 14: "levels deep",
         "{viewer(a:" + "[" * 480 + "]" * 480 + "){id}}": "nested too deeply",
