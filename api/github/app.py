@@ -48,6 +48,7 @@ ROUTES = (
     Route("GET", "/user/repos", ANYBODY, repositories.index),
     Route("POST", "/user/repos", ANYBODY, repositories.create),
     Route("GET", "/users/{owner}", EVERYBODY, repositories.user),
+    Route("GET", "/users/{owner}/orgs", EVERYBODY, repositories.public_organizations),
     Route("GET", "/users/{owner}/repos", EVERYBODY, repositories.index),
     Route("GET", "/orgs/{owner}", EVERYBODY, repositories.organization),
     Route("GET", "/orgs/{owner}/repos", EVERYBODY, repositories.index),

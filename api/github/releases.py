@@ -31,6 +31,8 @@ from node.service.metadata.releases import Asset, Release, changing, check_relea
 from node.workers.objects.calls import CallResult
 from node.workers.objects.shapes import Json, timestamp
 
+TAG_POLLS, TAG_POLL_S = 20, 0.25
+"""How long a release waits for a tag that may have been pushed to an outpost."""
 NAME_LENGTH_MAX = 255
 
 _Name = Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
@@ -176,10 +178,14 @@ async def _ensure_tag(req: ApiRequest, release: Release) -> None:
         return CallResult(oid=oid)
 
     ref = _tag_ref(release)
-    if not req.service.outposts.of(req.register.repository):
-        await write_ref(req, ref, build)
-    elif ref not in req.register.refs:  # a new tag could conflict with a tag that is still at an outpost
+    if req.service.outposts.of(req.register.repository):  # a new tag could conflict with a tag that is still at an outpost
+        for _ in range(TAG_POLLS):
+            if ref in req.register.refs:
+                return
+            await asyncio.sleep(TAG_POLL_S)
+            await req.read_repository()
         raise problem("conflict", f"The tag {release.tag} has not reached the home region. Push the tag, and try again.")
+    await write_ref(req, ref, build)
 
 
 def _tag_ref(release: Release) -> RefName:

@@ -71,6 +71,12 @@ async def organizations(req: ApiRequest) -> Response:
     return req.answer([organization_of(req, each) for each in req.page_of(groups)])
 
 
+async def public_organizations(req: ApiRequest) -> Response:
+    """Lists a user's public memberships, as GitHub does. Every membership is private in gitquorum."""
+    check_owner(req.parts["owner"].lower())
+    return req.answer([])
+
+
 async def index(req: ApiRequest) -> Response:
     await req.identify()
     paging, owner = req.paging(), req.parts.get("owner", "").lower()

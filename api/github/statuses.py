@@ -12,6 +12,7 @@ from api.github.pushes import require_committed
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.web.contents import run_page
+from node.common.offload import INLINE_MAX
 from node.hooks import github
 from node.service.metadata import statuses
 from node.service.metadata.statuses import State, Status
@@ -28,11 +29,10 @@ class _NewStatus(Struct):
 
 
 async def create(req: ApiRequest) -> Response:
-    """A commit that already has a status needs no read from a majority, because the write is a compare-and-set."""
+    """A commit that this node already knows needs no read from a majority, because the write is a compare-and-set."""
     asked, word, name = req.decode_body(_NewStatus), req.parts["rev"], await req.target()
     req.found = await req.service.reads.read(name, Consistency.LOCAL)
-    commit = word.lower()
-    if not (FULL_ID.fullmatch(word) and await statuses.has_statuses(req.service.metadata, req.register, commit)):
+    if not (FULL_ID.fullmatch(word) and await _is_known_commit(req, commit := word.lower())):
         await req.read_repository()
         if not (commit := await commit_of(req, word)):
             raise problem("invalid-request", f"No commit found for SHA: {word}")
@@ -40,14 +40,14 @@ async def create(req: ApiRequest) -> Response:
     outcome, line = await req.service.metadata.write(name, statuses.adding(status), by=req.by)
     require_committed(req, outcome)
     req.headers["location"] = f"{req.api_url}/statuses/{commit}"
-    return req.answer(_shown(req, msgspec.json.decode(line, type=Status)), 201)
+    return req.answer(_with_creator(req, msgspec.json.decode(line, type=Status)), 201)
 
 
 async def index(req: ApiRequest) -> Response:
     if _names_a_ref(req, "statuses"):
         return await contents.commit(req)
     _, found = await _statuses(req)
-    return req.answer([_shown(req, status) for status in req.page_of(found)])
+    return req.answer([_with_creator(req, status) for status in req.page_of(found)])
 
 
 async def combined(req: ApiRequest) -> Response:
@@ -68,14 +68,21 @@ async def combined(req: ApiRequest) -> Response:
 
 
 async def commit_of(req: ApiRequest, word: str) -> str:
-    """Returns the full ID of the commit that a revision names, or an empty string. A commit with a status needs no worker."""
+    """Returns the full ID of the commit that a revision names, or an empty string."""
     rev = await req.revision(word)
-    is_settled = not rev.oid or await statuses.has_statuses(req.service.metadata, req.register, rev.oid)
-    return rev.oid if is_settled else (await run_page(req, "archive", rev)).oid
+    return rev.oid and (rev.oid if await _is_known_commit(req, rev.oid) else (await run_page(req, "archive", rev)).oid)
 
 
 def user_of(req: ApiRequest, login: str) -> Json:
     return github.user(repositories._config(req), login)
+
+
+async def _is_known_commit(req: ApiRequest, oid: str) -> bool:
+    """Recognizes most commits without a worker: those that have a status, and the tips of branches."""
+    if await statuses.has_statuses(req.service.metadata, req.register, oid):
+        return True
+    refs = req.register.refs
+    return len(refs) <= INLINE_MAX and any(ref.oid == oid and name.startswith("refs/heads/") for name, ref in refs.items())
 
 
 def _names_a_ref(req: ApiRequest, last: str) -> bool:
@@ -97,9 +104,12 @@ def _shown(req: ApiRequest, status: Status) -> Json:
     return {
         "url": f"{req.api_url}/statuses/{status.commit}",
         "avatar_url": None,
-        "creator": user_of(req, status.creator),
         "id": status.id,
         "node_id": f"SC_{status.id}",
         **{name: getattr(status, name) for name in ("state", "description", "target_url", "context")},
         **dict.fromkeys(("created_at", "updated_at"), timestamp(status.at_ms // 1000)),
     }
+
+
+def _with_creator(req: ApiRequest, status: Status) -> Json:
+    return _shown(req, status) | {"creator": user_of(req, status.creator)}

@@ -120,6 +120,7 @@ def _shown(state: HookState) -> HookShown:
         repos=list(hook.repos),
         format=hook.format or "gitquorum",
         chosen_secret=bool(hook.secret),
+        active=hook.active,
         by=hook.by,
         since=at(hook.since),
         waiting=state.waiting,

@@ -49,6 +49,8 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     """A secret that the creator chose, encrypted by ``crypto/hook_keys.py``. If the field is empty, the secret is derived."""
     content_type: Literal["json", "form", ""] = "json"
     """The encoding of the body. As on GitHub, an empty value means ``form``. Terraform expects to read back what it sent."""
+    active: bool = True
+    """Whether events are sent. The events of an inactive hook are discarded."""
 
     def __post_init__(self) -> None:
         if self.format != "github" and (self.secret or self.content_type != "json"):

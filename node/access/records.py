@@ -257,6 +257,7 @@ def _features_of(record: Record | None) -> Iterator[tuple[int, str, object]]:
         yield 2, "a webhook format", record.format is not None
         yield 3, "choosing a webhook's secret", record.secret
         yield 3, "a form-encoded webhook", record.content_type != "json"
+        yield 3, "an inactive webhook", not record.active
 
 
 _REPOSITORY = msgspec.json.Decoder(RepositoryRecord)

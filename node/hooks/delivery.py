@@ -122,6 +122,8 @@ class Delivery:
         Raises:
             Superseded, NodeError: nothing was sent.
         """
+        if not hook.active:
+            return DeliveryResult(Reception(204, "the hook is inactive"), version)
         past = EventHistory(self._storage.journal, repository)
         start = taken or await past.version_at(hook.since, version)
         if start >= version or not self._may_read(hook, repository):

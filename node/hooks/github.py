@@ -92,7 +92,7 @@ def branches_by_tip(register: Register) -> dict[str, RefName]:
 def described(hook_id: str, hook: Hook) -> Json:
     """Describes a hook without its ``config``, which may contain secrets."""
     dates = dict.fromkeys(("created_at", "updated_at"), _time(hook.since // 1000))
-    return {"type": "Repository", "id": number_of(hook_id), "name": "web", "active": True, "events": ["push"], **dates}
+    return {"type": "Repository", "id": number_of(hook_id), "name": "web", "active": hook.active, "events": ["push"], **dates}
 
 
 def ping(config: Config, hook_id: str, hook: Hook) -> Json:

@@ -25,6 +25,12 @@ async def check(req: ApiRequest) -> None:
         raise records.not_found()
 
 
+async def permission(req: ApiRequest) -> Json:
+    account, of_everybody = records.account_in_path(req), Right.READ if req.settings(req.register).public else Right.NONE
+    user = owner_of(req, account) | role_of((await _rights(req)).get(account, of_everybody))
+    return {"permission": user["role_name"], "role_name": user["role_name"], "user": user}
+
+
 async def add(req: ApiRequest) -> None:
     await records.grant(req, records.account_in_path(req), "push")
 

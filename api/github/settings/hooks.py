@@ -18,7 +18,7 @@ from node.workers.objects.shapes import Json
 MASK = "********"
 """Replaces the secret in responses. A request that contains this value keeps the secret."""
 
-_FIXED = {"name": "web", "add_events": ["push"], "active": True}
+_FIXED = {"name": "web", "add_events": ["push"]}
 _READ_ONLY = ("id", "type", "url", "test_url", "ping_url", "created_at", "updated_at", "last_response")
 """Fields of responses that clients send back in an update."""
 
@@ -26,6 +26,7 @@ _READ_ONLY = ("id", "type", "url", "test_url", "ping_url", "created_at", "update
 class _Hook(Struct):
     config: dict[str, str | int | None] | None = None
     events: list[str] | None = None
+    active: bool | None = None
 
 
 async def index(req: ApiRequest) -> list[Json]:
@@ -58,15 +59,20 @@ async def delete(req: ApiRequest) -> None:
     await records.committed(req, await req.service.hooks.remove(req.by, _named(req)[0]))
 
 
+async def ping(req: ApiRequest) -> None:
+    if not (reception := await req.service.hooks.test(req.by, _named(req)[0])).ok:
+        raise fixed.invalid(f"The ping was not delivered: {reception.summary}.")
+
+
 def _fields(req: ApiRequest) -> Json:
     """Returns the fields of the hook's record that the request sets. The service validates their values."""
     asked = fixed.decode(req, _Hook, _FIXED, _READ_ONLY)
     if asked.events not in (None, ["push"]):
-        raise fixed.invalid('Invalid events: set events to ["push"].')
+        raise fixed.invalid('Invalid events: set events to ["push"]. To stop the events, set active to false.')
     config = {name: str(value) for name, value in (asked.config or {}).items() if value not in (None, MASK)}
     fields: Json = {name: config.pop(name) for name in ("url", "content_type", "secret") if name in config}
     fixed.check(config, {"insecure_ssl": "0"})
-    return fields
+    return fields if asked.active is None else fields | {"active": asked.active}
 
 
 def _visible(req: ApiRequest) -> list[tuple[str, Hook]]:

@@ -1,10 +1,11 @@
 """Branch protection, translated to and from the rule that names exactly this branch.
 
     restrictions          ``push`` lists the accounts and teams instead of the role ``write``
+    lock_branch           ``push`` lists no account or team
+    allow_force_pushes    ``force`` has the role ``write``, which also allows deletions
     enforce_admins        if false, ``push`` and ``force`` also have the role ``admin``
 
-Status checks, reviews, signatures and a linear history cannot be enforced, so they are refused. Only the native API
-can lock a branch, or allow force pushes and deletions to all writers.
+Status checks, reviews, signatures and a linear history cannot be enforced, so they are refused.
 """
 
 from dataclasses import replace
@@ -16,13 +17,14 @@ from api.github import refs
 from api.github.repositories import owner_of
 from api.github.request import ApiRequest
 from api.github.settings import fixed, records, teams
+from node.access.protect import ALWAYS
 from node.access.records import ROLES, Protection
+from node.access.ref_patterns import lookup
 from node.access.rules import Right
 from node.workers.objects.shapes import Json, escaped
 
-_REFUSED = """required_linear_history required_conversation_resolution required_signatures allow_fork_syncing
-    allow_force_pushes allow_deletions lock_branch"""
-_FIXED = dict.fromkeys(_REFUSED.split(), False)
+_LACKING = "required_linear_history required_conversation_resolution required_signatures allow_fork_syncing"
+_FIXED = dict.fromkeys(_LACKING.split(), False)
 _WRITERS = frozenset({"read", "write"})
 
 
@@ -37,6 +39,9 @@ class _Rule(Struct):
     required_pull_request_reviews: object = None
     enforce_admins: bool | None = None
     restrictions: _Restrictions | None = None
+    allow_force_pushes: bool | None = None
+    allow_deletions: bool | None = None
+    lock_branch: bool | None = None
     block_creations: bool | None = None
     """Either value is accepted: the restrictions always apply to creating the branch, too."""
 
@@ -53,10 +58,16 @@ async def update(req: ApiRequest) -> Json:
     asked = fixed.decode(req, _Rule, _FIXED)
     if asked.required_status_checks is not None or asked.required_pull_request_reviews is not None:
         raise fixed.invalid("gitquorum does not support required_status_checks or required_pull_request_reviews.")
+    if bool(asked.allow_force_pushes) != bool(asked.allow_deletions):
+        raise fixed.invalid("allow_force_pushes and allow_deletions must be equal, because one rule controls both.")
     if _ref(req) not in req.register.refs:
         raise records.not_found("Branch not found")
+    if asked.allow_force_pushes and (pattern := _forbids_force(req)):
+        raise fixed.invalid(f"Cannot allow force pushes: the rule for {pattern} forbids them. See gitquorum repo protect.")
     exempt = () if asked.enforce_admins else ("admin",)
-    rule = Protection(("write",) if asked.restrictions is None else (*await _listed(req, asked.restrictions), *exempt), exempt)
+    pushers = ["write"] if asked.restrictions is None else await _listed(req, asked.restrictions)
+    push, force = [] if asked.lock_branch else pushers, ["write"] if asked.allow_force_pushes else []
+    rule = Protection((*push, *(() if push == ["write"] else exempt)), (*force, *exempt))
     await records.edit(req, {"protect": {_ref(req): {"push": rule.push, "force": rule.force}}})
     return _shown(req, rule)
 
@@ -64,6 +75,14 @@ async def update(req: ApiRequest) -> Json:
 async def delete(req: ApiRequest) -> None:
     _rule(req)
     await records.edit(req, {"protect": {_ref(req): None}})
+
+
+async def part(name: str, req: ApiRequest) -> object:
+    """Shows the part of a rule that a link in the rule leads to."""
+    shown, kind = _shown(req, _rule(req)).get(name), req.parts.get("kind")
+    if shown is None or kind not in (None, "users", "teams", "apps"):
+        raise records.not_found("Not Found" if shown else "Push restrictions not enabled")
+    return shown[kind] if kind else shown
 
 
 async def _listed(req: ApiRequest, asked: _Restrictions) -> list[str]:
@@ -81,12 +100,25 @@ def _ref(req: ApiRequest) -> str:
 def _rule(req: ApiRequest) -> Protection:
     if rule := req.settings(req.register).protect.get(_ref(req)):
         return rule
+    if patterns := _other_rules(req):
+        raise records.not_found(f"The branch has no rule of its own, but is protected by the rule for {min(patterns)}.")
     raise records.not_found("Branch not protected" if _ref(req) in req.register.refs else "Branch not found")
+
+
+def _other_rules(req: ApiRequest) -> dict[str, Protection]:
+    """Returns the rules for patterns and for the default branch that also cover this branch. A push must satisfy them all."""
+    ref, head = _ref(req), req.register.head
+    rules = {} if req.service.access.open else {**ALWAYS, **req.settings(req.register).protect}
+    return {each: rules[each] for each in rules if each != ref and lookup({head if each == "HEAD" else each: "yes"})(ref)}
+
+
+def _forbids_force(req: ApiRequest) -> str:
+    return next((pattern for pattern, rule in _other_rules(req).items() if _WRITERS.isdisjoint(rule.force)), "")
 
 
 def _shown(req: ApiRequest, rule: Protection) -> Json:
     url, names = f"{req.api_url}/branches/{escaped(req.parts['ref'])}/protection", sorted(set(rule.push).difference(ROLES))
-    restricted, forced = _WRITERS.isdisjoint(rule.push), not _WRITERS.isdisjoint(rule.force)
+    restricted, forced = _WRITERS.isdisjoint(rule.push), not _WRITERS.isdisjoint(rule.force) and not _forbids_force(req)
     flags = {**_FIXED, "allow_force_pushes": forced, "allow_deletions": forced}
     flags |= {"lock_branch": restricted and not names, "block_creations": restricted}
     shown: Json = {"url": url, **{name: {"enabled": enabled} for name, enabled in flags.items()}}

@@ -20,7 +20,7 @@ from node.access.records import Team as StoredTeam
 from node.access.rules import CLUSTER, RIGHTS, SELF, Right
 from node.access.snapshot import Snapshot
 from node.hooks.github import number_of
-from node.protocol.model.ids import OwnerId
+from node.protocol.model.ids import OwnerId, RepoId
 from node.workers.objects.shapes import Json, timestamp
 
 NUMBER_MAX = 1000
@@ -44,6 +44,10 @@ class _Settings(Struct):
     description: Annotated[str, Meta(max_length=1000)] | UnsetType | None = UNSET
 
 
+class _NewTeam(_Settings):
+    maintainers: list[str] | None = None
+
+
 class _Membership(Struct):
     role: Literal["member", "maintainer"] | None = None
 
@@ -59,17 +63,18 @@ async def show(req: ApiRequest) -> Json:
 
 
 async def create(req: ApiRequest) -> Json:
-    asked = fixed.decode(req, _Settings, _FIXED)
+    asked = fixed.decode(req, _NewTeam, _FIXED)
     await req.service.access.require(req.by, Right.ADMIN, CLUSTER)
     organization, _ = await _in_organization(req)
     group = await _unused_name(req, f"{organization}-{_slug(asked.name or '')}"[:56].rstrip("."))
-    return await _save(req, Team(organization, group, Group()), asked.name or "", asked.description)
+    members = {account.lower(): "admin" for account in asked.maintainers or ()}
+    return await _save(req, Team(organization, group, Group()), asked.name or "", asked.description, members)
 
 
 async def update(req: ApiRequest) -> Json:
     asked, team = fixed.decode(req, _Settings, _FIXED), await _named(req)
     stored = _created_here(team)
-    return await _save(req, team, stored.name if asked.name is None else asked.name, asked.description)
+    return await _save(req, team, stored.name if asked.name is None else asked.name, asked.description, {})
 
 
 async def delete(req: ApiRequest) -> None:
@@ -105,6 +110,13 @@ async def remove_member(req: ApiRequest) -> None:
 async def of_repository(req: ApiRequest) -> list[Json]:
     grants = req.settings(req.register).grants
     return [shown(req, team, grants[team.group]) for team in req.page_of(granted(req, sorted(grants)))]
+
+
+async def repositories(req: ApiRequest) -> list[Json]:
+    """Lists the team's repositories that the caller may read."""
+    roles = await _roles(req, await _named(req))
+    found = await req.service.directory.located(req.page_of([each for each in roles if req.may(Right.FETCH, each)]))
+    return [summary(req, each) | role_of(RIGHTS[roles[each.repository]]) for each in found]
 
 
 async def repository(req: ApiRequest) -> Json | None:
@@ -158,16 +170,15 @@ def shown(req: ApiRequest, team: Team, role: Role | None = None) -> Json:
 
 
 async def _in_detail(req: ApiRequest, team: Team) -> Json:
-    granting = (team.group in each.grants for each in req.snapshot.records.values() if isinstance(each, RepositoryRecord))
     return shown(req, team) | {
         "members_count": len(_members(req, team)),
-        "repos_count": await asyncio.to_thread(sum, granting),
+        "repos_count": len(await _roles(req, team)),
         "organization": organization_of(req, team.organization),
         **dict.fromkeys(("created_at", "updated_at"), timestamp(0)),
     }
 
 
-async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType | None) -> Json:
+async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType | None, members: Json) -> Json:
     """Creates or changes a team's record, and returns the response."""
 
     def check_names(access: Snapshot) -> None:
@@ -179,7 +190,7 @@ async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType |
     if not _slug(name) or not name.isprintable():
         raise fixed.invalid("Invalid name: must be printable, and contain a Latin letter or a digit.")
     fields = {"organization": team.organization, "name": name, **({} if about is UNSET else {"about": about})}
-    await records.edit(req, {"kind": "group", "team": fields}, check_names, of=team.group)
+    await records.edit(req, {"kind": "group", "team": fields, "members": members}, check_names, of=team.group)
     if not isinstance(record := req.snapshot.records.get(team.group), Group):
         raise problem("read-unavailable", "The team was saved, but this node cannot read it yet.")
     return await _in_detail(req, team._replace(record=record))
@@ -240,6 +251,14 @@ def _slug(name: str) -> str:
 def _members(req: ApiRequest, team: Team) -> dict[str, Role]:
     """Returns the members in order, without removed accounts."""
     return {name: role for name, role in sorted(team.record.members.items()) if req.snapshot.user(name)}
+
+
+async def _roles(req: ApiRequest, team: Team) -> dict[RepoId, Role]:
+    """Returns the team's role in each repository that grants it one, in the order of the repositories' names."""
+    access, group = req.snapshot, team.group
+    found = (name for name, record in access.records.items() if isinstance(record, RepositoryRecord) and group in record.grants)
+    names = await asyncio.to_thread(sorted, found)
+    return {RepoId(access.lists.id_of(name)): access.named(name).grants[group] for name in names}
 
 
 def _membership(req: ApiRequest, team: Team, account: str, role: Role) -> Json:

@@ -31,6 +31,7 @@ class HookShown(BaseModel):
     chosen_secret: bool = Field(
         default=False, description="Whether the creator chose the secret. A rotation keeps such a secret."
     )
+    active: bool = Field(default=True, description="Whether events are sent. GitHub's API can deactivate a hook.")
     by: str = Field(description="The account that created it, or operator. It gets events only for what its creator may read.")
     since: datetime
     waiting: int = Field(description="The number of repositories with a pending event, counted up to 100.")

@@ -89,4 +89,4 @@ def _target(hook: dict[str, Any]) -> str:
 
 def _state(hook: dict[str, Any]) -> str:
     waiting = f"{hook['waiting']} waiting for {hook['waited_s']:.0f} s" if hook["waiting"] else ""
-    return ": ".join(filter(None, (waiting, hook["problem"]))) or "ok"
+    return ": ".join(filter(None, (waiting, hook["problem"]))) or ("ok" if hook.get("active", True) else "inactive")

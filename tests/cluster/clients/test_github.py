@@ -28,7 +28,7 @@ MODELS = {
     r"GET /user(s/\w+)?": "PublicUser",
     r"GET /orgs/\w+": "OrganizationFull",
     "GET /user/repos": "Repository",
-    "GET /user/orgs": "OrganizationSimple",
+    r"GET /user(s/\w+)?/orgs": "OrganizationSimple",
     "GET /": "Root",
     "GET /meta": "ApiOverview",
     "GET /rate_limit": "RateLimitOverview",
@@ -154,6 +154,7 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
             assert json.load(fetch(repo.url.replace("/repos/cat/web", path)))
         assert hub.get_repo(repo.id).full_name == "cat/web"
         assert [each.login for each in hub.get_user().get_orgs()] == ["cats"]
+        assert list(hub.get_user("cat").get_orgs()) == []
         group = hub.get_organization("cats")
         assert not group.create_repo("open", private=False).private
         fork = group.create_fork(repo)

@@ -16,10 +16,8 @@ BRANCH = "topic/a#b"
 
 NOT_OFFERED = re.compile(
     r"""/api/v3(/repos/acme/web/(assignees|comments|commits/\w+/comments|contributors|deployments|downloads|events|forks
-        |hooks/\d+/(test|pings)|branches/.+/protection/.+
-        |issues.*|labels|languages|milestones|notifications|pulls|stargazers|subscribers|subscription)
+        |hooks/\d+/test|issues.*|labels|languages|milestones|notifications|pulls|stargazers|subscribers|subscription)
     |/users?(/\w+)?/(emails|events|followers|following|gists|keys|received_events|starred|subscriptions)
-    |/users/\w+/orgs|/organizations/\d+/team/\d+/repos
     |/orgs/acme/(events|hooks|issues|members|public_members)
     |/(applications|emojis|events|feeds|gists.*|issues|notifications|search/.*))""",
     re.VERBOSE,
@@ -84,7 +82,7 @@ async def test_every_link_leads_to_its_resource_or_says_that_the_feature_is_not_
         restrictions = {"users": ["ada"], "teams": []}
         await api("PUT", f"branches/{quote(BRANCH)}/protection", {"restrictions": restrictions})
         await api("POST", "keys", {"key": public_line()})
-        await api("POST", "hooks", {"config": {"url": f"{TARGET}/other"}})
+        await api("POST", "hooks", {"config": {"url": f"{TARGET}/other"}, "active": False})
         await api("POST", f"statuses/{quote(BRANCH)}~0", {"state": "success"})
         release = (await api("POST", "releases", {"tag_name": "v1"})).json
         await api("POST", f"releases/{release['id']}/assets?name=first", b"asset", content_type="text/plain")
@@ -103,7 +101,7 @@ async def test_every_link_leads_to_its_resource_or_says_that_the_feature_is_not_
             target = expanded(template, values | more | {"sha": sha_of.get(field, tip)}).removeprefix(SITE)
             if field == "merges":
                 answer = await api("POST", target, {"base": BRANCH, "head": "main"}, 204)
-            elif field == "upload":
+            elif field in ("ping", "upload"):
                 answer = await api("POST", target, b"{}", content_type="application/json")
             elif field in ("clone", "git", "ssh") and target.endswith(".git"):
                 answer = await api("GET", f"{target}/info/refs?service=git-upload-pack")

@@ -148,7 +148,8 @@ async def test_statuses_and_releases_survive_a_move_a_rename_a_sweep_and_a_resto
             await api("POST", f"/api/v3/repos/acme/back/statuses/{tip}", {"state": "failure"}, 201)
 
 
-async def test_a_region_with_an_outpost_writes_statuses_and_releases_at_home(tmp_path):
+async def test_a_region_with_an_outpost_writes_statuses_and_releases_at_home(tmp_path, monkeypatch):
+    monkeypatch.setattr("api.github.releases.TAG_POLLS", 1)
     async with world(tmp_path) as regions:
         await regions.add_outpost()
         await regions.equal("eu")

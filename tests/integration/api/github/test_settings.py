@@ -113,7 +113,7 @@ async def check_refusals(here, ada):
         ("POST", "hooks", {"config": {"url": URL, "insecure_ssl": "1"}}, "insecure_ssl"),
         ("POST", "hooks", {"config": {"url": URL, "secret": "s" * 1025}}, "1024 bytes"),
         ("POST", "hooks", hook | {"events": ["push", "pull_request"]}, 'set events to ["push"]'),
-        ("POST", "hooks", hook | {"active": False}, "set active to true"),
+        ("POST", "hooks", hook | {"events": []}, "active"),
         ("PUT", "collaborators/bob", {"permission": "maintain"}, "pull, push or admin"),
         ("PUT", "collaborators/qa", None, "no such account", 404),
         ("GET", "collaborators?affiliation=some", None, "affiliation"),
@@ -121,7 +121,8 @@ async def check_refusals(here, ada):
         ("PUT", RULE, {"required_pull_request_reviews": {}}, "required_pull_request_reviews"),
         ("PUT", RULE, {"required_status_checks": {"strict": True, "contexts": ["ci"]}}, "required_status_checks"),
         ("PUT", RULE, {"required_linear_history": True}, "required_linear_history"),
-        *(("PUT", RULE, {name: True}, name) for name in ("allow_deletions", "allow_force_pushes", "lock_branch")),
+        ("PUT", RULE, {"allow_deletions": True}, "must be equal"),
+        ("PUT", RULE, {"allow_deletions": True, "allow_force_pushes": True}, "the rule for HEAD"),
         ("PUT", RULE, {"restrictions": {"users": ["write"]}}, "Invalid users"),
         ("PUT", RULE, {"restrictions": {"teams": ["bob"]}}, "Invalid teams"),
         ("PUT", RULE, {"restrictions": {"apps": ["bot"]}}, "apps"),
@@ -179,12 +180,6 @@ async def check_hooks(here, ada, root):
         assert ("Content-Type" in posted.headers) == form
         return parse(posted.headers["X-GitHub-Event"], parse_qs(posted.body.decode())["payload"][0] if form else posted.body)
 
-    async def ping(secret):
-        """Discards other events, because a restored hook may send an earlier push again."""
-        await ada("POST", test, status=200)
-        taken[:] = [each for each in taken if each.headers["X-GitHub-Event"] == "ping"]
-        return await event(secret, form=True)
-
     def use(*keys):
         object.__setattr__(sender.delivery._edges, "keys", lambda: keys)
 
@@ -194,17 +189,20 @@ async def check_hooks(here, ada, root):
     assert made["config"] == {"url": URL, "secret": "********", "content_type": "form", "insecure_ssl": "0"}
     assert await ada.shows("Hook", "GET", "hooks") == [made] == [await root.get(path)]
     await ada.refuses("POST", "hooks", body, "already exists")
-    ((name, stored),) = here.service.access.snapshot.hooks.items()
-    test = f"/hooks/{name.removeprefix('hook:')}/test"
-    assert (await ping("first sécret")).hook_id == made["id"]
+    await ada("POST", f"{path}/pings", status=204)
+    assert (await event("first sécret", form=True)).hook_id == made["id"]
 
+    ((name, stored),) = here.service.access.snapshot.hooks.items()
     for client, target in ((ada, "/access"), (ada, "/hooks"), (root, "/access/log?limit=256")):
         text = (await client("GET", target)).body.decode()
         assert (name.removeprefix("hook:") in text, stored.secret in text, "first s" in text) == (True, False, False)
     exported = (await root.get("/access"))["records"][name]
 
-    # A PATCH without a secret keeps the secret.
-    await ada.shows("Hook", "PATCH", path, {"config": {"content_type": "json"}})
+    # The events of an inactive hook are discarded, and a PATCH without a secret keeps the secret.
+    await ada.shows("Hook", "PATCH", path, {"active": False, "config": {"content_type": "json"}})
+    await here.commit(WEB, {"a": "3"})
+    version = int((await ada("GET", REPOSITORY)).headers["x-gitquorum-version"])
+    await until(lambda: sender._marks.of(f"{name}@{stored.since}", WEB).taken >= version, every_s=0.01)
     await ada("PATCH", path, made | {"config": {"secret": "********"}})
     tip = await here.commit(WEB, {"a": "4"})
     assert [each.id for each in (await event("first sécret")).commits] == [tip]
@@ -212,13 +210,15 @@ async def check_hooks(here, ada, root):
     # A record from before two rotations is restored, as from a backup, and its secret is still readable.
     use(new_hook_key([new_hook_key([KEY])]))
     await ada("DELETE", path, status=204)
-    await here.edit({name: exported})
-    await ping("first sécret")
+    await here.edit({name: exported | {"active": False}})
+    await ada("POST", f"{path}/pings", status=204)
+    await event("first sécret", form=True)
 
     use(new_hook_key())
-    assert b"cannot decrypt" in (await ada("POST", test)).body
+    await ada.refuses("POST", f"{path}/pings", None, "cannot decrypt")
     await ada("PATCH", path, {"config": {"secret": "second"}})
-    await ping("second")
+    await ada("POST", f"{path}/pings", status=204)
+    await event("second", form=True)
 
     # A node without hook_targets has no key, so it must not store a secret.
     config = sender.delivery._config
@@ -245,6 +245,9 @@ async def check_collaborators(ada, bob):
     assert await listed() == {"ada": "admin", "bob": "write", "root": "admin"}
     assert await listed("affiliation=outside") == {"bob": "write"}
     assert await listed("permission=admin") == {"ada": "admin", "root": "admin"}
+    for account, role in (("bob", "write"), ("eve", "none"), ("root", "admin")):
+        shown = await ada.shows("RepositoryCollaboratorPermission", "GET", f"collaborators/{account}/permission")
+        assert shown["permission"] == role
     assert await ada.get("invitations") == []
     await ada("DELETE", "collaborators/bob", status=204)
     await bob("GET", REPOSITORY, status=404)
@@ -254,7 +257,6 @@ async def check_teams(here, root, ada, eve):
     body = {"name": "Web Team", "description": "Builds the site", "privacy": "secret"}
     await root.refuses("POST", TEAMS, body | {"privacy": "closed"}, "privacy")
     await root.refuses("POST", TEAMS, body | {"parent_team_id": 1}, "parent_team_id")
-    await root.refuses("POST", TEAMS, body | {"maintainers": ["eve"]}, "omit maintainers")
     await root.refuses("POST", TEAMS, {"name": "QA"}, "unique")
     await root.refuses("POST", TEAMS, {"name": "…"}, "Invalid name")
     await root.refuses("DELETE", f"{TEAMS}/qa", None, "not a team")
@@ -289,7 +291,7 @@ async def check_teams(here, root, ada, eve):
         await ada("GET", grant, status=204)
         shown = await ada.shows("TeamRepository", "GET", grant, accept="application/vnd.github.v3.repository+json")
         assert (shown["role_name"], shown["permissions"]["admin"]) == ("write", False)
-        assert (await eve.get(team))["repos_count"] == 1
+        assert [each["full_name"] for each in await eve.shows("MinimalRepository", "GET", f"{team}/repos")] == [WEB]
         (shown,) = await ada.shows("Team", "GET", "teams")
         assert (shown["slug"], shown["permission"], shown["description"]) == ("web-team", "push", None)
         assert (await eve.get(team))["description"] == body["description"]
@@ -315,19 +317,26 @@ async def check_protection(here, ada, bob, eve):
 
     await ada("PUT", f"{TEAMS}/qa/repos/{WEB}", {"permission": "push"})
     await ada("PUT", "collaborators/eve")
+    await ada.refuses("GET", RULE, None, "the rule for HEAD", 404)
     await ada.refuses("GET", "branches/next/protection", None, "Branch not protected", 404)
     shown = await protect(enforce_admins=False, restrictions={"users": [], "teams": ["qa"], "apps": []})
     assert [each["slug"] for each in shown["restrictions"]["teams"]] == ["qa"]
     await only_these_may_push("ada", "bob")
     await protect(enforce_admins=True, restrictions={"users": ["eve"], "teams": []})
     await only_these_may_push("eve")
+    assert (await ada.shows("ProtectedBranchAdminEnforced", "GET", f"{RULE}/enforce_admins"))["enabled"]
+    assert [each["login"] for each in await ada.get(f"{RULE}/restrictions/users")] == ["eve"]
+    assert (await ada.get(f"{RULE}/restrictions"))["users"] == await ada.get(f"{RULE}/restrictions/users")
+    await protect(enforce_admins=True, lock_branch=True)
+    await ada.refuses("PUT", "contents/locked", file(), "protected")
     await bob("GET", RULE, status=403)
 
     assert "restrictions" not in await protect("next", enforce_admins=True, restrictions=None, required_status_checks=None)
     await ada.refuses("DELETE", "git/refs/heads/next", None, "protected")
-    await protect("next", enforce_admins=False)
-    await ada("DELETE", "git/refs/heads/next")
+    await protect("next", enforce_admins=False, allow_force_pushes=True, allow_deletions=True)
+    await bob("DELETE", "git/refs/heads/next")
 
+    assert not (await ada.shows("ProtectedBranchAdminEnforced", "GET", f"{RULE}/required_signatures"))["enabled"]
     for part in ("/required_signatures", "/required_pull_request_reviews", ""):
         await ada("DELETE", RULE + part, status=204)
     assert here.service.access.snapshot.named(WEB).protect.keys() == {"refs/heads/next"}
@@ -354,7 +363,7 @@ async def test_an_open_cluster_refuses_settings_that_need_access_control(tmp_pat
         (WEB, {"keys": {"a-b": {"key": "ssh-ed25519 AAAA", "title": "a b"}}}),
         *(
             ("hook:ci", {"kind": "hook", "url": URL, "repos": [WEB], "by": "ada", "since": 0, "format": "github", **field})
-            for field in ({"secret": "box"}, {"content_type": "form"})
+            for field in ({"secret": "box"}, {"content_type": "form"}, {"active": False})
         ),
     ],
 )
@@ -367,6 +376,6 @@ def test_the_new_fields_of_records_need_level_3(name, fields):
 
 def test_records_without_the_new_features_omit_the_new_fields():
     hook = {"kind": "hook", "url": URL, "repos": [WEB], "by": "ada", "since": 0, "format": "github"}
-    defaults = json.loads('{"secret": "", "content_type": "json"}')
+    defaults = json.loads('{"secret": "", "content_type": "json", "active": true}')
     assert json.loads(encode(msgspec.convert(hook | defaults, Hook))) == hook
     assert json.loads(encode(decode(WEB, b'{"keys": {"ci": {"key": "k", "title": ""}}}'))) == {"keys": {"ci": {"key": "k"}}}
