@@ -1,7 +1,7 @@
-"""Keeps clients from reading a repository that is half restored or half imported.
+"""Prevents clients from reading a repository that is only partly restored or imported.
 
 Every front end calls ``require_complete`` after it has authorized a request for refs, objects or large files. Requests about
-the repository itself stay possible, because the unfinished command needs them, as does an admin who gives the repository up.
+the repository itself are still allowed, because they are needed to finish the restore or import, or to delete the repository.
 """
 
 import re

@@ -4,7 +4,7 @@
     write    the time to write one status, alternating with Gitea
     push     the time of a push and of a clone, alternating between the two repositories, once housekeeping has finished
 
-Housekeeping starts sooner than by default, and the rate limit is off. The exit code is 1 if a ratio is missed or a status lost.
+Housekeeping starts early, and the rate limit is off. Exits with 1 if a time ratio exceeds its limit or a status is lost.
 """
 
 import argparse
@@ -91,7 +91,7 @@ def lost(server, acknowledged):
 
 
 def compare_writes(ours, theirs, commits, rounds):
-    """Writes five statuses for each of the newest commits. On our side, those commits already have statuses."""
+    """Writes five statuses for each of the newest commits. In gitquorum, those commits already have statuses."""
     for number in range(WARM_UP + rounds):
         for server in [ours, theirs][:: 1 if number % 2 else -1]:
             server.call("status", "POST", f"/repos/bench/{FULL}/statuses/{commits[-1 - number // 5]}", status(-number))

@@ -1,7 +1,7 @@
-"""Selects the repositories of a list, for REST and GraphQL alike. Every filter is either applied or refused.
+"""Selects the repositories to list, for both REST and GraphQL. Every filter is either applied or refused.
 
-A list scans the names of its owner, or of the cluster, and lets other tasks run between pages of names. Voters are queried only
-up to the end of the requested page.
+A listing scans the repository names of one owner or of the whole cluster, and lets other tasks run between batches of names.
+Voters are queried only for the repositories up to the end of the requested page.
 """
 
 import asyncio
@@ -21,13 +21,13 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 
 COUNTED_MAX = 20_000
-"""The most repositories that are counted beyond the requested page."""
+"""The maximum number of repositories to count beyond the requested page."""
 SCAN_S = 20.0
 VISIBILITIES = ("public", "private", "internal")
 
 
 def filter_of(req: ApiRequest) -> Callable[[RepoId], bool]:
-    """Returns the test for the filters in the query of a REST request. Raises ``Problem`` for an unsupported filter."""
+    """Returns a predicate for the filters in a REST request's query string. Raises ``Problem`` for an unsupported filter."""
     kind, visibility = req.choice("type", "all", "owner", *VISIBILITIES), req.choice("visibility", "all", *VISIBILITIES)
     wanted, visibilities = set(req.query("affiliation").replace(",", " ").split()), {kind, visibility} & set(VISIBILITIES)
     only_own = kind == "owner" and "owner" not in req.parts
@@ -50,8 +50,8 @@ def filter_of(req: ApiRequest) -> Callable[[RepoId], bool]:
 
 
 async def select(req: ApiRequest, owner: str, matches: Callable[[RepoId], bool], window: slice) -> tuple[list[Register], int]:
-    """Returns one page of the matching repositories in the order of their names, and the number of matches. Beyond the page,
-    that number includes names whose creation is unfinished, and may stop at ``COUNTED_MAX``."""
+    """Returns one page of the matching repositories, sorted by name, and the total number of matches. The total may include
+    repositories on later pages that are still being created. Counting may stop ``COUNTED_MAX`` matches after the page."""
     async with _turn(req):
         ids, found, located = await _readable(req, owner, matches, window.stop + COUNTED_MAX), list[Register](), 0
         while located < len(ids) and len(found) <= window.stop:

@@ -1,4 +1,4 @@
-"""Releases and their assets. Only clients that may write see drafts."""
+"""Releases and their assets. Drafts are visible only to clients with write access."""
 
 import asyncio
 import re
@@ -39,7 +39,7 @@ _Name = Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
 
 
 class _Fields(Struct):
-    """The body of a creation or an edit. ``None`` leaves a field unchanged."""
+    """The body of a request that creates or edits a release. ``None`` leaves a field unchanged."""
 
     tag: Annotated[str, Meta(min_length=1)] | None = msgspec.field(default=None, name="tag_name")
     target: _Name | None = msgspec.field(default=None, name="target_commitish")
@@ -160,7 +160,7 @@ def _file_name(given: str) -> str:
 
 
 async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
-    """Creates or edits a release. Publishing creates a missing tag first, so everything that can be checked comes before it."""
+    """Creates or edits a release. Publishing creates the tag if it is missing, so the request is validated before that step."""
     if asked.generate_release_notes or asked.discussion_category_name:
         raise problem("invalid-request", "gitquorum has no pull requests or discussions, so it cannot generate notes or posts.")
     req.service.metadata.check_level()

@@ -1,4 +1,4 @@
-"""The routes that clients request first, to check the server's address and their token, and the message for absent features."""
+"""The routes that clients use to check the server's address and their token, and the error message for unsupported features."""
 
 import re
 

@@ -29,7 +29,7 @@ class _NewStatus(Struct):
 
 
 async def create(req: ApiRequest) -> Response:
-    """A commit that this node already knows needs no read from a majority, because the write is a compare-and-set."""
+    """Skips the majority read if this node already has the commit. That is safe because the write is a compare-and-set."""
     asked, word, name = req.decode_body(_NewStatus), req.parts["rev"], await req.target()
     req.found = await req.service.reads.read(name, Consistency.LOCAL)
     if not (FULL_ID.fullmatch(word) and await _is_known_commit(req, commit := word.lower())):
@@ -78,7 +78,7 @@ def user_of(req: ApiRequest, login: str) -> Json:
 
 
 async def _is_known_commit(req: ApiRequest, oid: str) -> bool:
-    """Recognizes most commits without a worker: those that have a status, and the tips of branches."""
+    """Whether the commit has a status or is the tip of a branch. This check covers most commits and needs no worker."""
     if await statuses.has_statuses(req.service.metadata, req.register, oid):
         return True
     refs = req.register.refs
@@ -86,7 +86,7 @@ async def _is_known_commit(req: ApiRequest, oid: str) -> bool:
 
 
 def _names_a_ref(req: ApiRequest, last: str) -> bool:
-    """Whether the path asks for the commit of a ref such as ``fix/status``. If so, the whole name becomes the revision."""
+    """Whether the URL's last segment is part of a ref name, as in ``fix/status``. If so, sets the revision to the full name."""
     word = req.parts["rev"]
     if not req.request.url.path.endswith(f"/{last}") or req.rev(word).oid or not req.rev(f"{word}/{last}").oid:
         return False

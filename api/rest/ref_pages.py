@@ -9,13 +9,13 @@ from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
 
 REFS_INLINE_MAX = 5_000
-"""If there are more refs than this, they are sorted in a thread, and the order is kept for the next page."""
+"""With more refs than this, the names are sorted in a thread, and the sorted list is cached for the next page."""
 ORDERS_MAX = 2
-"""An order of 100,000 names takes 1 MB, or 8 MB after its repository has left memory."""
+"""The number of sorted lists to cache. 100,000 names take 1 MB, or 8 MB once their repository is evicted from memory."""
 
 
 class RefPages:
-    """Keeps the latest orders, because reading all refs again for each page would make a long listing quadratic."""
+    """Caches sorted lists of ref names, because reading all refs for each page would make a long listing quadratic."""
 
     def __init__(self) -> None:
         self._orders = BoundedDict[RepoId, tuple[Position, list[RefName]]](ORDERS_MAX)

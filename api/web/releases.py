@@ -1,4 +1,4 @@
-"""The pages of releases, and the downloads of their assets. Only viewers who may write see drafts."""
+"""Release pages and asset downloads. Drafts are visible only to viewers with write access."""
 
 from markupsafe import Markup
 from starlette.responses import RedirectResponse

@@ -1,4 +1,4 @@
-"""The forms that give and withdraw a role: a group's members on its page, and a repository's grants in its settings."""
+"""The forms that grant and withdraw roles, on a group's page and in a repository's settings."""
 
 from starlette.responses import Response
 
@@ -12,7 +12,7 @@ from node.protocol.model.names import check_owner
 
 
 async def _change(req: PageRequest, fields: Fields) -> Response | None:
-    """Every new role needs the token again, even a lower one, because another admin may just have withdrawn the old role."""
+    """The user must re-enter the token even to lower a role, because another admin may just have withdrawn the old role."""
     record, name, role = forms.record_of(req), check_owner(fields.get("name", "").strip().lower()), None
     part, scope = ("grants", record) if req.found else ("members", f"the group {record} and all its repositories")
     if fields["do"] == "withdraw":

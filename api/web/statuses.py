@@ -1,4 +1,4 @@
-"""Shows commit statuses on pages. Workers' pages are cached, so they contain placeholders that this module replaces.
+"""Shows commit statuses on pages. Pages rendered by workers are cached, so they contain placeholders that this module fills in.
 
 <!--status OID-->       a symbol for the commit's combined status
 <!--statuses OID-->     a table with the latest status of each context

@@ -20,7 +20,7 @@ PROVIDER = Path(os.environ.get("GITQUORUM_TEST_OIDC") or Path(sys.prefix, "oidc"
 
 @pytest.fixture
 def site(monkeypatch: pytest.MonkeyPatch, browser: Browser) -> Iterator[str]:
-    """Yields the public URL of three nodes that trust the provider. The cluster has an account ada without a link."""
+    """Yields the public URL of three nodes that trust the provider. The account ada exists, but is not linked to a login."""
     if not (PROVIDER / "node_modules/oidc-provider").is_dir():
         pytest.skip("oidc-provider is not installed; run: tools/browser oidc")
     command = ["node", Path(__file__).with_name("company.mjs"), PROVIDER]

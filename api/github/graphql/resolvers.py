@@ -24,7 +24,7 @@ from node.protocol.model.names import RepositoryName, check_owner
 from node.workers.objects.shapes import Json
 
 PAGE_MAX, CALLS_MAX, CALLS_AT_ONCE, BYTES_MAX = 100, 500, 2, 32 * 1024**2
-"""``CALLS_MAX`` limits the REST requests of a query, where a list of repositories counts as ``PAGE_MAX`` requests."""
+"""``CALLS_MAX`` limits the REST requests of one query. Listing repositories counts as ``PAGE_MAX`` requests."""
 TIMEOUT_S = 30.0
 """No REST request starts after this time. A running request is not interrupted, because its outcome would be unknown."""
 
@@ -193,13 +193,13 @@ class Query:
         return _renamed(shown, _RELEASE) | {"isLatest": is_latest}
 
     async def _tagged(self, path: str, tag: str) -> Json | None:
-        """Finds a release by its tag. REST finds drafts only in the list of releases, which starts with the newest drafts."""
+        """Finds a release by its tag. REST cannot look up a draft by tag, so the first page of releases is also searched."""
         shown = await self._get(f"{path}/releases/tags/{tag}")
         found = [shown] if shown else await self._get(f"{path}/releases", per_page=PAGE_MAX) or []
         return next((self._release(path, each) for each in found if each["tag_name"] == tag), None)
 
     async def _releases(self, path: str, first: int, after: str | None = None, **given: Json | None) -> Json:
-        """Reads one REST page, so the result can be shorter than ``first`` although more releases follow."""
+        """Reads only one REST page, so it may return fewer than ``first`` releases even if more exist."""
         if (given.get("orderBy") or {}).get("direction") == "ASC":
             raise problem("invalid-request", "Releases can be listed only with the newest first.")
         page, skipped = divmod(start := _window(first, after).start, PAGE_MAX)

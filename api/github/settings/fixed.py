@@ -1,7 +1,7 @@
 """Decodes requests for settings, and refuses the settings of features that gitquorum lacks.
 
-Clients such as Terraform send every setting, including those that the user has not mentioned. Each such setting therefore has
-one accepted value, which describes what gitquorum does: a missing feature is off, and no merge method is forbidden. Responses
+Clients such as Terraform send every setting, even if the user has not configured it. Each unsupported setting therefore has one
+accepted value, which describes what gitquorum does: a missing feature is off, and no merge method is forbidden. Responses
 report that value, and any other value is refused.
 """
 
@@ -25,7 +25,7 @@ REPOSITORY: Mapping[str, object] = {
     "squash_merge_commit_title": "COMMIT_OR_PR_TITLE",
     "squash_merge_commit_message": "COMMIT_MESSAGES",
 }
-"""The values that every repository reports. The four texts are GitHub's defaults, and apply only to pull requests."""
+"""The settings that are the same for every repository. The strings are GitHub's defaults, and apply only to pull requests."""
 
 BODY_BYTES_MAX = 64 * 1024
 
@@ -41,7 +41,7 @@ class Settings(Struct):
 
 
 def repository_settings(req: ApiRequest) -> Settings:
-    """Decodes and checks a repository's settings. Terraform repeats two fields that it sets through other requests."""
+    """Decodes and checks a repository's settings. Ignores two fields from Terraform, which sets them in other requests."""
     asked = decode(req, Settings, REPOSITORY, ignored=["auto_init", "topics"] if from_terraform(req.request.headers) else [])
     features = asked.security_and_analysis or {}
     check({"security_and_analysis": [name for name in features if features[name] != {"status": "disabled"}]}, {})
@@ -56,7 +56,7 @@ def require_access_control(req: ApiRequest) -> None:
 
 
 def decode(req: ApiRequest, shape: type[Body], fixed: Mapping[str, object], ignored: Collection[str] = ()) -> Body:
-    """Decodes the fields of ``shape``. Any other field must be empty, have its value in ``fixed``, or be in ``ignored``."""
+    """Decodes the fields of ``shape``. Any other field must be empty, match its value in ``fixed``, or be in ``ignored``."""
     known = {*ignored, *shape.__struct_fields__}  # type: ignore[attr-defined]
     check({name: value for name, value in fields(req).items() if name not in known}, fixed)
     return req.decode_body(shape)
@@ -70,7 +70,7 @@ def fields(req: ApiRequest) -> dict[str, Any]:
 
 
 def check(given: Mapping[str, object], fixed: Mapping[str, object]) -> None:
-    """Raises ``Problem`` unless each field is empty or has its value in ``fixed``. The message never quotes a given value."""
+    """Raises ``Problem`` unless each field is empty or matches ``fixed``. The message never quotes the client's values."""
     if names := [name for name, value in given.items() if value not in (None, "", [], {}, fixed.get(name))][:8]:
         allowed = {name: f"set {name} to {msgspec.json.encode(value).decode()}" for name, value in fixed.items()}
         advice = ", ".join(allowed.get(name, f"omit {shortened(name, 40)}") for name in names)

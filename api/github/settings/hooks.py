@@ -1,4 +1,4 @@
-"""A repository's webhooks: the hooks in GitHub's format that name only this repository.
+"""A repository's webhooks. These are the hooks that use GitHub's payload format and cover only this repository.
 
 As in the native API, only a hook's creator and cluster admins can see the hook, because the path of its URL may be a secret.
 """
@@ -16,7 +16,7 @@ from node.hooks.github import described, number_of
 from node.workers.objects.shapes import Json
 
 MASK = "********"
-"""Replaces the secret in responses. A request that contains this value keeps the secret."""
+"""The placeholder for the secret in responses. If a request sends the placeholder back, the secret stays unchanged."""
 
 _FIXED = {"name": "web", "add_events": ["push"]}
 _READ_ONLY = ("id", "type", "url", "test_url", "ping_url", "created_at", "updated_at", "last_response")

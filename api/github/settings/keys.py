@@ -1,4 +1,4 @@
-"""Deploy keys. A title that is a valid key name becomes the key's name. Any other title is stored beside a derived name."""
+"""Deploy keys. A key is named after its title. If the title is not a valid name, a name is derived and both are stored."""
 
 import re
 from functools import partial
@@ -52,7 +52,7 @@ async def create(req: ApiRequest) -> Json:
 
 
 async def delete(req: ApiRequest) -> None:
-    """Looks the ID up again before the edit, because another key may have taken the name."""
+    """Checks the key's ID again just before the edit, because the key may have been replaced by another with the same name."""
     await records.edit(req, {"keys": {_named(req, req.snapshot)[0]: None}}, partial(_named, req))
 
 

@@ -1,4 +1,4 @@
-"""Branch protection, translated to and from the rule that names exactly this branch.
+"""Translates between GitHub's branch protection and gitquorum's protection rule for a single branch.
 
     restrictions          ``push`` lists the accounts and teams instead of the role ``write``
     lock_branch           ``push`` lists no account or team
@@ -47,7 +47,7 @@ class _Rule(Struct):
 
 
 async def show(req: ApiRequest) -> Json | Response:
-    """The route needs only read access, because its path may instead name a branch that ends in ``/protection``."""
+    """Checks for admin rights itself, because the same path may instead request a branch whose name ends in ``/protection``."""
     if f"{_ref(req)}/protection" in req.register.refs:
         return await refs.branch(replace(req, parts={**req.parts, "ref": f"{req.parts['ref']}/protection"}))
     await req.service.access.require(req.by, Right.ADMIN, await req.target())
@@ -78,7 +78,7 @@ async def delete(req: ApiRequest) -> None:
 
 
 async def part(name: str, req: ApiRequest) -> object:
-    """Shows the part of a rule that a link in the rule leads to."""
+    """Returns one section of a protection rule. The response for the whole rule links to these sections."""
     shown, kind = _shown(req, _rule(req)).get(name), req.parts.get("kind")
     if shown is None or kind not in (None, "users", "teams", "apps"):
         raise records.not_found("Not Found" if shown else "Push restrictions not enabled")
@@ -106,7 +106,7 @@ def _rule(req: ApiRequest) -> Protection:
 
 
 def _other_rules(req: ApiRequest) -> dict[str, Protection]:
-    """Returns the rules for patterns and for the default branch that also cover this branch. A push must satisfy them all."""
+    """Returns the pattern rules and default-branch rules that also cover this branch. A push must satisfy all of them."""
     ref, head = _ref(req), req.register.head
     rules = {} if req.service.access.open else {**ALWAYS, **req.settings(req.register).protect}
     return {each: rules[each] for each in rules if each != ref and lookup({head if each == "HEAD" else each: "yes"})(ref)}

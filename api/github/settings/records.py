@@ -19,7 +19,7 @@ class _Grant(Struct):
 
 
 async def edit(req: ApiRequest, patch: Json | None, expect: Check | None = None, *, of: str = "") -> None:
-    """Applies a merge patch to the record named ``of``, or else to the repository's record."""
+    """Applies a merge patch to the record that ``of`` specifies. The default is the repository's record."""
     fixed.require_access_control(req)
     await committed(req, await req.service.edits.edit(req.by, {of or record_name(req): patch}, expect))
 
@@ -33,7 +33,7 @@ async def grant(req: ApiRequest, holder: str, default: str) -> None:
 
 
 async def committed(req: ApiRequest, outcome: Outcome | None) -> None:
-    """Raises unless an edit is committed. The version headers still describe the repository, and not the access records."""
+    """Raises unless the edit was committed. Preserves the response's version headers, which describe the repository."""
     headers = dict(req.headers)
     require_committed(req, outcome)
     req.headers = headers

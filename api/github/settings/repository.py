@@ -19,7 +19,7 @@ class _Topics(Struct):
 
 
 async def update(req: ApiRequest) -> Response:
-    """Validates the whole request first. The name, the default branch and the other settings are then three separate writes."""
+    """Validates the whole request, then writes the name, the default branch and the other settings in three separate steps."""
     asked, settings = fixed.repository_settings(req), req.settings(req.register)
     public = asked.visibility == "public" if asked.visibility else None if asked.private is None else not asked.private
     if asked.private is not None and asked.private == public:

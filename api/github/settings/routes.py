@@ -1,4 +1,4 @@
-"""The routes for settings, with the rights that they need. The handlers of teams check the rights on the team themselves."""
+"""The routes for settings, and the rights that each route requires. Team handlers do their own permission checks."""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -15,7 +15,7 @@ Handler = Callable[[ApiRequest], Awaitable[object]]
 
 
 async def serve(handler: Handler, req: ApiRequest) -> Response:
-    """Runs a handler on records that a majority has confirmed. After a stale 404, Terraform would create a resource again."""
+    """Refreshes the access records from a majority first, because a stale 404 would make Terraform recreate a resource."""
     if req.found is None and "repo" in req.parts:
         await req.read_repository()
     if not req.service.access.open:

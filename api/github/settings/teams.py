@@ -1,7 +1,7 @@
-"""Teams, which are groups.
+"""GitHub's teams, implemented as groups.
 
-A team that is created here is a group named ``ORGANIZATION-SLUG``, whose record also stores the team's name. The group's name
-gets a number if it is taken, because the name of a removed group is never reused. Every other group appears in every
+Creating a team creates a group named ``ORGANIZATION-SLUG``, whose record also stores the team's name. If that group name is
+taken, a number is appended, because the name of a removed group is never reused. Every other group appears in every
 organization as a team of the same name, because any group can receive a grant. Only a group's admins can see its members.
 """
 
@@ -96,7 +96,7 @@ async def member(req: ApiRequest) -> Json:
 
 
 async def set_member(req: ApiRequest) -> Json:
-    """A maintainer is an admin of the group. A member gets the role ``read``, but keeps the role ``write``."""
+    """Maps GitHub's ``maintainer`` to the role ``admin``. A ``member`` gets ``read``, unless the role is already ``write``."""
     asked, team, account = fixed.decode(req, _Membership, {}), await _named(req), records.account_in_path(req)
     role: Role = "admin" if asked.role == "maintainer" else "write" if team.record.members.get(account) == "write" else "read"
     await records.edit(req, {"members": {account: role}}, of=team.group)
@@ -135,13 +135,13 @@ async def remove_repository(req: ApiRequest) -> None:
 
 
 def granted(req: ApiRequest, names: list[str]) -> list[Team]:
-    """Returns the groups among these names, as teams of the repository's owner unless they have another organization."""
+    """Returns a team for each name that is a group. A group without an organization is listed under the repository's owner."""
     groups = ((OwnerId(name), record) for name in names if isinstance(record := req.snapshot.records.get(name), Group))
     return [Team(record.team.organization if record.team else req.name.owner_id, name, record) for name, record in groups]
 
 
 async def groups_of(req: ApiRequest, slugs: list[str]) -> list[str]:
-    """Returns the groups of these teams of the repository's owner."""
+    """Returns the group name for each team slug. The slugs are looked up in the organization that owns the repository."""
     teams = await asyncio.to_thread(_teams, req.snapshot, req.name.owner_id)
     if any(slug.lower() not in teams for slug in slugs):
         raise fixed.invalid(f"Invalid teams: each must be the slug of a team of {req.name.owner}.")
@@ -197,7 +197,7 @@ async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType |
 
 
 async def _named(req: ApiRequest, *, for_grant: bool = False) -> Team:
-    """Returns the team in the path. The admin of a repository may grant a role to a team without being able to see it."""
+    """Returns the team that the URL names. A repository's admin may grant a role even to a team that they cannot see."""
     for team in (await _in_organization(req))[1]:
         if _is_in_path(req, "team", team.slug, team.group) and (for_grant or req.may(Right.ADMIN, team.group)):
             return team
@@ -223,7 +223,7 @@ def _is_in_path(req: ApiRequest, part: str, slug: str, group: str) -> bool:
 
 
 def _teams(access: Snapshot, organization: str) -> dict[str, Team]:
-    """Returns the teams by slug. A team of the organization hides a later group whose name equals the team's slug."""
+    """Returns the teams by slug. If a plain group's name equals the slug of a team, the team takes precedence."""
     groups = [Team(organization, OwnerId(name), record) for name, record in access.records.items() if isinstance(record, Group)]
     teams = {team.slug: team for team in groups if team.record.team is None}
     return teams | {team.slug: team for team in groups if team.record.team and team.record.team.organization == organization}
@@ -237,7 +237,7 @@ def _created_here(team: Team) -> StoredTeam:
 
 
 async def _unused_name(req: ApiRequest, stem: str) -> OwnerId:
-    """Returns a name that has no record and owns no repositories, because the new group would become their owner."""
+    """Returns a name that has no record and owns no repositories. Otherwise the new group would own those repositories."""
     for name in (stem, *(f"{stem}-{number}" for number in range(2, NUMBER_MAX))):
         if name not in req.snapshot.records and not [page async for page in req.service.directory.ids(f"{name}/") if page]:
             return OwnerId(name)
@@ -254,7 +254,7 @@ def _members(req: ApiRequest, team: Team) -> dict[str, Role]:
 
 
 async def _roles(req: ApiRequest, team: Team) -> dict[RepoId, Role]:
-    """Returns the team's role in each repository that grants it one, in the order of the repositories' names."""
+    """Returns the roles that have been granted to the team, sorted by repository name."""
     access, group = req.snapshot, team.group
     found = (name for name, record in access.records.items() if isinstance(record, RepositoryRecord) and group in record.grants)
     names = await asyncio.to_thread(sorted, found)

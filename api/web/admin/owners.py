@@ -1,4 +1,4 @@
-"""The lists of accounts and groups, and the page of each one. The route's part ``kind`` is ``account`` or ``group``.
+"""The pages that list and show accounts and groups. The route parameter ``kind`` is ``account`` or ``group``.
 
 A group's admins manage its members. Everything else needs a cluster admin.
 """
@@ -106,7 +106,7 @@ async def _link(req: PageRequest, fields: Fields) -> None:
 
 
 async def _unlink(req: PageRequest, fields: Fields) -> None:
-    """If the issuer creates accounts, unlinking can widen access: the login of a disabled account could get a new account."""
+    """Unlinking can widen access: if the issuer creates accounts, a disabled user could sign in and get a new account."""
     issuer = check_token_name(fields.get("issuer", ""))
     opens = any(each.name == issuer and each.create_accounts for each in req.config.issuers)
     message = "The sessions of this login end. The account keeps its tokens and keys."

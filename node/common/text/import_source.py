@@ -1,5 +1,5 @@
-"""Records which source a repository was imported from. The record is the ``Idempotency-Key`` of the repository's creation, so
-it is in the history of every node, whatever its release. It holds a digest, because a source's address may be private."""
+"""Records a repository's import source in the ``Idempotency-Key`` of the request that creates it. Nodes of every version store
+that key in their history. The key contains only a digest of the source's address, because the address may be private."""
 
 import re
 import secrets
@@ -22,5 +22,5 @@ def creation_key(location: str) -> str:
 
 
 def source_in(key: str | None) -> str | None:
-    """Returns the digest in a stored key, or ``None`` if no import has made the key."""
+    """Returns the source's digest from a stored idempotency key, or ``None`` if the key does not come from an import."""
     return found[1] if key and (found := _KEY.search(key)) else None

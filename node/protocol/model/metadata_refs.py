@@ -3,8 +3,8 @@
     refs/home/metadata/statuses/9f      the statuses of the commits whose IDs begin with 9f
     refs/home/metadata/releases         all releases
 
-No release of gitquorum has let clients write below ``refs/home/``, and no ref advertisement includes it. A node at level 2
-would lose these refs in a restore or a recovery, so they need level 3.
+No version of gitquorum has ever let clients write below ``refs/home/``, and these refs are never advertised. They require
+cluster level 3, because a node at level 2 would lose them in a restore or a recovery.
 """
 
 from collections.abc import Iterable
@@ -18,7 +18,7 @@ METADATA_LEVEL = 3
 METADATA_PREFIX = f"{HIDDEN_PREFIX}metadata/"
 STATUSES_PREFIX, RELEASES_REF = f"{METADATA_PREFIX}statuses/", RefName(f"{METADATA_PREFIX}releases")
 RESTORE_OPTION = b"restore-metadata"
-"""The push option with which ``gitquorum restore``, run by a cluster admin, creates these refs."""
+"""The push option that lets ``gitquorum restore`` create metadata refs. Only a cluster admin may use the option."""
 
 
 def is_metadata(ref: str) -> bool:

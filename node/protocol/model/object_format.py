@@ -3,8 +3,8 @@
 ``Register.object_format`` is the format of a repository. Code that has an object ID or a pack uses ``ObjectFormat.of`` or
 ``PackRef.object_format`` instead. No other module knows the length of an object ID or of a pack's checksum.
 
-Inside a node, "no object" is ``ZERO_OID`` in every format. git writes as many zeros as an object ID has digits, so text for
-git, hooks and clients goes through ``ObjectFormat.spelled``.
+Inside a node, ``ZERO_OID`` means "no object" in every format. git instead writes one zero per digit of an object ID, so IDs
+that are sent to git, hooks and clients must be converted with ``ObjectFormat.spelled``.
 """
 
 import hashlib
@@ -17,7 +17,7 @@ OID_PATTERN = "[0-9a-f]{40}(?:[0-9a-f]{24})?"
 """A regular expression for an object ID of any format. It has no capturing group."""
 
 FORMAT_LEVEL = 3
-"""The cluster level from which a repository can have a format other than SHA-1."""
+"""The lowest cluster level that allows an object format other than SHA-1."""
 
 _EMPTY_PACK_HEADER = b"PACK\0\0\0\2\0\0\0\0"
 
@@ -29,7 +29,7 @@ class Hasher(Protocol):
 
 
 class ObjectFormat(Enum):
-    """A hash function, by the name that git gives it."""
+    """A hash function. Each value is git's name for the function."""
 
     SHA1 = "sha1"
     """The format of every repository below cluster level 3."""
@@ -51,7 +51,7 @@ class ObjectFormat(Enum):
 
     @staticmethod
     def in_config(config: bytes) -> "ObjectFormat":
-        """Returns the format that a configuration file with a ``config_section`` declares."""
+        """Returns the object format declared in a git configuration file that starts with ``config_section``."""
         return ObjectFormat.SHA256 if ObjectFormat.SHA256.config_section in config else ObjectFormat.SHA1
 
     @property

@@ -38,7 +38,7 @@ class SignInUnavailable(SignInRefused):
 
 
 class Attempt(NamedTuple):
-    """The values that connect the start of a sign-in with its end. The browser keeps them, so any node can end the sign-in."""
+    """The state of a sign-in in progress. The browser stores this state, so any node can complete the sign-in."""
 
     issuer: str
     redirect_uri: str
@@ -105,7 +105,7 @@ async def _metadata(issuers: Issuers, issuer: Issuer) -> Metadata:
 
 
 async def _redeem(session: aiohttp.ClientSession, issuer: Issuer, metadata: Metadata, attempt: Attempt, code: str) -> Fields:
-    """Exchanges the code for tokens. The client secret is sent as Basic authentication, unless the issuer lacks that method."""
+    """Exchanges the code for tokens. Sends the client secret with Basic authentication if the issuer supports that method."""
     headers = {"Content-Type": "application/x-www-form-urlencoded"}
     methods = metadata.token_endpoint_auth_methods_supported or ("client_secret_basic",)
     if basic := bool(issuer.client_secret) and "client_secret_basic" in methods:

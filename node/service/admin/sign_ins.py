@@ -1,6 +1,6 @@
 """Company login in the browser: runs the code flow, and applies the issuer's options to the account and its groups.
 
-Only the subject connects a login to an account. A name from a claim is used for a new account or not at all, because people
+A login is matched to an account only by its subject. A name from a claim is used only to name a new account, because people
 can often choose that name themselves.
 """
 
@@ -35,7 +35,7 @@ REDEEMING_MAX = 32
 TRASH_PAGE = 10_000
 
 Trash = Callable[[Credential, str, int], Awaitable[Sequence[tuple[str, Listing]]]]
-"""Lists the repositories in the trash that follow a given ID (``NameService.trash``)."""
+"""Lists the repositories in the trash, starting after a given ID (``NameService.trash``)."""
 
 log = structlog.get_logger()
 
@@ -70,7 +70,7 @@ class SignIns:
         return await self._admit(Credential(login=login))
 
     async def pasted(self, secret: str) -> Credential:
-        """Returns the credential for the secret in the sign-in form. A JWT's hash lets the same JWT confirm later forms."""
+        """Returns the credential for a pasted secret. It includes a JWT's hash, so the user can confirm forms with that JWT."""
         if self._access.open or not logins.is_jwt(secret):
             return await self._admit(self._access.signing_in(secret))
         self._check_level()
@@ -111,7 +111,7 @@ class SignIns:
             await self._access.refresh()
 
     async def _new_name(self, by: Credential, issuer: Issuer, login: Login, claim: object) -> str:
-        """Returns the name for a new account. Of an email address, only the part before the @ is used."""
+        """Returns the name for a new account. If the claim is an email address, only the part before the @ is used."""
         try:
             name = check_owner(claim.partition("@")[0].lower() if isinstance(claim, str) else "")
         except NameRefused:
@@ -123,9 +123,9 @@ class SignIns:
         return name
 
     async def _owns_repositories(self, by: Credential, prefix: str) -> bool:
-        """Repositories can exist without a record of their owner. A new account of that name would own them."""
+        """A repository's owner may have no access record. A new account with the same name would take over the repository."""
         after = ""
-        while page := await self._trash(by, after, TRASH_PAGE):  # a transferred repository's ID has its first owner's name
+        while page := await self._trash(by, after, TRASH_PAGE):  # after a transfer, the ID still names the original owner
             if any(listing.name.lower().startswith(prefix) for _, listing in page):
                 return True
             after = page[-1][0]

@@ -1,7 +1,7 @@
 """The Git objects behind a metadata ref: a short chain of commits, whose messages together form a log of JSON lines.
 
-A write adds one small commit. When the chain grows too long, a commit without a parent replaces it, and holds only the lines
-that are still needed. Each commit's tree has an LFS pointer for every large file that its lines name, so garbage collection
+A write adds one small commit. A chain that grows too long is replaced by a single root commit, which contains only the lines
+that are still needed. Each commit's tree has an LFS pointer for every large file that its lines refer to, so garbage collection
 keeps those files (L5). The node builds every object itself, so it writes the pack and the index without starting git.
 
 Reference: gitformat-pack(5).
@@ -44,7 +44,7 @@ class LogKind:
     compacted: Callable[[bytes, int], bytes]
     """Takes a log and the time in milliseconds, and returns the lines that are still needed."""
     bytes_max: int
-    """A longer log is compacted even if its chain is short."""
+    """A log that exceeds this size is compacted even if its chain has few commits."""
     files_in: Callable[[bytes], Iterable[LargeFile]] = lambda lines: ()
 
 

@@ -31,10 +31,10 @@ class Asset(Struct, frozen=True):
 
 class Release(Struct, frozen=True, omit_defaults=True):
     id: int
-    """The time of the creation, like ``Asset.id``."""
+    """The creation time in milliseconds, increased if necessary to make it unique in the repository."""
     tag: str
     target: str
-    """The branch or commit at which a missing tag is created."""
+    """The branch or commit to tag if the release's tag does not exist yet."""
     author: str
     name: str | None = None
     body: str | None = None
@@ -43,13 +43,13 @@ class Release(Struct, frozen=True, omit_defaults=True):
     published_ms: int = 0
     updated_ms: int = 0
     latest_ms: int = 0
-    """When the release was last chosen as the latest one. It is 0 if the release must not become the latest by itself."""
+    """When the release was last marked as the latest release, or 0 if it must not become the latest automatically."""
     assets: tuple[Asset, ...] = ()
     deleted: bool = False
 
     @property
     def address(self) -> str:
-        """The release's name in the URLs of pages. Several drafts may have the same tag."""
+        """The release's name in page URLs. A draft is named by its ID, because several drafts may have the same tag."""
         return f"untagged-{self.id}" if self.draft else self.tag
 
 
@@ -79,8 +79,8 @@ def check_release(release: Release, releases: Sequence[Release]) -> None:
 
 
 def changing(start: Release, change: Callable[[Release, int], Release], *, removes: bool = False) -> Edit:
-    """Edits the release with the ID of ``start``, or creates ``start`` if that ID is 0. ``change`` takes the current release,
-    and a time in milliseconds that is greater than every ID in use."""
+    """Returns an edit that changes the release ``start``, or creates it if its ID is 0. ``change`` is called with the current
+    release and a time in milliseconds that is greater than every ID in use."""
 
     def line(text: bytes, register: Register, now_ms: int) -> bytes:
         if not register.refs:  # the first push may still choose the object format

@@ -81,7 +81,7 @@ def _ref_of(commit: str) -> RefName:
 
 
 def _beginning(commit: str) -> bytes:
-    """Returns the first bytes of a commit's lines. They occur nowhere else, because JSON escapes the quotes in strings."""
+    """Returns the prefix of every log line for this commit. It cannot occur inside a line, because JSON escapes quotes."""
     return b'["%b",' % commit.encode()
 
 
@@ -91,7 +91,7 @@ def _of_commit(text: bytes, commit: str, now_ms: int) -> list[Status]:
 
 
 def _unexpired(statuses: Iterable[Status], now_ms: int) -> Iterator[Status]:
-    """Takes one commit's statuses, newest first. A new status does not revive those that had expired before it."""
+    """Yields the unexpired statuses of one commit, given newest first. Adding a status does not revive expired statuses."""
     for status in statuses:
         if now_ms - status.at_ms > KEEP_MS:
             return
@@ -100,7 +100,7 @@ def _unexpired(statuses: Iterable[Status], now_ms: int) -> Iterator[Status]:
 
 
 def _compacted(text: bytes, now_ms: int) -> bytes:
-    """Drops expired statuses. In a full log, also drops the commits whose last status is oldest, until a quarter is free."""
+    """Drops expired statuses. If the log is full, also drops the least recently updated commits until 25% of it is free."""
     by_commit = defaultdict[str, list[Status]](list)
     for status in reversed(_DECODER.decode_lines(text)):
         by_commit[status.commit].append(status)

@@ -1,7 +1,7 @@
 """Reads and writes the logs in a repository's metadata refs (``chains.py``).
 
-A write is an ordinary change that moves a ref by compare-and-set, so a committed write is as durable as a push. Writes that
-wait with the same credential share one request and one pack. A write whose ref has been moved by another node is rebuilt.
+A write is an ordinary change that moves a ref by compare-and-set, so a committed write is as durable as a push. Queued writes
+with the same credential share one request and one pack. If another node moves the ref first, the write is rebuilt.
 Branch protection and ``pre_receive`` do not apply. Recently used logs are cached, so most writes start no process.
 """
 
@@ -42,7 +42,7 @@ LOOP_BYTES_MAX = 128 * 1024
 """Work on logs of up to this size runs on the event loop."""
 BATCH_MAX, WAITING_MAX = 64, 512
 PATIENCE_S, PAUSE_S = 20.0, 0.01
-"""How long a write may wait and retry, and the longest pause after it has lost a race with another node."""
+"""How long a write may wait and retry, and the maximum pause before a retry after a conflict with another node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +104,7 @@ class MetadataStore:
         return {ref: chain.text for ref, chain in (await self._chains(register, refs)).items()}
 
     async def write(self, name: RepositoryName, edit: Edit, *, by: Credential) -> tuple[Outcome, bytes]:
-        """Returns the outcome, which is never REJECTED, and the line. The edit sees every change that this node has applied."""
+        """Returns the outcome (never REJECTED) and the new log line. The edit sees every change that this node has applied."""
         self.check_level()
         queue, write, clock = self._queues[name.key, by], _Write(edit), self._env.clock
         if len(queue.writes) >= WAITING_MAX:
@@ -142,7 +142,7 @@ class MetadataStore:
             updates = tuple(RefUpdate(ref, old[ref].tip or ZERO_OID, chain.tip or ZERO_OID) for ref, chain in new.items())
             with await self._quotas.reserve(name.key, 0 if all(each.edit.removes for each in batch) else size_of(pack)):
                 outcome = await self._submit(name, by, register, txn, updates, pack, content)
-        except BaseException as error:  # after a cancellation the change may still commit, so the others must not repeat it
+        except BaseException as error:  # a cancelled change may still commit, so the other writers must not retry it
             for write in batch:
                 write.result = write.result or (error if isinstance(error, Exception) else Outcome(OutcomeKind.UNKNOWN, txn))
             raise
@@ -166,7 +166,7 @@ class MetadataStore:
         pack: PackRef,
         content: InlinePack,
     ) -> Outcome:
-        """The pack refers only to the current values of the refs, so it is complete even during a sweep (K3)."""
+        """The pack depends only on the refs' current commits, so a concurrent sweep (K3) removes no object that it needs."""
 
         async def part(index: bool, offset: int) -> AsyncIterator[bytes]:
             yield (content.index if index else content.pack)[offset:]
@@ -221,7 +221,7 @@ class MetadataStore:
 def _build(
     register: Register, old: Mapping[RefName, Chain], batch: Sequence[_Write], now_ms: int
 ) -> tuple[Mapping[RefName, Chain], PackBuilder]:
-    """Builds each write's line, or records its refusal. Returns the new chains and their objects."""
+    """Builds the log line for each write, or records why the write is refused. Returns the new chains and their objects."""
     builder, new = PackBuilder(register.object_format, now_ms), {}
     for ref, chain in old.items():
         writes, lines = [write for write in batch if write.edit.ref == ref], b""

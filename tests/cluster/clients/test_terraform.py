@@ -125,7 +125,7 @@ def nodes(tmp_path, receiver):
         made.close()
 
 
-def test_opentofu_applies_changes_and_destroys_a_configuration(nodes, receiver, tmp_path):
+def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_path):
     def tofu(*arguments, code=0, **variables):
         given = {"url": f"{nodes.url(outsider)}/", "receiver": receiver.url, "key": key, **variables}
         env = {f"TF_VAR_{name}": str(value).lower() if isinstance(value, bool) else value for name, value in given.items()}

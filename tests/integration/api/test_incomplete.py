@@ -26,7 +26,7 @@ CONTENT = (
 ALLOWED = f"/repos/{WEB}", f"/repos/{WEB}/history", f"/repos/{WEB}/refs?incomplete=true", f"/api/v3/repos/{WEB}"
 
 
-async def test_content_is_refused_until_the_mark_is_gone_but_settings_stay_available(tmp_path):
+async def test_an_incomplete_repository_serves_its_settings_but_not_its_content(tmp_path):
     async def move_mark(old, new):
         command = Command(RefName("refs/gitquorum/incomplete/restore/x"), Oid(old), Oid(new))
         await web.service.pushes.push(RepositoryName.parse(WEB), [command], stream(pack_of()), by=OPERATOR)

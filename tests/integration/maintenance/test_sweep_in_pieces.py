@@ -73,7 +73,7 @@ async def test_a_sweep_reuses_a_clean_pack_and_continues_after_a_restart(tmp_pat
 
 
 async def test_a_second_node_finishes_a_sweep_after_a_push_of_garbage_and_a_repack(tmp_path: Path) -> None:
-    async with InProcessCluster(disks=tmp_path, join_quiet_s=3600.0, **SOON) as cluster:  # no node steps in by itself
+    async with InProcessCluster(disks=tmp_path, join_quiet_s=3600.0, **SOON) as cluster:  # no node takes over automatically
         main = await filled(cluster)
         await push(cluster, A, TOPIC, None, revived := history(1, b"deleted, and pushed again\n", main[-1]))
         await push(cluster, A, TOPIC, revived[-1], [])
@@ -94,7 +94,7 @@ async def test_a_second_node_finishes_a_sweep_after_a_push_of_garbage_and_a_repa
         assert await swept(cluster) == names(*main, *revived)
 
 
-async def test_pieces_need_level_3_and_are_refused_with_surplus_or_missing_objects(
+async def test_a_sweep_in_pieces_requires_level_3_and_rejects_extra_or_missing_objects(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:

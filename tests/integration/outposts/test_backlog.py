@@ -1,4 +1,4 @@
-"""A large backlog travels in pieces, which the tests shrink to 50 kB."""
+"""A large backlog is transferred in pieces. The tests reduce the piece size to 50 kB."""
 
 import os
 from hashlib import sha256
@@ -18,12 +18,12 @@ async def no_files(*_):
     return False
 
 
-async def test_a_backlog_arrives_in_pieces_with_its_large_files_and_continues_after_an_interruption(tmp_path, monkeypatch):
+async def test_a_backlog_is_transferred_in_pieces_and_resumes_after_an_interruption(tmp_path, monkeypatch):
     run, stored, heads = Carrier._run, [], set()
 
     async def interrupted(carrier, *arguments):
         outcome = await run(carrier, *arguments)
-        if len(arguments) == 7:  # only a piece names the commit that it stores
+        if len(arguments) == 7:  # only a call for a piece has a seventh argument, the commit to store
             stored.append(arguments[6])
             heads.add(w.refs()[MAIN])
             if len(stored) == 1:

@@ -1,4 +1,4 @@
-"""Takes SHA-256 repositories through the features, with stock git and real nodes in one process."""
+"""Tests gitquorum's features on SHA-256 repositories, with stock git and real nodes in one process."""
 
 import asyncio
 import hashlib
@@ -147,7 +147,7 @@ async def test_a_sha256_repository_is_pushed_read_edited_and_maintained(tmp_path
         await run_git(work.path, "fetch", str(tmp_path / "all.bundle"), "main")
         assert work.tip("FETCH_HEAD") == merged
 
-        # A chosen format is kept, and the refusals say what to do.
+        # A repository's format cannot change once chosen, and the error messages explain what to do.
         other, key = new_work(tmp_path / "other", "sha1"), {"key": "1" * 32, "owner": "acme", "branch": "main"}
         assert (await visitor.post("/-/new", key | {"name": "form", "object_format": "md5"})).status == 422
         assert (await visitor.post("/-/new", key | {"name": "form", "object_format": "sha256"})).status == 303

@@ -1,4 +1,4 @@
-"""An import unarchives a repository and writes to it at once, perhaps before the node has loaded that change."""
+"""An import unarchives a repository and immediately writes to it, possibly before the node sees that it is unarchived."""
 
 from node.access.rules import Right, Ruling
 from tests.support.in_process.runtime import OPERATOR

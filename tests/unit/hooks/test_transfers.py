@@ -1,4 +1,4 @@
-"""What hooks hear when a repository moves to another owner."""
+"""Tests which events webhooks receive when a repository is transferred to another owner."""
 
 import asyncio
 import json
@@ -25,7 +25,7 @@ def branches_told(world):
 
 @pytest.mark.parametrize(("form", "pattern"), [("github", "eve/*"), ("github", "eve/web"), ("slack", "eve/*"), (None, "eve/*")])
 @simulated
-async def test_the_new_owners_hook_hears_only_of_pushes_after_the_transfer(monkeypatch, form, pattern):
+async def test_a_hook_of_the_new_owner_receives_only_pushes_made_after_the_transfer(monkeypatch, form, pattern):
     monkeypatch.setattr(events, "CHANGES_MAX", 3)
     async with HookCluster() as world:
         await world.make("bob/web")
@@ -48,7 +48,7 @@ async def test_the_new_owners_hook_hears_only_of_pushes_after_the_transfer(monke
     [(BOB, "bob/*", ["after"]), (ADA, "*", ["abroad", "after"]), (ADA, "bob/web", ["abroad", "after"])],
 )
 @simulated
-async def test_a_hook_hears_of_pushes_under_another_owner_only_if_it_followed_the_repository(by, pattern, told):
+async def test_a_hook_skips_pushes_made_while_it_did_not_cover_the_repository(by, pattern, told):
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.service.hooks.add(by, "ci", URL, [pattern], "github")

@@ -41,13 +41,13 @@ def created(**fields):
     return after(Register(REPO, MEMBERS), submitted(ChangeKind.CREATE, "create", **fields))
 
 
-def test_the_empty_tree_has_the_id_that_git_gives_it():
+def test_the_id_of_the_empty_tree_is_the_same_as_in_git():
     assert SHA1.empty_tree == "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
     assert SHA256.empty_tree == "6ef19b41225c5369f1c104d45d8d85efa9b057b53b14b4b9b939dd74decc5321"
 
 
 @pytest.mark.parametrize(("first", "second"), [(SHA1, SHA256), (SHA256, SHA1)])
-def test_the_earlier_of_two_first_pushes_chooses_the_format(first, second):
+def test_the_earlier_of_two_competing_pushes_determines_the_format(first, second):
     register, winner, loser = created(), push("winner", first), push("loser", second)
     batch = form(register, [winner, loser])
     assert (batch.included, batch.left) == ([winner], [loser])

@@ -1,4 +1,4 @@
-"""The questions that git answers when a sweep (K3) or a transfer between two repositories works in pieces. Blocking.
+"""Blocking git queries that are used to split a sweep (K3), or a transfer between two repositories, into pieces.
 
 Object names are streamed to and from git, so a node's memory does not grow with the number of objects.
 """
@@ -18,7 +18,7 @@ from node.storage.git.packs.scratch_repository import ScratchRepository
 from node.storage.git.receive.index_pack import name_alternate
 
 SAMPLES_MAX = 1024
-"""A piece ends at one of at most this many commits, which are spread evenly over the history that is left to send."""
+"""The maximum number of commits to consider as the end of a piece. They are spread evenly over the unsent history."""
 
 
 def unreachable_in(scratch: ScratchRepository, base: str, roots: Collection[Oid]) -> int:
@@ -33,7 +33,7 @@ def unreachable_in(scratch: ScratchRepository, base: str, roots: Collection[Oid]
 
 
 def overlaps(base: str, others: Sequence[str], object_format: ObjectFormat) -> bool:
-    """Whether one of the other packs has an object of this pack."""
+    """Whether this pack shares an object with any of the other packs."""
     for first in range(256):
         own = set(_names(base, first, object_format))
         if any(not own.isdisjoint(_names(other, first, object_format)) for other in others):
@@ -50,7 +50,7 @@ def _names(base: str, first: int, object_format: ObjectFormat) -> Iterator[tuple
 def next_piece(
     scratch: ScratchRepository, source: Path, target: Path, tips: Collection[Oid], known: Collection[Oid], bytes_max: int
 ) -> NextPiece:
-    """Implements ``Repacker.next_piece``. A repository that has a commit also has everything that the commit needs."""
+    """Implements ``Repacker.next_piece``. Assumes that a repository with a commit also has all objects reachable from it."""
     scratch.borrow(source)
     alternates, held = scratch.folder / "info" / "alternates", set[Oid]()
     of_source = alternates.read_bytes()

@@ -47,7 +47,7 @@ def expanded(template, values):
     return re.sub(r"\{([+/?]?)([\w,]+)\}", expand, template)
 
 
-async def test_every_link_leads_to_its_resource_or_says_that_the_feature_is_not_offered(tmp_path, monkeypatch):
+async def test_every_link_returns_its_resource_or_reports_an_unsupported_feature(tmp_path, monkeypatch):
     monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
     monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
     async with site(tmp_path, hook_targets=(TARGET,), public_url=SITE) as here:
@@ -78,7 +78,7 @@ async def test_every_link_leads_to_its_resource_or_says_that_the_feature_is_not_
         paths = ["/api/v3/user", "/api/v3/orgs/acme", f"/api/v3/repos/{WEB}", "branches", f"branches/{quote(BRANCH)}"]
         paths += ["contents", "contents/d", "contents/lib", "readme", "commits/main", "compare/main...v1", "git/refs"]
         paths += ["git/trees/main?recursive=1", f"git/commits/{tip}", f"git/tags/{tag}", f"git/blobs/{blob}"]
-        paths += ["tags?per_page=1&page=2"]  # skips the tag of a blob, which has neither a commit nor an archive
+        paths += ["tags?per_page=1&page=2"]  # skips the tag that points to a blob, because that tag has no commit or archive
         restrictions = {"users": ["ada"], "teams": []}
         await api("PUT", f"branches/{quote(BRANCH)}/protection", {"restrictions": restrictions})
         await api("POST", "keys", {"key": public_line()})

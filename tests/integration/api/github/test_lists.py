@@ -18,7 +18,7 @@ from tests.support.waiting import until
 V3 = "/api/v3"
 
 
-async def test_lists_and_graphql_show_only_what_the_caller_asks_for_and_may_read(tmp_path, monkeypatch):
+async def test_rest_and_graphql_listings_respect_filters_and_read_permissions(tmp_path, monkeypatch):
     monkeypatch.setattr(directory, "NAMES", 2)
     monkeypatch.setattr(listing, "PAGE_MAX", 2)
     async with forwarding_site(tmp_path) as here:
@@ -137,7 +137,7 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
     assert (await error(archive % web["node_id"], bob)).startswith("NOT_FOUND")
     assert await ask(archive % web["node_id"]) == {"data": {"archiveRepository": {"repository": {"isArchived": True}}}}
 
-    # A page of another site can send a cookie or a saved password, but neither is accepted.
+    # Another site's page can make the browser send a cookie or a saved password, so neither is accepted.
     foreign, body = {"origin": "https://example.org"}, {"query": "{viewer{login}}"}
     token = ada.headers["Authorization"].split()[1]
     await guest("POST", "/api/graphql", body, 401, cookie=f"{COOKIE}={token}", **foreign)

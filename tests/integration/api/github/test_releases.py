@@ -1,4 +1,4 @@
-"""Releases and assets: GitHub's answers, rights, quotas, the pages, and everything that they must survive."""
+"""Releases and assets: API responses, rights, quotas, web pages, and durability across maintenance and restores."""
 
 import random
 from hashlib import sha256
@@ -148,7 +148,7 @@ async def test_statuses_and_releases_survive_a_move_a_rename_a_sweep_and_a_resto
             await api("POST", f"/api/v3/repos/acme/back/statuses/{tip}", {"state": "failure"}, 201)
 
 
-async def test_a_region_with_an_outpost_writes_statuses_and_releases_at_home(tmp_path, monkeypatch):
+async def test_statuses_and_releases_from_an_outpost_region_are_stored_in_the_home_region(tmp_path, monkeypatch):
     monkeypatch.setattr("api.github.releases.TAG_POLLS", 1)
     async with world(tmp_path) as regions:
         await regions.add_outpost()

@@ -207,7 +207,7 @@ async def check_hooks(here, ada, root):
     tip = await here.commit(WEB, {"a": "4"})
     assert [each.id for each in (await event("first sécret")).commits] == [tip]
 
-    # A record from before two rotations is restored, as from a backup, and its secret is still readable.
+    # The secret is still readable in a record that was saved two rotations ago and is now restored, as if from a backup.
     use(new_hook_key([new_hook_key([KEY])]))
     await ada("DELETE", path, status=204)
     await here.edit({name: exported | {"active": False}})
@@ -261,7 +261,7 @@ async def check_teams(here, root, ada, eve):
     await root.refuses("POST", TEAMS, {"name": "…"}, "Invalid name")
     await root.refuses("DELETE", f"{TEAMS}/qa", None, "not a team")
     await here.create("acme-web-team-2/secret")  # a group of this name would own the repository
-    for number in ("", "-3"):  # the second team has the slug of the deleted first team, but none of its grants
+    for number in ("", "-3"):  # the second team reuses the deleted team's slug, but does not inherit its grants
         made = await root.shows("TeamFull", "POST", TEAMS, body, 201)
         team = "/api/v3" + made["url"].partition("/api/v3")[2] if number else f"{TEAMS}/web-team"
         grant, stored = f"{team}/repos/{WEB}", f"acme-web-team{number}"

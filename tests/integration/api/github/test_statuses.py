@@ -154,7 +154,7 @@ async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkey
 
 
 def log_of(*entries):
-    """Takes a commit, a context and a day for each status."""
+    """Builds a log with one status for each ``(commit, context, day)`` entry."""
     text = b""
     for commit, context, day in entries:
         text += statuses.adding(Status(commit, "success", context, None, None, "ada")).line(text, None, day * DAY_MS)

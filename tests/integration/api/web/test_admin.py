@@ -71,7 +71,7 @@ async def records(here: WebSite) -> Any:
     return here.service.access.snapshot
 
 
-async def test_each_form_needs_the_right_the_origin_and_a_confirmation(here: WebSite) -> None:
+async def test_each_form_requires_permission_a_matching_origin_and_confirmation(here: WebSite) -> None:
     boss, eve = await here.account("boss", admin=True), await here.account("eve")
     weak = await here.account("boss", admin=True, may="write", token="weak")
     for step in STEPS:

@@ -227,7 +227,7 @@ async def test_a_sign_in_adds_and_removes_only_the_mapped_groups(tmp_path: Path)
         assert (it.roles("bob"), it.here.service.access.snapshot.members("acme")) == ({"qa": "read"}, {})
 
 
-async def test_a_company_login_confirms_a_form_by_signing_in_again(tmp_path: Path) -> None:
+async def test_a_user_with_a_company_login_confirms_a_form_by_signing_in_again(tmp_path: Path) -> None:
     async with world(tmp_path) as it:
         await it.here.edit({"eve": {"kind": "user", "links": {"corp": "00u2"}}})
         bob, eve, form = it.browser(), it.browser(), {"do": "make", "name": "laptop", "may": "write", "days": "7", "token": ""}
@@ -248,7 +248,7 @@ async def test_a_company_login_confirms_a_form_by_signing_in_again(tmp_path: Pat
         assert (await bob.send("/git/-/account", {**form, "name": "late"})).status == 403
 
 
-async def test_a_pasted_jwt_signs_in_until_it_expires(tmp_path: Path) -> None:
+async def test_a_pasted_jwt_is_accepted_until_it_expires(tmp_path: Path) -> None:
     async with world(tmp_path) as it:
         await it.here.create("bob/web", jobs={"deploy": {"issuer": "corp", "sub": "job"}})
         browser, form = it.browser(), {"do": "make", "name": "laptop", "may": "write", "days": "7"}

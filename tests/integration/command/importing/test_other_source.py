@@ -21,7 +21,7 @@ def test_a_source_has_one_digest_whatever_its_protocol_and_credentials():
     assert (source_in(f"ada {creation_key(same[0])}"), source_in("ada secret")) == (source_digest(same[0]), None)
 
 
-def test_an_unrelated_source_neither_updates_a_repository_nor_continues_its_import(tmp_path, monkeypatch):
+def test_an_import_cannot_be_updated_or_resumed_from_an_unrelated_source(tmp_path, monkeypatch):
     def new_root(path, message):
         tree = node.git("rev-parse", "HEAD^{tree}", cwd=path).out.strip()
         root = node.git("commit-tree", "-m", message, tree, cwd=path).out.strip()

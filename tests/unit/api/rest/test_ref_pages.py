@@ -1,4 +1,4 @@
-"""A long listing of refs sorts them once for each version."""
+"""A paginated listing sorts the refs only once for each version of the repository."""
 
 from dataclasses import replace
 
@@ -14,7 +14,7 @@ def with_refs(register, *names):
     return replace(register, refs=refs, position=replace(register.position, version=register.position.version + 1))
 
 
-async def test_the_pages_of_one_version_share_an_order_and_omit_hidden_refs(monkeypatch):
+async def test_refs_are_sorted_once_per_version_and_hidden_refs_are_omitted(monkeypatch):
     sort, sorts, pages = ref_pages.visible, [], ref_pages.RefPages()
     monkeypatch.setattr(ref_pages, "REFS_INLINE_MAX", 1)
     monkeypatch.setattr(ref_pages, "visible", lambda refs: sorts.append(1) or sort(refs))
