@@ -1,1 +1,1 @@
-"""The Git part of GitHub's REST API, and the native route that commits files."""
+"""The part of GitHub's API that gitquorum offers, and the native route that commits files."""

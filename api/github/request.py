@@ -40,7 +40,7 @@ from node.workers.pool import Workers
 
 PREFIX = "/api/v3"
 JSON = "application/json; charset=utf-8"
-NOT_OFFERED = "Not Found: gitquorum offers only the Git part of GitHub's API, and not this endpoint."
+NOT_OFFERED = "Not Found: gitquorum offers only a part of GitHub's API, and not this endpoint."
 EMPTY = "Git Repository is empty."
 BODY_BYTES_MAX = 8 * 1024**2
 BODY_COPIES = 3

@@ -79,7 +79,7 @@ async def test_paging_and_etags_work_and_a_repository_may_be_named_api_v3(tmp_pa
             await api.create("refs", ref=f"refs/tags/{name}", sha=made[0])
         assert [each["name"] for each in await api.get("tags?per_page=2")] == ["v1.10", "v1.9"]
         for path in ("stargazers", "/api/v3/gists", "commits/main/comments"):
-            assert "only the Git part" in (await api("GET", path, status=404)).json["message"]
+            assert "only a part" in (await api("GET", path, status=404)).json["message"]
 
         await here.create("api/v3", {"a": "mine"})
         assert "mine" in await here.stranger().reads("/api/v3/files/main:a")
