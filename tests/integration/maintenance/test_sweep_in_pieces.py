@@ -99,8 +99,8 @@ async def test_a_sweep_in_pieces_requires_level_3_and_rejects_extra_or_missing_o
 ) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main = await filled(cluster)
-        await (await cluster[A].replica()).write_out()
         packs, store, roots = (await cluster.read(A)).needs(0).packs, cluster[A].store, {main[-1].oid}
+        assert await (await cluster[A].replica()).write_out(timeout_s=60)
         clean, dirty = packs[:2]
         assert await store.stage_linked(str(NAME), clean)
         assert await store.stage_linked(str(NAME), dirty)

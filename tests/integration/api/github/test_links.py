@@ -6,6 +6,7 @@ from urllib.parse import quote
 
 from tests.support.github import WEB, Api, file
 from tests.support.in_process.git_node import git
+from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import HOST, site
 from tests.support.values.ssh import public_line
@@ -64,6 +65,7 @@ async def test_every_link_returns_its_resource_or_reports_an_unsupported_feature
         )
         await until(lambda: len(taken) == 1, every_s=0.01)
         tip = await here.commit(WEB, {"d/a b": "two\n", "README": None}, "Second", BRANCH, onto=first)
+        await until(lambda: len(taken) == 2, every_s=0.01)
         git("-c", "user.name=a", "-c", "user.email=a@b", "tag", "-m", "v1", "v1", tip, cwd=client)
         git("tag", "v2-blob", f"{first}:README", cwd=client)
         await here.push(WEB)

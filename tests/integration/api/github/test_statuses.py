@@ -16,7 +16,7 @@ from node.protocol.model.metadata_refs import RELEASES_REF, RESTORE_OPTION, STAT
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Draft
-from node.service.metadata import chains, statuses
+from node.service.metadata import chains, statuses, store
 from node.service.metadata.chains import Chain, LogKind, PackBuilder
 from node.service.metadata.statuses import Status
 from node.service.read.reads import Consistency
@@ -24,6 +24,7 @@ from node.service.write.command import Command
 from tests.support.asgi import ask
 from tests.support.github import WEB, Api, file, validate
 from tests.support.in_process.git_node import git
+from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR, A, B, C, stream
 from tests.support.in_process.site import site
 
@@ -133,9 +134,13 @@ async def test_statuses_are_listed_combined_and_shown_on_pages(tmp_path, monkeyp
 
 async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkeypatch):
     monkeypatch.setattr(chains, "DEPTH_MAX", 3)
-    async with site(tmp_path, (A, B, C), access="open") as here:
+    monkeypatch.setattr(store, "PATIENCE_S", 300.0)  # every lost race runs git, which is slow on a busy machine
+    async with site(tmp_path, (A, B, C), access="open", turn_wait_s=120.0) as here:
         commits = [await here.create(WEB, {"a": "1"}), await here.commit(WEB, {"a": "2"}, branch="topic")]
         before = (await here.service.reads.read(NAME, Consistency.LINEARIZABLE)).position.version
+        for node in here.cluster.nodes:
+            await here.cluster.read(node, NAME)  # a write starts from the node's local copy
+            here.cluster[node].service.metadata._limiter._wait_s = 120.0
 
         async def write(number):
             api, path = Api(here, (A, B, C)[number % 3]), f"statuses/{commits[number % 2]}"

@@ -12,6 +12,7 @@ from api.web import page_request
 from node.access.records import Removed
 from node.config import Issuer
 from tests.support.asgi import Answer
+from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.site import Visitor, WebSite, site, words
 
 ACCOUNTS, GROUPS, HOOKS, SETTINGS = "/-/admin/accounts", "/-/admin/groups", "/-/admin/webhooks", "/ada/web/settings"

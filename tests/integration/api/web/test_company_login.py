@@ -22,6 +22,7 @@ from node.service.admin import sign_ins
 from node.service.read.reads import Consistency
 from tests.support.asgi import Answer, ask
 from tests.support.fakes.issuer import FakeIssuer, issuer, other_key
+from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.site import BROWSER, WebSite, site, words
 
