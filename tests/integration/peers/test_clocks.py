@@ -89,7 +89,7 @@ async def test_a_sweep_is_refused_if_no_peer_reports_its_time(tmp_path, monkeypa
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Ping) else 0
         outcome = await sweep(cluster)
         assert outcome.kind is OutcomeKind.ABORTED
-        assert "needs the clocks of 2 nodes; 1 answered" in outcome.reason
+        assert "2 clocks needed, 1 answered" in outcome.reason
 
 
 @simulated

@@ -237,8 +237,8 @@ def _children() -> list[int]:
 @pytest.mark.parametrize(
     ("script", "reason"),
     [
-        ("echo git version 2.30.2", "says 'git version 2.30.2'; a node needs git 2.31 or newer"),
-        ("echo hello", "says 'hello'; a node needs git 2.31"),
+        ("echo git version 2.30.2", "reports 'git version 2.30.2'; a node needs git 2.31 or newer"),
+        ("echo hello", "reports 'hello'; a node needs git 2.31"),
         ("exit 3", "does not run"),
     ],
 )
