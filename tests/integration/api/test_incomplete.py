@@ -66,6 +66,7 @@ async def test_ssh_suggests_an_import_for_a_large_push_and_refuses_an_incomplete
         await here.git("add", "noise", cwd=clone)
         await here.git("commit", "-m", "noise", cwd=clone)
         assert "gitquorum repo import --update" in (await here.git("push", cwd=clone, ok=False)).err
-        await here.git("push", "origin", "HEAD~1:refs/gitquorum/incomplete/import/x", cwd=clone)
+        mark = Command(RefName("refs/gitquorum/incomplete/import/x"), ZERO_OID, Oid(here.tip))
+        await here.site.service.pushes.push(RepositoryName.parse(WEB), [mark], stream(pack_of()), by=OPERATOR)
         for command in (("fetch",), ("archive", "--remote=origin", "main")):
             assert "the repository is incomplete" in (await here.git(*command, cwd=clone, ok=False)).err

@@ -213,7 +213,7 @@ async def test_another_node_sweeps_if_the_first_node_has_a_faulty_git(tmp_path: 
         liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.sweep
         _, go_on = zip(*(held_up(cluster[node].store.repacker, "sweep") for node in (B, C)), strict=True)
 
-        async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
+        async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid], without=()) -> PackRef:
             return await honest(name, packs, [main[2].oid] if lie == "loses an object" else [*roots, gone[0].oid])
 
         liar.sweep, liar.check_swept = lying, lambda *_: asyncio.sleep(0)
@@ -257,7 +257,7 @@ async def test_a_fast_node_whose_packs_are_refused_does_not_starve_the_others(tm
         reached, _ = held_up(cluster[B].store.repacker, "sweep")
         rounds, pauses_s = asyncio.Queue[None](), []
 
-        async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
+        async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid], without=()) -> PackRef:
             await reached.wait()
             reached.clear()
             pauses_s.append([insides.packing(cluster[node].runtime)._sweeps[NAME.key].pause_s for node in (A, B)])

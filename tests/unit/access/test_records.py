@@ -65,7 +65,7 @@ def test_defaults_are_not_stored() -> None:
         ("acme/web", {"kind": "user"}, "unknown field `kind`"),
         ("acme/web", {"grants": {"acme/api": "read"}}, "letters, digits"),
         ("acme/web", {"protect": {"main": {}}}, "invalid pattern 'main'"),
-        ("acme/web", {"protect": {"refs/*/x": {}}}, "not 'refs/*/x'"),
+        ("acme/web", {"protect": {"refs/*/x": {}}}, "invalid pattern 'refs/*/x'"),
         ("acme/web", {"protect": {"HEAD": {"push": ["Bob"]}}}, "must be in lower case: bob"),
         ("acme/web", {"tokens": {"ci": {"sha256": HASH, "may": "all"}}}, "for settings use an account's token"),
         ("acme/web", {"about": "x" * 161}, "at most 160 characters"),

@@ -86,7 +86,7 @@ async def test_a_trashed_repository_can_be_recovered_even_if_its_name_was_reused
         assert new.reference == f"{key} (--id {namesake})"
 
         await recover(cluster, namesake)
-        with pytest.raises(RecoveryRefused, match=f"needs no recovery; its name was used before by .*--id {key}"):
+        with pytest.raises(RecoveryRefused, match=f"needs no recovery: .*; its name was used before by .*--id {key}"):
             await client.service.recovery.recover("op", parse(key), accept_loss=True)
         kept = (await recover_all_and_remove(cluster, A, B))[key].new_id
         assert (await recover(cluster, key)).old_state == "abandoned", "repeating it is no error"
