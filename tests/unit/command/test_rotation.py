@@ -275,7 +275,7 @@ def test_a_read_only_folder_is_reported_and_can_be_updated_from_its_own_machine(
 def test_ca_rotation_is_refused_if_it_would_have_no_effect_or_disconnect_the_nodes(machines):
     machines.configs[2] = machines.configs[2].model_copy(update={"mutual_tls": "off"})
     assert machines.run(1, "ca rotate") == Exit.FAILED
-    assert "node-2 cannot follow" in machines.said
+    assert "node-2 cannot take part" in machines.said
     for folder in machines.folders.values():
         certify(folder)
     assert machines.run(1, "ca rotate") == Exit.FAILED

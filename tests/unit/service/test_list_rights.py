@@ -31,7 +31,7 @@ async def test_clients_of_an_open_cluster_cannot_write_the_lists():
             with pytest.raises(AccessRefused, match="reserved"):
                 await attempt()
         assert await client.main(WEB) == 1
-        listed = await RepositoryRoutes(client.service, cluster.config(A)).readable(EVERYBODY, "", 10)
+        listed = await RepositoryRoutes(client.service, cluster.config(A))._readable(EVERYBODY, "", 10)
         assert [each.name for each in listed] == [WEB]
 
 

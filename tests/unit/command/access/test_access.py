@@ -224,7 +224,7 @@ def test_a_caller_without_a_token_must_name_the_holder(node: AccessNode) -> None
         def own(self, url: str) -> str:
             return ""
 
-    with acting_with(Operator()), refused(Exit.USAGE, "whose token?.*--user NAME"):
+    with acting_with(Operator()), refused(Exit.USAGE, "who owns the token.*--user NAME"):
         whose(node.url, None, None)
     with refused(Exit.USAGE, "cannot be used together"):
         whose(node.url, "ada", "alice/project")
