@@ -11,7 +11,7 @@ import pytest
 
 from node.config import Config
 from tests.compatibility import interface
-from tests.compatibility.fixtures import RELEASES, marked_if_grown, richest, unpack
+from tests.compatibility.fixtures import RELEASES, richest, unpack
 from tests.support.values.ssh import need
 
 ROOT = Path(__file__).parents[2]
@@ -68,7 +68,9 @@ def test_the_name_of_every_log_event_is_still_in_the_source():
 @pytest.mark.slow
 @pytest.mark.cluster
 @pytest.mark.xdist_group("webhook port")
-@pytest.mark.parametrize("release", marked_if_grown(pytest.mark.long))
+@pytest.mark.parametrize(
+    "release", [pytest.param(each, marks=() if each == "bc91165" else pytest.mark.long) for each in RELEASES]
+)
 def test_requests_commands_and_webhooks_give_the_same_results_as_in_earlier_releases(release):
     need("ssh-keygen", "git-lfs")
     earlier = interface.recorded(release, "observed")

@@ -68,6 +68,7 @@ def test_every_profile_is_valid(compose: str, engine: Engine, tmp_path: Path) ->
             assert services <= set(yaml.safe_load(shown.out)["services"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", [("build",), ("up", "--no-start")])
 def test_a_missing_image_is_built(compose: str, engine: Engine, image: str, tmp_path: Path, command: tuple[str, ...]) -> None:
     """One service builds the image for all three nodes, reusing the build cache of the other tests' image."""

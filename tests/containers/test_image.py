@@ -70,6 +70,7 @@ def test_a_missing_configuration_causes_a_one_line_error(image: str) -> None:
     assert done.err.strip() == "gitquorum: /etc/gitquorum/node.toml does not exist; make one with: gitquorum init"
 
 
+@pytest.mark.long
 def test_an_ordinary_user_needs_nothing_but_docker(engine: Engine, image: str, tmp_path: Path) -> None:
     """One ordinary user creates the secrets with the image and runs the nodes, which can read the key and write their data."""
     (tmp_path / "compose.yaml").write_bytes((ROOT / "compose.yaml").read_bytes())

@@ -11,6 +11,7 @@ from tests.observability.situations import SITUATIONS, rules_test
 PAGE = Path(__file__).parents[2] / "docs" / "alerts.md"
 
 
+@pytest.mark.long
 @installed
 @pytest.mark.parametrize("name", SITUATIONS)
 @pytest.mark.slow

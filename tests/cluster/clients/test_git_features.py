@@ -391,6 +391,7 @@ def watched(cluster: Cluster) -> Iterator[Memory]:
     memory.sample()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.alone
 def test_pushing_and_cloning_100_mib_keeps_node_memory_bounded(

@@ -309,6 +309,7 @@ class Crowd(Thread):
         assert not self.is_alive()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.alone
 def test_two_hundred_misbehaving_clients_do_not_delay_a_push(rabbitmq: Cluster, work: Work) -> None:
@@ -342,6 +343,7 @@ def test_two_hundred_misbehaving_clients_do_not_delay_a_push(rabbitmq: Cluster, 
     assert rabbitmq.agree(name) == 5
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.alone
 @pytest.mark.parametrize("content", [b"text", b"\0"], ids=["plain", "for git"])

@@ -125,6 +125,8 @@ def test_a_client_that_vanishes_while_sending_leaves_no_files_behind(server: Ser
     assert server.service.transactions == 1, "the creation"
 
 
+@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.alone
 def test_two_hundred_garbage_pushes_do_not_disturb_an_honest_one(server: Server) -> None:
     work = server.work()
