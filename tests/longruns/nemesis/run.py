@@ -37,7 +37,7 @@ MAINTENANCE = {
     "replaced packs deleted": 120,
     "bitmap made": 120,
     "taking a snapshot": 600,
-    "old history compressed": 600,
+    "old history compressed": 1800,  # one repository must first pass version 1,000
 }
 """For each maintenance event, the run length in seconds after which it must have been logged at the normal pace."""
 FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "900"}
