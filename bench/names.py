@@ -6,6 +6,8 @@ measures the list alone; ``bench.growth`` measures rows and folders. Startup end
 
 import argparse
 import asyncio
+import os
+import shutil
 import statistics
 import time
 from collections.abc import Callable
@@ -14,11 +16,12 @@ from bench.growth.idle import process_of
 from node.command.client import request
 from node.command.local import processes
 from node.config import Config
-from tests.support.cluster.idle_repositories import SEED, list_idlers, seed
-from tests.support.cluster.lab import Lab, lab, machine, tell
+from node.storage.list_index import FOLDER
+from tests.support.cluster.idle_repositories import SEED, list_idlers_in_bulk, seed
+from tests.support.cluster.lab import Lab, lab, machine, peak_mib, tell
 from tests.support.waiting import wait
 
-TIMEOUT_S = 300.0
+TIMEOUT_S, BUILD_TIMEOUT_S = 300.0, 3600.0
 
 
 def measure(cluster: Lab, size: int, rounds: int) -> dict[str, float]:
@@ -36,6 +39,26 @@ def measure(cluster: Lab, size: int, rounds: int) -> dict[str, float]:
     figures |= _timed(cluster, "create", lambda n: cluster.create(f"s{size}/r{n}"), rounds)
     figures |= _timed(cluster, "rename", rename, rounds)
     figures["memory_mb"] = process_of(cluster, 1).memory_info().rss / 1e6
+    return {name: round(value, 1) for name, value in figures.items()}
+
+
+def _add_names(cluster: Lab, numbers: range) -> dict[str, float]:
+    """Adds the entries. One node builds the list's index, and the others get a copy. Returns the cost of that build."""
+    _settle(cluster)
+    processes.stop(cluster.nodes, TIMEOUT_S)
+    asyncio.run(list_idlers_in_bulk([Config.from_file(node.config) for node in cluster.nodes], numbers))
+    first, *others = cluster.nodes
+    started_at = cluster.start(1)
+    wait(lambda: cluster.local(1, f"/repos/{SEED}"), BUILD_TIMEOUT_S, "node-1 has built its index", 0.5)
+    figures = {"index_s": time.monotonic() - started_at, "index_cpu_s": _cpu_s(cluster)}
+    figures["index_peak_mib"] = peak_mib(process_of(cluster, 1).pid)
+    processes.stop([first], TIMEOUT_S)
+    figures["data_mb"] = sum(path.stat().st_size for path in first.data.rglob("*") if path.is_file()) / 1e6
+    for node in others:
+        shutil.copytree(first.data / FOLDER, node.data / FOLDER)
+    os.sync()  # otherwise the timed fsyncs would wait for these files
+    for node in cluster.nodes:
+        processes.start(node)
     return {name: round(value, 1) for name, value in figures.items()}
 
 
@@ -64,21 +87,17 @@ def _settle(cluster: Lab) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--sizes", type=int, nargs="+", default=[0, 10_000, 100_000])
+    parser.add_argument("--sizes", type=int, nargs="+", default=[10_000, 1_000_000])
     parser.add_argument("--rounds", type=int, default=200)
     parser.add_argument("--json", action="store_true")
     options, made = parser.parse_args(), 0
     with lab() as cluster:
         seed(cluster)
         for size in sorted(options.sizes):
+            built: dict[str, float] = {}
             if size > made:
-                _settle(cluster)
-                processes.stop(cluster.nodes, TIMEOUT_S)
-                for node in cluster.nodes:
-                    asyncio.run(list_idlers(Config.from_file(node.config), range(made, size)))
-                for node in cluster.nodes:
-                    processes.start(node)
-            made, figures = size, {"repositories": size, **measure(cluster, size, options.rounds), **machine()}
+                built = _add_names(cluster, range(made, size))
+            made, figures = size, {"repositories": size, **measure(cluster, size, options.rounds), **built, **machine()}
             tell(figures, options.json, ", ".join(f"{name} {value}" for name, value in figures.items()))
 
 

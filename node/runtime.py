@@ -51,6 +51,7 @@ from node.ports.hooks import HookEdges
 from node.ports.identity import ShowVoucher
 from node.ports.journal import Journal
 from node.ports.large_files import Bucket
+from node.ports.list_index import IndexFolder
 from node.ports.objects import ObjectStore
 from node.ports.system import Clock, Entropy, Signer, StampFile
 from node.ports.transport import Direct, Transport
@@ -139,6 +140,7 @@ class Runtime:
         nodes: Nodes | None = None,
         probe: Probe | None = None,
         access_stamp: StampFile | None = None,
+        index_folder: IndexFolder | None = None,
         identity: ClusterIdentity | None = None,
         show_voucher: ShowVoucher | None = None,
         grace_s: float = 0.0,
@@ -200,7 +202,7 @@ class Runtime:
         self._backfill = backfill = Backfill(env, storage, cluster, transfers, registry)
 
         # Access rights, webhooks and placement.
-        access = Access(env, storage, cluster, registry, read_repair, access_stamp)
+        access = Access(env, storage, cluster, registry, read_repair, access_stamp, index_folder)
         self.hooks = sender = Sender(env, storage, cluster, registry, access, access.changed, hooks)
         copies = IncomingCopies(env, storage, activity, registry, sender.copy_marks, tasks)
         read_replicas = ReadReplicas(config, cluster, transfers, registry, copies)

@@ -68,6 +68,7 @@ from node.storage.hook_marks import SqliteMarks
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.startup.migration_settings import STAYS_OPEN, migrate_settings
 from node.storage.journal.startup.reopen import Open, reopen_journal
+from node.storage.list_index import SqliteIndexFolder
 from node.storage.node_list import DiskFolder, load_nodes
 from node.storage.reset import reset_if_requested
 from node.telemetry.port import MetricsPort
@@ -203,6 +204,7 @@ async def _live(
         hooks=HookEdges(hook_keys, HttpReceivers(), SqliteMarks(config.data_dir)),
         budget=budget,
         access_stamp=AccessStampFile(config.data_dir),
+        index_folder=SqliteIndexFolder(config.data_dir),
         certificate=certificate,
         host_keys=host_keys,
         bucket=_bucket(config),

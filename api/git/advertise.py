@@ -8,6 +8,7 @@ refs never form one string. For speed, the loops make no function call per ref. 
 for UTF-8, ``sorted`` produces the same order.
 """
 
+import asyncio
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
@@ -45,6 +46,11 @@ _FRAMING_BYTES = 6
 """The length of a line without its object ID and ref name."""
 
 Lines = Callable[[Mapping[RefName, Ref], Sequence[RefName]], list[str]]
+
+
+async def prepared(advertise: Callable[[Register], Iterator[bytes]], register: Register) -> Iterator[bytes]:
+    """Calls ``advertise``, which lists and sorts the refs. That happens in a thread if the refs are read from disk (N7)."""
+    return advertise(register) if register.refs.resident is register.refs else await asyncio.to_thread(advertise, register)
 
 
 def upload_pack_v0(register: Register, before: bytes = b"") -> Iterator[bytes]:

@@ -153,7 +153,8 @@ class SmartHttp:
             offered = bundles.offered(self._service, self._config, name, register)
             pieces = iter((head + advertise.upload_pack_v2(register, bundles=offered),))
         else:
-            pieces = advertise.upload_pack_v0(await reads.to_fetch(self._service, exchange, name, fresh), head)
+            register = await reads.to_fetch(self._service, exchange, name, fresh)
+            pieces = await advertise.prepared(lambda each: advertise.upload_pack_v0(each, head), register)
         await send_pieces(exchange, f"application/x-{service}-advertisement".encode(), pieces)
 
     async def _serve(self, exchange: GitExchange, scope: Scope, name: RepositoryName, what: str, by: Credential) -> None:

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from http import HTTPStatus
 
-from api.git.advertise import ls_refs
+from api.git.advertise import ls_refs, prepared
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.fetch_answer import RESULT, FetchAnswer
@@ -71,7 +71,7 @@ async def answer_fetch(
         await exchange.answer(HTTPStatus.OK, RESULT, await bundle_list(register) if bundle_list else FLUSH_PKT)
     elif isinstance(asked, LsRefs):
         service.fetches.expect_fetch(register)
-        await send_pieces(exchange, RESULT, ls_refs(register, asked))
+        await send_pieces(exchange, RESULT, await prepared(lambda each: ls_refs(each, asked), register))
     else:
         body = share.one_copy((register.repository, version, asked.same), body)
         wanted = UploadPackRequest(body, "version=2" if version == 2 else "", asked.same)

@@ -35,7 +35,7 @@ async def fetch_v0(call: Call) -> None:
     ssh_context, channel = call.ssh_context, call.channel
     async with call.request("refs") as exchange:
         register = await reads.to_fetch(ssh_context.service, exchange, call.name, call.fresh)
-        await channel.write(advertise.upload_pack_v0(register))
+        await channel.write(await advertise.prepared(advertise.upload_pack_v0, register))
     if await channel.more(SILENT_S) and not channel.ends():
         with Share(ssh_context.budget, ssh_context.config.fetch_request_bytes_max) as share:
             async with call.request("clone") as exchange:

@@ -93,7 +93,7 @@ def branches(register: Register) -> list[str]:
     """Returns the default branch, then the first few others by name. The list is cached, as there may be 100,000 refs."""
     key = register.repository, register.position
     if key not in _menus:
-        others = (name for name in register.refs if name.startswith("refs/heads/") and name != register.head)
+        others = (name for name in register.refs.resident if name.startswith("refs/heads/") and name != register.head)
         names = [*([register.head] if register.head in register.refs else []), *heapq.nsmallest(MENU_MAX, others)]
         _menus[key] = [link_name(name, register.refs) for name in names]
     return _menus[key]

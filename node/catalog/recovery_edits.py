@@ -36,11 +36,6 @@ def may_succeed(later: str, earlier: str) -> bool:
     return bool(re.fullmatch(f"{re.escape(successor_prefix(earlier)[:-1])}({suffix})*{shortened}{suffix}", later))
 
 
-def former_names(lists: Lists, repository: RepoId) -> list[str]:
-    """Returns the names that resolve to this ID. It scans the whole list."""
-    return [key for key, entry in lists.entries.items() if (entry.leads_to or key) == repository]
-
-
 def abandoned(lists: Lists, repositories: Iterable[RepoId]) -> Tags:
     """Abandons these repositories. An outpost is also removed from its home's listing."""
     tags: Tags = {}

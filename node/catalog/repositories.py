@@ -7,10 +7,10 @@ entry, and all such entries with the same first voters share one blob.
 This module treats cluster records, such as the list of nodes, as opaque blobs.
 """
 
-from collections.abc import Mapping
+from collections.abc import ItemsView, Mapping
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Literal
+from typing import Any, Literal, Protocol, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -24,6 +24,9 @@ from node.protocol.model.register import Register
 from node.protocol.model.table import Table
 
 ENTRY_PREFIX, CLUSTER_PREFIX = LIST_PREFIXES = "refs/tags/list/", "refs/tags/cluster/"
+
+ON_DISK_LEVEL, IN_MEMORY_MAX = 3, 5000
+"""From this cluster level on, the list is kept on disk once ``gitquorum/access`` has more refs than this (N7)."""
 
 ENABLED = "lists/enabled"
 """A cluster record with the founding members' ids. Once it exists, each repository is listed before it is created (N1)."""
@@ -159,18 +162,32 @@ class Resolved(RepositoryName):
         object.__setattr__(self, "key", self.id)
 
 
+class Entries(Protocol):
+    """The entries by key, which never change: a ``Table`` in memory, or ``StoredEntries``."""
+
+    def get(self, key: str, default: Any = None) -> Any: ...
+
+    def changed(self, changes: Mapping[str, Entry | None]) -> Self: ...
+
+    def items(self) -> ItemsView[str, Entry]: ...
+
+    def __getitem__(self, key: str) -> Entry: ...
+
+    def __contains__(self, key: Any) -> bool: ...
+
+
 @dataclass(frozen=True, slots=True)
 class Lists:
     """The repository entries and the cluster records at one version."""
 
-    entries: Table[str, Entry] = field(default_factory=Table)
+    entries: Entries = field(default_factory=Table[str, Entry])
     cluster: Mapping[str, bytes] = field(default_factory=dict)
     enabled: bool = False
     complete: bool = False
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Lists":
         """Returns a copy with the tags updated, or deleted if ``None``. Raises ``ValueError`` for an unreadable entry."""
-        decode = cache(_ENTRY.decode)
+        decode = cache(decode_entry)
         entries: dict[str, Entry | None] = {}
         records: dict[str, bytes | None] = {**self.cluster}
         for tag, blob in blobs.items():
@@ -257,7 +274,12 @@ class Lists:
 
 
 NO_ENTRY = Entry()
-_ENTRY = msgspec.json.Decoder(Entry)
+decode_entry = msgspec.json.Decoder(Entry).decode
+
+
+def belongs_on_disk(level: int, refs: int) -> bool:
+    """Whether the list should leave memory, at this active level and with this many refs in ``gitquorum/access``."""
+    return level >= ON_DISK_LEVEL and refs > IN_MEMORY_MAX
 
 
 def requested_name(name: RepositoryName) -> RepositoryName:

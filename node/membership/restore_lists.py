@@ -5,10 +5,12 @@ listed as ``joining`` has never been a voter, and has nothing to restore.
 """
 
 import asyncio
+from itertools import chain
 
 from node.access.records import REGISTER
 from node.catalog.nodes import decode_nodes
 from node.catalog.repositories import COMPLETE_TAG, cluster_tag, key_of
+from node.common.offload import offloaded
 from node.config import Config
 from node.membership.record_survey import survey
 from node.membership.restore import Restoring
@@ -62,7 +64,8 @@ async def _to_restore(config: Config, storage: Storage, nodes: Nodes, restored: 
     in_doubt = _tags(accepted.change if accepted and accepted.base == register.position else None)
     if NODES_TAG not in in_doubt and await _is_joining(config, storage.store, nodes, register):
         return set()
-    found, after = set(filter(None, map(key_of, (*register.refs, *in_doubt)))), ""
+    tags, after = chain(register.refs, in_doubt), ""
+    found = await offloaded(register.refs, lambda: set(filter(None, map(key_of, tags))))
     while page := await storage.journal.integrity.keys(after, KEYS_PAGE):
         found.update(page)
         after = page[-1]

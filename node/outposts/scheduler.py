@@ -5,11 +5,13 @@ its region does nothing here.
 """
 
 import asyncio
+import sys
 from collections.abc import Collection
 from dataclasses import replace
 
 import structlog
 
+from node.catalog.index import Kind
 from node.catalog.repositories import Outpost, key_of
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
@@ -36,6 +38,7 @@ class Scheduler:
     def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, parts: ReconcilerServices) -> None:
         self.listed: dict[RepoId, Outpost] = {}
         """All outposts of the cluster."""
+        self._index = cluster.catalog.index
         self._parts = parts
         self._env, self._storage, self._cluster = env, storage, cluster
         self._here: set[RepoId] = set()
@@ -53,8 +56,12 @@ class Scheduler:
         self._relisted.set()
 
     def on_lists_changed(self, tags: Collection[RefName]) -> None:
-        entries = self._cluster.catalog.lists.entries
-        for key in filter(None, map(key_of, tags)):
+        catalog, keys = self._cluster.catalog, [key for key in map(key_of, tags) if key]
+        if catalog.index is not self._index:  # a list that is read from disk does not report its entries as changed
+            self._index = catalog.index
+            keys += [*self.listed, *(key for _, key in catalog.index.page(Kind.OUTPOSTS, "", sys.maxsize))]
+        entries = catalog.lists.entries
+        for key in keys:
             if key in entries and (listing := entries[key].listing) and (listing.outposts or key in self.listed):
                 self.listed.pop(key, None)
                 self.listed |= {each.id: each for each in listing.outposts}

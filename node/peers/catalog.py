@@ -1,31 +1,34 @@
 """The lists in ``gitquorum/access``, as every part of a node sees them: ids, names, first voters and cluster records.
 
-This is an in-memory view. ``service/access/authorizer.py`` keeps it current, and ``service/admin/lists.py`` performs its
-writes. Until the lists are enabled the view is empty, and all members vote on every repository.
+``service/access/authorizer.py`` keeps this view current, and ``service/admin/lists.py`` performs its writes. Until the lists
+are enabled the view is empty, and all members vote on every repository.
+
+A long list is on disk (N7). Lookups and pages are still plain calls: each reads a bounded number of rows from a local file,
+which costs less than a switch to a thread. They may raise ``ListUnreadable``. A caller must yield between pages.
 """
 
-from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Collection, Mapping
-from itertools import islice
-from typing import Protocol, TypeVar
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping
+from typing import Protocol
 
 from node.access.records import REGISTER
+from node.catalog.index import Index, Kind, changes_between
 from node.catalog.repositories import Listing, Lists, Resolved, key_of
+from node.common.bounded_dict import BoundedDict
 from node.peers.nodes import Nodes
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 
-INSERTS_MAX = 100
-"""With more new keys than this, the whole index is sorted again, instead of inserting each key separately."""
+PAGE = 256
+OFFSETS_MAX = 1024
+"""How many of the offsets that ``ids_at`` has returned are remembered."""
 
 _WITHOUT_READ_REPLICAS = ("erased", "abandoned", "recovering", "outpost")
 
 Edit = Callable[[Lists], Mapping[str, bytes | None]]
 """Computes new cluster records from the current ones, and may be called several times. A ``None`` value deletes a record."""
-
-T = TypeVar("T")
 
 
 class Source(Protocol):
@@ -40,7 +43,7 @@ class Source(Protocol):
 
 
 class Catalog:
-    """This node's in-memory view of the lists."""
+    """This node's view of the lists."""
 
     def __init__(self, nodes: Nodes, source: Callable[[], Source], on_change: Callable[[Collection[RefName]], None]) -> None:
         """``source`` is a function, because reading the lists requires a replica, and a replica requires the lists.
@@ -51,13 +54,11 @@ class Catalog:
         self.loaded = False
         """Whether the view has caught up with the lists that were in the journal at startup."""
         self.enabled = self.complete = False
-        self.trash: dict[RepoId, int] = {}
-        """The repositories in the trash, each with its ``Listing.until_ms``."""
-        self.pending: set[RepoId] = set()
-        """Repositories with an unfinished transition."""
+        self.index = Index()
+        self._own_index: Index | None = self.index
+        """The index that ``advance`` maintains, while the list is in memory."""
         self._nodes, self._source, self._on_change = nodes, source, on_change
-        self._keys: list[RepoId] = []
-        """All ids and names, sorted."""
+        self._offsets = BoundedDict[int, str](OFFSETS_MAX)
 
     @property
     def source(self) -> Source:
@@ -116,20 +117,48 @@ class Catalog:
 
     def ids(self, after: str, limit: int) -> list[RepoId]:
         """Returns a page of sorted ids, of repositories in any state. ``gitquorum/access`` is not listed."""
-        return self._page(after, limit, lambda key: key if self.lists.entries[key].listing else None)
+        return [key for _, key in self.index.page(Kind.ID, after, limit)]
 
-    def ids_at(self, offset: int, limit: int) -> tuple[list[RepoId], int]:
-        """Like ``ids``, from an offset. Also returns the next offset."""
-        ids = self.ids(self._keys[offset - 1] if offset else "", limit) if offset <= len(self._keys) else []
-        return ids, bisect_right(self._keys, ids[-1]) if ids else offset
+    async def ids_at(self, offset: int, limit: int) -> tuple[list[RepoId], int]:
+        """Like ``ids``, from an offset. Also returns the next offset. If ids were added meanwhile, a page may repeat ids."""
+        after, reached = (self._offsets[offset], offset) if offset in self._offsets else ("", 0)
+        while reached < offset and (skipped := self.ids(after, min(PAGE, offset - reached))):
+            after, reached = skipped[-1], reached + len(skipped)
+            await asyncio.sleep(0)
+        if ids := self.ids(after, limit):
+            offset += len(ids)
+            self._offsets[offset] = min(ids[-1], self._offsets.get(offset, ids[-1]))  # two clients may reach the same offset
+        return ids, offset
 
     def names(self, after: str, limit: int) -> list[tuple[RepoId, RepoId]]:
         """Returns a page of (lower-case name, id) pairs of live repositories, sorted by name."""
-        return self._page(after, limit, lambda key: (key, found) if (found := self.lists.holder(key)) else None)
+        return [(RepoId(name), key) for name, key in self.index.page(Kind.NAME, after, limit)]
 
-    def _page(self, after: str, limit: int, item: Callable[[RepoId], T | None]) -> list[T]:
-        keys = (self._keys[n] for n in range(bisect_right(self._keys, after), len(self._keys)))
-        return list(islice(filter(None, map(item, keys)), limit))
+    async def walk(self, kind: Kind, after: str = "") -> AsyncGenerator[RepoId, None]:
+        """Yields the repositories of a kind that is sorted by id."""
+        while page := self.index.page(kind, after, PAGE):
+            for _, key in page:
+                yield key
+            if len(page) < PAGE:
+                return
+            after = page[-1][0]
+            await asyncio.sleep(0)
+
+    async def having(self, kind: Kind, text: str) -> list[RepoId]:
+        """Returns all keys that have this text, such as an owner's trash or a repository's other names."""
+        found = self.index.having(kind, text, "", PAGE)
+        while found and len(found) % PAGE == 0 and (page := self.index.having(kind, text, found[-1], PAGE)):
+            found += page
+            await asyncio.sleep(0)
+        return found
+
+    async def expired(self, now_ms: int) -> AsyncIterator[RepoId]:
+        """Yields the repositories whose time in the trash has ended, oldest first."""
+        after = ""
+        while (page := self.index.page(Kind.EXPIRY, after, 1)) and int(after := page[0][0]) <= now_ms:
+            for repository in await self.having(Kind.EXPIRY, after):
+                yield repository
+            await asyncio.sleep(0)
 
     async def find(self, repository: RepoId) -> Listing | None:
         """Returns the repository's listing. Returns ``None`` only after checking with a majority. Raises ``NodeError``."""
@@ -176,25 +205,16 @@ class Catalog:
             raise ReadUnavailable(f"the outpost of {asked} in this region is being removed; try again")
         return max(self.version, label)  # after an accepted loss, the label may name a version that no node has
 
-    def advance(self, lists: Lists, version: int, changed: Collection[RefName]) -> None:
-        """Switches to a newer version. The cost depends only on ``changed``."""
-        keys = [key for key in map(key_of, changed) if key]
-        if lost := {key for key in keys if key not in lists.entries}:  # possible after a divergent history
-            keys, self._keys = [key for key in keys if key not in lost], [key for key in self._keys if key not in lost]
-            self.trash = {key: until_ms for key, until_ms in self.trash.items() if key not in lost}
-            self.pending -= lost
-        new = [key for key in keys if key not in self.lists.entries]
-        if len(new) > INSERTS_MAX:
-            self._keys = sorted(self._keys + new)
+    def advance(self, lists: Lists, version: int, changed: Collection[RefName], index: Index | None = None) -> None:
+        """Switches to a newer version. The cost depends only on ``changed``. A list on disk brings its own ``index``. If the
+        list returns to memory, ``changed`` must have all of its tags."""
+        if index is None:
+            keys, before = [key for key in map(key_of, changed) if key], self.lists if self._own_index else Lists()
+            index = self._own_index = self._own_index or Index()
+            index.update(changes_between(*({key: each.entries.get(key) for key in keys} for each in (before, lists))))
         else:
-            for key in new:
-                self._keys.insert(bisect_left(self._keys, key), key)
-        for key in keys:
-            if (listing := lists.entries[key].listing) and (listing.last or key in self.pending or key in self.trash):
-                self.trash.pop(key, None)
-                if listing.state == "trash":
-                    self.trash[key] = listing.until_ms
-                (self.pending.add if listing.pending else self.pending.discard)(key)
+            self._own_index = None
+        replaced, self.index = index is not self.index, index
         self.lists, self.version, self.enabled, self.complete, self.loaded = lists, version, lists.enabled, lists.complete, True
-        if changed:
+        if changed or replaced:
             self._on_change(changed)

@@ -10,6 +10,7 @@ NodeError
 │   ├── JournalRefused          it belongs to another node or cluster, or is damaged
 │   │   ├── MembersChanged      the ``members`` setting contradicts the data
 │   │   └── JournalDamaged      a row differs from what was written
+│   ├── ListUnreadable          the list of repositories, or its index, is damaged
 │   ├── BucketFailed            the bucket for large files does not answer, or refuses
 │   │   └── BucketUnavailable   a retry may succeed
 │   └── DiskRefused             the disk is full or failing; no promise depends on the write
@@ -41,6 +42,7 @@ from enum import Enum
 from node.access.rules import Decision
 from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.table import Unreadable
 
 
 class NodeError(Exception):
@@ -61,6 +63,13 @@ class NoAnswer(TransportError):
 
 class StorageError(NodeError):
     """This node's disk or journal caused an error."""
+
+
+class ListUnreadable(StorageError, Unreadable):
+    """The list of repositories cannot be read from this node's disk. The node repairs any damage by itself."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"this node cannot read the list of repositories: {reason}")
 
 
 class DataDirectoryInUse(StorageError):

@@ -26,6 +26,7 @@ from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change
 from node.protocol.model.ids import NodeId
 from node.protocol.model.register import Register
+from node.protocol.model.table import Unreadable
 from node.protocol.recovery.incarnations import FIRST, Incarnations
 from node.protocol.timing import Timing
 
@@ -132,7 +133,8 @@ class Replica:
         except Exception as error:
             self._out.append(Broke(error))
             if self.aside is None:
-                self._alarm(SetAside(Cause.INTERNAL_ERROR, f"see this node's log: {error!r}"), now)
+                cause = Cause.DAMAGED if isinstance(error, Unreadable) else Cause.INTERNAL_ERROR
+                self._alarm(SetAside(cause, f"see this node's log: {error!r}"), now)
             else:
                 half.broken = True
             return

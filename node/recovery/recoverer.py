@@ -23,6 +23,7 @@ import structlog
 from node.access.records import REGISTER
 from node.access.snapshot import Snapshot
 from node.catalog import recovery_edits as edits
+from node.catalog.index import Kind
 from node.catalog.references import reference_in
 from node.catalog.repositories import Event, Listing, Lists
 from node.catalog.repository_edits import Tags
@@ -229,9 +230,7 @@ class RecoveryService:
                 await self._successors.make(job.actor, old_id, new_id, job.source, job.missing)
             if not await self._successors.is_replicated(new_id):
                 return replace(report, state="copying")
-        now, names = self._catalog.lists, [str(old_id)]
-        if job.listing.last:  # it may have been renamed
-            names = await offloaded(now.entries, lambda: edits.former_names(now, old_id))
+        names = [old_id, *await self._catalog.having(Kind.ALIAS, old_id)]
 
         def edit(lists: Lists) -> Tags:
             if not stored.home_id:

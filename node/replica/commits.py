@@ -6,7 +6,7 @@ from typing import Protocol
 from node.access.records import REGISTER
 from node.common.fault_points import FaultPoint
 from node.common.tasks import Tasks
-from node.ports.errors import HistorySkipped, NodeError
+from node.ports.errors import HistorySkipped, ListUnreadable, NodeError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.effects import (
     Apply,
@@ -64,7 +64,7 @@ class Commits:
                 self._env.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
                 if change.repository == REGISTER.key:
                     self._send_to_followers(self._cluster.peers.others, certificate, effect.register.voters)
-                elif read_replicas := self._cluster.catalog.read_replicas(change.repository):
+                elif read_replicas := self._read_replicas(change.repository):
                     self._send_to_followers(
                         self._cluster.peers.others.intersection(read_replicas), certificate, effect.register.voters
                     )
@@ -107,6 +107,12 @@ class Commits:
                 handover = entry.change.handover if entry.certificate is None else None
                 if handover and not certificate.flaw(handover.old, self._env.signer.verify_history):
                     await self.check_history(certificate)
+
+    def _read_replicas(self, repository: RepoId) -> tuple[NodeId, ...]:
+        try:
+            return self._cluster.catalog.read_replicas(repository)
+        except ListUnreadable:
+            return ()  # the commit must still be applied, and the read replicas learn of it from a heartbeat
 
     def _send_to_followers(self, followers: frozenset[NodeId], certificate: Certificate, voters: VoterSet) -> None:
         """Send the commit to non-voters, so they need not wait for a heartbeat. All nodes follow ``gitquorum/access``."""

@@ -25,7 +25,8 @@ from node.protocol.recovery.snapshot import Snapshot, proved
 from node.replica.transfer.packs import Packs
 
 PAGE_TIMEOUT_S = 5.0
-PAGES_MAX = 1000
+PAGES_MAX = 4000
+"""Allows 20 million refs, which the list of repositories may reach."""
 
 log = structlog.get_logger()
 

@@ -144,7 +144,7 @@ class ReplicaChecker:
         """Like ``_refs``, but loads the replica. A difference counts only if it is seen while writes are paused."""
         verify_refs = self._storage.store.checker.verify_refs
         async with self.paused(repository) as register:
-            if len(register.refs) <= PAUSED_REFS_MAX:
+            if len(register.refs.resident) <= PAUSED_REFS_MAX:
                 return register, [*await verify_refs(register)]
         if not await verify_refs(register):
             return register, []

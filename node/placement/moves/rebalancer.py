@@ -38,6 +38,8 @@ QUEUE_MAX = 4096
 """The maximum number of jobs that one pass queues. The next pass finds the rest."""
 PASS_S, IDLE_PASS_S = 1.0, 3600.0
 REST_SHARE = 20
+UNPACED_S = 0.5
+"""A pass that has found no work after this much time rests after every page, so that a long list does not slow clients."""
 """After a pass, the rebalancer pauses for the time that the pass spent on the event loop, multiplied by this factor."""
 BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
 """While clients are writing, the pause after an optional move is the move's duration times this factor, up to this maximum."""
@@ -182,6 +184,9 @@ class Rebalancer:
             if len(tally.jobs) > 2 * QUEUE_MAX:
                 tally.jobs = heapq.nsmallest(QUEUE_MAX, tally.jobs)
             busy_s += self._env.clock.now() - began_at
+            if busy_s > UNPACED_S and not tally.jobs:
+                await asyncio.sleep(REST_SHARE * (busy_s - UNPACED_S))
+                busy_s = UNPACED_S
             if comparing and tally.read_replicas:
                 compared &= await self._read_replicas.compare(tally.read_replicas)
             tally.read_replicas.clear()

@@ -6,6 +6,7 @@ A draft reports why an update is impossible (a wrong old value, or a directory/f
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from itertools import islice
 from typing import Self
 
 from node.protocol.model.change import RefUpdate
@@ -34,6 +35,15 @@ class RefTable(Table[RefName, Ref]):
         super().__init__(refs)
         self.branches = sum(ref.startswith("refs/heads/") for ref in self)
         self.folders = Table[RefName, int](Counter(parent for ref in self for parent in _parents(ref)))
+
+    @property
+    def resident(self) -> "RefTable":
+        """The refs that are held in memory and written to git's files. Only a long list of repositories is left out (N7)."""
+        return self
+
+    def part(self, start: int, end: int) -> list[tuple[RefName, Ref]]:
+        """Return a slice of ``items``."""
+        return list(islice(self.items(), start, end))
 
     def changed(self, changes: Mapping[RefName, Ref | None]) -> Self:
         counts: dict[RefName, int] = {}

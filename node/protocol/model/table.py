@@ -15,7 +15,11 @@ Value = TypeVar("Value")
 SMALL_MAX = 1000
 """The two layers are merged once there are more changes than this. A table with at most this many entries has one layer."""
 
-_MODULUS = 2**512
+MODULUS = 2**512
+
+
+class Unreadable(Exception):
+    """A table that is not held in memory could not read an entry. The storage is at fault, not the program."""
 
 
 class Table(Mapping[Key, Value]):
@@ -28,7 +32,7 @@ class Table(Mapping[Key, Value]):
         self._small: dict[Key, Value | None] = {}
         """The latest changes. ``None`` marks a deleted key."""
         self.count = len(self._large)
-        self.sum = sum(map(_hash, self._large, self._large.values())) % _MODULUS
+        self.sum = sum(map(entry_hash, self._large, self._large.values())) % MODULUS
 
     def changed(self, changes: Mapping[Key, Value | None]) -> Self:
         """Return a copy with these changes applied. ``None`` deletes a key."""
@@ -37,11 +41,11 @@ class Table(Mapping[Key, Value]):
         length, total = self.count, self.sum
         for key, new in changes.items():
             if (old := self.get(key)) is not None:
-                length, total = length - 1, total - _hash(key, old)
+                length, total = length - 1, total - entry_hash(key, old)
             if new is not None:
-                length, total = length + 1, total + _hash(key, new)
+                length, total = length + 1, total + entry_hash(key, new)
         twin = object.__new__(type(self))
-        twin._large, twin._small, twin.count, twin.sum = self._large, {**self._small, **changes}, length, total % _MODULUS
+        twin._large, twin._small, twin.count, twin.sum = self._large, {**self._small, **changes}, length, total % MODULUS
         if length <= SMALL_MAX or len(twin._small) > SMALL_MAX:
             twin._large, twin._small = twin._flattened(), {}
         return twin
@@ -95,5 +99,6 @@ class Table(Mapping[Key, Value]):
         return whole
 
 
-def _hash(key: str, value: object) -> int:
+def entry_hash(key: str, value: object) -> int:
+    """Returns an entry's share of ``Table.sum``."""
     return int.from_bytes(blake2b(f"{key} {value}".encode(errors="surrogateescape")).digest())

@@ -40,7 +40,7 @@ class Snapshot:
     def page(self, number: int) -> SnapshotPage:
         value = self.register
         start, end = number * REFS_PER_PAGE, (number + 1) * REFS_PER_PAGE
-        refs = islice(value.refs.items(), start, end)
+        refs = value.refs.part(start, end)
         files, locks = tuple(islice(value.files.values(), start, end)), tuple(islice(value.locks.values(), start, end))
         listed = islice(value.packs.values(), number * PACKS_PER_PAGE, (number + 1) * PACKS_PER_PAGE)
         more = _entries(value) > end or len(value.packs) > (number + 1) * PACKS_PER_PAGE

@@ -27,12 +27,13 @@ from node.access.records import REGISTER
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Target, Who
 from node.access.signed import Form
 from node.access.snapshot import Snapshot
-from node.catalog.repositories import ENABLED_TAG, ENTRY_PREFIX, LIST_PREFIXES, Resolved
+from node.catalog.repositories import ENABLED_TAG, ENTRY_PREFIX, IN_MEMORY_MAX, LIST_PREFIXES, Entries, Lists, Resolved
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.config import LONG_ACCESS_AGE_S
 from node.maintenance.repair.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, NodeError, ReadUnavailable
+from node.ports.list_index import IndexFolder
 from node.ports.system import StampFile
 from node.protocol.model.ids import Oid, RefName, RepoId
 from node.protocol.model.names import RepositoryName
@@ -44,6 +45,7 @@ from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.registry import Registry
 from node.service.access.age import AccessAge
 from node.service.access.issuers import Issuers
+from node.service.access.list_follower import ListFollower
 from node.service.routing import current
 
 QUERY_TIMEOUT_S = 1.0
@@ -78,6 +80,7 @@ class Access:
         registry: Registry,
         read_repair: ReadRepair,
         stamp: StampFile | None = None,
+        index_folder: IndexFolder | None = None,
     ) -> None:
         self.snapshot = Snapshot()
         self.stored = self.snapshot
@@ -107,9 +110,14 @@ class Access:
         self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
         """Cached blobs by object ID. Each entry also has the name of a tag that pointed to the blob."""
         self._catalog = cluster.catalog
+        self._follower = ListFollower(env, storage, registry, index_folder, self.load) if index_folder else None
+        self._on_disk = False
+        """Whether the loaded list of repositories is read from disk (N7)."""
 
     async def close(self) -> None:
         await self._tasks.end()
+        if self._follower is not None:
+            await self._follower.close()
 
     # ------------------------------------------------------------ decisions
 
@@ -301,7 +309,10 @@ class Access:
                 try:
                     replica = await self._registry.get(REGISTER.key)
                     refuse_if_set_aside(replica)  # for a set-aside replica, the wait below would return at once
-                    if await replica.wait_applied(self._version + 1, left_s):
+                    if self._follower is not None:
+                        self._follower.move_if_due(replica.applied_register)
+                    damaged = self._on_disk and self._follower is not None and self._follower.damaged
+                    if damaged or await replica.wait_applied(self._version + 1, left_s):
                         await self._apply(await self._reader.local(replica))
                 except NodeError as error:
                     if not self.open and self._is_new("followed"):
@@ -375,41 +386,64 @@ class Access:
         """Read the records that have changed."""
         incarnation = self._storage.journal.identity.incarnation
         async with self._applying:
-            if register.position.version < self._version + (not self._unread):
+            refs, version = register.refs, register.position.version
+            follower = self._follower if refs.resident is not refs else None
+            again = self._unread or (follower and (follower.damaged or not self._on_disk))
+            if version < self._version + (not again):
                 return
-            refs = register.refs
-            changed = refs.keys_changed_since(self.refs) | self._unread
+            stored, changed = self._changes(register)
+            wanted = {refs[ref].oid for ref in changed if ref in refs}
+            blobs = {oid: self.shared[oid][1] for oid in wanted if oid in self.shared}
             if changed:
-                wanted = {refs[ref].oid for ref in changed if ref in refs}
-                blobs = {oid: self.shared[oid][1] for oid in wanted if oid in self.shared}
                 blobs |= await (await self._registry.get(REGISTER.key)).read_blobs(register, wanted - blobs.keys())
-                read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
-                self.stored = await self._updated(register, read)
-                self.snapshot = Snapshot(lists=self.stored.lists) if self.open else self.stored
+            read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
+            stored = await self._updated(stored, register, read) if read else stored
+            followed = await follower.follow(register, continuous=incarnation == self._loaded[0]) if follower else None
+            # There must be no await from here on, so that names and rights change together (N4).
+            if followed:
+                stored, read = _with_entries(stored, followed.entries), {**read, **followed.changed}
+            if stored is not self.stored:
+                self.stored, self.snapshot = stored, Snapshot(lists=stored.lists) if self.open else stored
                 self.changed.set()
-                for tag, blob in islice(read.items(), SHARED_MAX):
-                    if blob and len(blob) <= SHARED_BYTES_MAX and tag.startswith(ENTRY_PREFIX):
-                        self.shared[refs[tag].oid] = tag, blob
-                self._unread = frozenset(ref for ref in changed if ref in refs and refs[ref].oid not in blobs)
-                for tag, reason in self.snapshot.unreadable.items():
-                    if tag in changed:
-                        log.error("access record not readable", tag=tag, reason=reason)
-                if self._unread:
-                    self._storage.damage_signs.add(register, f"records are missing: {min(self._unread)}")
-            if register.position.version > self._version:
+            self._unread = frozenset(ref for ref in changed if ref in refs and refs[ref].oid not in blobs)
+            if version > self._version:
                 self._queried_at = float("-inf")  # a client that was just locked out is refused without a pause
-            version = register.position.version
-            self.refs, self._loaded = refs, (incarnation, version)
-            self._catalog.advance(self.stored.lists, version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])
+            self.refs, self._loaded, self._on_disk = refs, (incarnation, version), bool(followed)
+            listed = [tag for tag in read if tag.startswith(LIST_PREFIXES)]
+            self._catalog.advance(stored.lists, version, listed, followed.index if followed else None)
+            for tag, reason in self.snapshot.unreadable.items():
+                if tag in changed:
+                    log.error("access record not readable", tag=tag, reason=reason)
+            if self._unread:
+                self._storage.damage_signs.add(register, f"records are missing: {min(self._unread)}")
+            for tag, blob in islice(read.items(), SHARED_MAX):
+                if blob and len(blob) <= SHARED_BYTES_MAX and tag.startswith(ENTRY_PREFIX):
+                    self.shared[refs[tag].oid] = tag, blob
 
-    async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
+    def _changes(self, register: Register) -> tuple[Snapshot, set[RefName]]:
+        """Returns the snapshot to start from, and the tags to read into it. The entries of a list on disk are not among them.
+        Raises ``ReadUnavailable`` instead of reading a long list into memory just before it moves to disk."""
+        refs, before = register.refs, self.refs.resident if self._on_disk else self.refs
+        if self._follower is not None and refs.resident is not refs:
+            changed = {tag for tag in refs.resident.keys_changed_since(before) if not tag.startswith(ENTRY_PREFIX)}
+            return self.stored, changed | self._unread
+        if self._follower is not None and self._follower.move_if_due(register) and len(refs) > len(before) + IN_MEMORY_MAX:
+            raise ReadUnavailable("this node is moving the list of repositories to disk; try again, or ask another node")
+        stored = _with_entries(self.stored, Lists().entries) if self._on_disk else self.stored
+        return stored, refs.keys_changed_since(before) | self._unread
+
+    async def _updated(self, stored: Snapshot, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
         """Builds the next snapshot. Unreadable records deny access. Unreadable list entries raise, to prevent name reuse."""
         if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
             self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
             raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")
         try:
             if len(read) > RECORDS_INLINE_MAX:
-                return await asyncio.to_thread(self.stored.updated, read)
-            return self.stored.updated(read)
+                return await asyncio.to_thread(stored.updated, read)
+            return stored.updated(read)
         except ValueError as error:
             raise ReadUnavailable(f"this node cannot read the list of repositories: {error}") from error
+
+
+def _with_entries(snapshot: Snapshot, entries: Entries) -> Snapshot:
+    return replace(snapshot, lists=replace(snapshot.lists, entries=entries))

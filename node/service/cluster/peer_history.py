@@ -1,5 +1,6 @@
 """Serves status, summaries, and pages of history (R2) or of a snapshot (K9) to a peer that is behind."""
 
+import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
@@ -35,6 +36,8 @@ from node.replica.registry import Registry
 
 CATCH_UP_S = 0.5
 """How long a query waits for this node to catch up on a missed handover."""
+ABANDONED_S = 60.0
+"""When an unfinished snapshot of a list on disk is dropped. Until then, it keeps every overwritten entry in memory (N7)."""
 SNAPSHOTS_MAX = 64
 """How many multi-page snapshots are kept while peers read them. They share their tables with the replicas."""
 
@@ -48,6 +51,7 @@ class PeerHistory:
         self._config, self._storage, self._cluster = config, storage, cluster
         self._registry = registry
         self._being_read = BoundedDict[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
+        self._expiries: dict[NodeId, asyncio.TimerHandle] = {}
 
     async def status(self, sender: NodeId, query: Query) -> Status:
         replica = await self._registry.get(query.repository)
@@ -101,9 +105,14 @@ class PeerHistory:
             snapshot = await self._present(question)
         if snapshot is None or (question.page and snapshot.register.position.version != question.version):
             return SnapshotPage(0)
-        page = snapshot.page(question.page)
+        on_disk = snapshot.register.refs.resident is not snapshot.register.refs
+        page = await asyncio.to_thread(snapshot.page, question.page) if on_disk else snapshot.page(question.page)
         if page.more:
             self._being_read[key] = snapshot
+            if on_disk:
+                if timer := self._expiries.get(sender):
+                    timer.cancel()
+                self._expiries[sender] = asyncio.get_running_loop().call_later(ABANDONED_S, self._being_read.pop, key, None)
         newer = (each.pack for each in page.listed if each.version > question.since)
         return replace(page, packs=await self._inline_packs(snapshot.register, newer))
 

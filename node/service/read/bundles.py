@@ -276,5 +276,5 @@ def _tag(repository: RepoId, node: NodeId) -> str:
 
 def _refs_of(register: Register) -> dict[RefName, Oid]:
     """Return the default branch and the tags. Other branches are left out, because they are deleted and rewound too often."""
-    tags = nlargest(TAGS_MAX, (name for name in register.refs if name.startswith("refs/tags/")))
+    tags = nlargest(TAGS_MAX, (name for name in register.refs.resident if name.startswith("refs/tags/")))
     return {name: ref.oid for name in (register.head, *sorted(tags)) if (ref := register.refs.get(name))}

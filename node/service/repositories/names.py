@@ -4,10 +4,8 @@ Creating a repository writes its list entry first, then the repository (N1, N2).
 the list, and returns once ``transitions.py`` has finished that transition (N5).
 """
 
-import asyncio
-import heapq
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import aclosing, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 
@@ -15,6 +13,7 @@ from node.access.records import REGISTER, SYSTEM
 from node.access.rules import SELF, Credential, Decision, Right, Ruling, Who, right_of
 from node.access.snapshot import Snapshot
 from node.catalog import repository_edits as naming
+from node.catalog.index import Kind
 from node.catalog.repositories import TRASH_DAYS, Listing, Lists, State, requested_name
 from node.catalog.repository_edits import NameTaken, Tags
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
@@ -185,10 +184,15 @@ class NameService:
         """Returns the repositories that the caller may undelete, by id."""
         who = await self._access.require(by, Right.FETCH, SELF)
         await self._access.refresh()
-        access, ids = self._access.snapshot, self._catalog.trash.copy()
-        own = (each for each in ids if each > after and right_of(access, who, each) >= Right.ADMIN)
-        found = await asyncio.to_thread(heapq.nsmallest, limit, own) if len(ids) > limit else sorted(own)
-        return [(each, listing) for each in found if (listing := access.lists.get(each))]
+        found: list[tuple[RepoId, Listing]] = []
+        async with aclosing(self._catalog.walk(Kind.TRASH, after)) as ids:
+            async for each in ids:
+                access = self._access.snapshot
+                if (listing := access.lists.get(each)) and right_of(access, who, each) >= Right.ADMIN:
+                    found.append((each, listing))
+                if len(found) >= limit:
+                    break
+        return found
 
     async def undelete(self, repository: RepoId, new: RepositoryName | None, *, by: Credential) -> Outcome:
         """Restores a repository from the trash, under the name ``new`` if given and otherwise under its last name."""

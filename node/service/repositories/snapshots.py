@@ -93,7 +93,7 @@ class NodeSnapshots:
         self._registry.check()
         await self._refresh()
         if catalog.complete:  # ids never leave the list (N1), so paging by offset may repeat an id, but never skips one
-            ids, reached = catalog.ids_at(since, SUMMARY_PAGE - (not since))
+            ids, reached = await catalog.ids_at(since, SUMMARY_PAGE - (not since))
             listed = tuple(Summary(each, ORIGIN) for each in (ids if since else (REGISTER.key, *ids)))
             return SummaryPage(LISTED, reached, listed)
         if node == self._env.config.me:

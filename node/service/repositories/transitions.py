@@ -14,6 +14,7 @@ import structlog
 from node.access.records import SYSTEM
 from node.access.snapshot import Snapshot
 from node.catalog import repository_edits as naming
+from node.catalog.index import Kind
 from node.catalog.repositories import Action, Event, Listing, Transition
 from node.catalog.repository_edits import Tags, Unfinished
 from node.ports.errors import Busy, NodeError, ReadUnavailable
@@ -104,13 +105,12 @@ class Transitions:
         catalog = self._catalog
         while True:
             for _ in range(EXPIRY_ROUNDS):
-                before = {repository: catalog.get(repository) for repository in catalog.pending}
+                before = {repository: catalog.get(repository) async for repository in catalog.walk(Kind.PENDING)}
                 await asyncio.sleep(ROUND_S)
                 for repository, listing in before.items():
                     if catalog.get(repository) == listing:
                         await self._attend(repository)
-            now_ms = self._cluster.peers.heartbeats.wall_ms()
-            for repository in [each for each, until_ms in catalog.trash.items() if until_ms <= now_ms]:
+            async for repository in catalog.expired(self._cluster.peers.heartbeats.wall_ms()):
                 await self._attend(repository)
 
     async def _attend(self, repository: RepoId) -> None:

@@ -16,6 +16,7 @@ from math import inf
 from typing import NamedTuple
 
 from node.access.records import SYSTEM, quota_of
+from node.catalog.index import Kind
 from node.common.text.sizes import size_text
 from node.ports.errors import QuotaExceeded, ReadUnavailable
 from node.ports.system import Clock
@@ -104,7 +105,7 @@ class QuotaService:
             return await self._count_here(name)
         if "/" in name:
             return await self._sum([each] if (each := catalog.lists.holder(name)) else [], exact=exact)
-        ids, after = {each for each in catalog.trash if catalog.lists.subject(each) == prefix}, prefix
+        ids, after = set(await catalog.having(Kind.TRASH_OWNER, name)), prefix
         while page := {key: each for key, each in catalog.names(after, PAGE) if key.startswith(prefix)}:
             ids.update(page.values())
             after = max(page)

@@ -20,8 +20,9 @@ from dulwich.objects import ObjectID
 from dulwich.refs import Ref as DulwichRef
 from dulwich.refs import write_packed_refs
 
+from node.catalog.repositories import ENTRY_PREFIX
 from node.protocol.model.ids import RefName
-from node.protocol.model.refs import Ref
+from node.protocol.model.refs import Ref, RefTable
 from node.storage.files import rewrite_all
 
 LOOSE_UPDATES_MAX = 16
@@ -56,6 +57,11 @@ class Touched:
 def storable(ref: RefName) -> bool:
     """Whether a file system can store the name as a loose ref."""
     return all(len(part.encode()) <= COMPONENT_BYTES_MAX for part in ref.split("/"))
+
+
+def in_files(refs: RefTable, name: RefName) -> bool:
+    """Whether a ref of this name belongs in git's files. The tags of a list that is kept in the journal do not (N7)."""
+    return refs.resident is refs or not name.startswith(ENTRY_PREFIX)
 
 
 class RefFiles:

@@ -29,7 +29,7 @@ from node.storage.git.locations import QUARANTINE, REMEMBERED_MAX, TRASH, Locati
 from node.storage.git.packs.multi_pack_index import drop_index_naming
 from node.storage.git.packs.pack_files import Sources, add_pack, holds, link_staged, pack_base, read_pack, write_small
 from node.storage.git.packs.pack_indexes import PackIndexes
-from node.storage.git.refs import RefFiles, Touched
+from node.storage.git.refs import RefFiles, Touched, in_files
 from node.storage.git.write_tracker import WriteTracker
 
 LOOSE_REFS_MAX = 256
@@ -45,6 +45,8 @@ class Repositories:
         self.writes = WriteTracker(self.locations)
         self.indexes = PackIndexes(self.locations, self.writes)
         self._loose = BoundedDict[str, int](REMEMBERED_MAX)
+        self._shortened: set[str] = set()
+        """Has the name of ``gitquorum/access`` while its files are known to be without the list of repositories (N7)."""
         self._packs = BoundedDict[str, int](REMEMBERED_MAX)
         self.newest_pack = BoundedDict[str, str](REMEMBERED_MAX)
         """The ``pack_base`` of the last applied pack, by repository."""
@@ -67,12 +69,13 @@ class Repositories:
                 self.writes.early[after.name] = early
             self._packs[after.name] = self._packs.get(after.name, 0) + len(packs)
             requests = (request for change in changes for request in change.requests)
-            changed = {update.ref: after.refs.get(update.ref) for request in requests for update in request.updates}
-            files = RefFiles(folder, touched)
-            loose = self._loose[after.name] = self._loose.get(after.name, 0) + files.update(changed, after.refs)
-            if loose > LOOSE_REFS_MAX:
-                files.replace(after.refs)
-                self._loose[after.name] = 0
+            refs, files = after.refs.resident, RefFiles(folder, touched)
+            names = (update.ref for request in requests for update in request.updates)
+            changed = {name: refs.get(name) for name in names if in_files(after.refs, name)}
+            may_hold_list = refs is not after.refs and after.name not in self._shortened
+            loose = self._loose[after.name] = self._loose.get(after.name, 0) + files.update(changed, refs)
+            if loose > LOOSE_REFS_MAX or may_hold_list:
+                self._replace_refs(files, after)
             files.point_head(after.head)
 
     def write_objects(self, register: Register, packs: Sequence[PackRef], sources: Sources) -> None:
@@ -144,9 +147,14 @@ class Repositories:
 
     def _show(self, folder: Path, register: Register, touched: Touched) -> None:
         files = RefFiles(folder, touched)
-        files.replace(register.refs)
+        self._replace_refs(files, register)
         files.point_head(register.head, anew=True)
+
+    def _replace_refs(self, files: RefFiles, register: Register) -> None:
+        refs = register.refs
+        files.replace(refs.resident)
         self._loose[register.name] = 0
+        (self._shortened.discard if refs.resident is refs else self._shortened.add)(register.name)
 
     def rewrite(self, register: Register) -> None:
         """Like ``materialise``, but also replaces entries of the wrong type, which disk damage can cause. Packs are left

@@ -16,12 +16,13 @@ query waits for the queued commits (J3). This module does not decide when a vote
 import asyncio
 import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
+from node.access.records import REGISTER
 from node.common.bounded_dict import BoundedDict
 from node.common.counts import Histogram
 from node.ports.errors import DamagedPart, JournalDamaged, MembersChanged, OutOfResources, StorageError
@@ -33,6 +34,7 @@ from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId, RepoId, TxnId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import reads
@@ -53,7 +55,10 @@ from node.storage.journal.tables import departures, skipped
 from node.storage.journal.tables.epochs import SqliteEpochs
 from node.storage.journal.tables.followed import SqliteFollowed
 from node.storage.journal.tables.named_files import count_removals
+from node.storage.journal.tables.rows import RegisterRow
+from node.storage.journal.tables.stored_list import StoredList, Totals, write_totals
 from node.storage.journal.tables.tree import SqliteTree
+from node.storage.journal.tables.values import read_refs
 from node.storage.journal.writes import ACCEPTED_MAX, OpWrite, Remembered, keep_notes, set_aside, trim_transactions
 from node.storage.lock import DataDirectoryLock
 
@@ -63,6 +68,8 @@ TRANSACTIONS_MAX = 100_000
 
 DAMAGES_MAX = 1000
 """The maximum number of damaged rows to remember. The scrub finds any further damage after it has repaired these rows."""
+
+_UNWATCHED = nullcontext()
 
 
 class SqliteJournal:
@@ -99,6 +106,7 @@ class SqliteJournal:
         self.path_guard = PathGuard(data_dir, self._file)
         self._wal_guard = WalGuard(self._file, connection)
         self._reads = reads.ReadPool(self._file)
+        self._list = StoredList(reads.held_reader(self._file), self._damaged)
         self._writer = GroupCommit(
             connection,
             self._deferred,
@@ -111,7 +119,7 @@ class SqliteJournal:
             linger_s=linger_s,
         )
         self.levels.begin(self._writer.submit)
-        self.epochs.begin(self._writer.submit, self._query_history)
+        self.epochs.begin(self._writer.submit, self._query_history, self._list.dropping)
 
         self._integrity = SqliteIntegrity(
             self._file, self._writer.submit, self._alone, self._wal_guard.erase, untouched=untouched
@@ -236,7 +244,8 @@ class SqliteJournal:
         def work(db: sqlite3.Connection) -> tuple[WriteVerdict, AcceptorRecord]:
             self._grown = self._grown or isinstance(op, CommitOp | SnapshotOp)
             try:
-                answer = request.perform(db, self._accepted)
+                with self._list.writing(db, op) if op.repository == REGISTER.key else _UNWATCHED:
+                    answer = request.perform(db, self._accepted)
             except JournalDamaged as error:
                 self._damaged(error)
                 raise
@@ -257,6 +266,7 @@ class SqliteJournal:
         def work(db: sqlite3.Connection) -> bool:
             self._grown = True
             self.epochs.count(db)
+            self._list.dropping(db, repository)
             return departures.depart(db, repository, moved)
 
         await self.flush()  # a pending note must not mark a later copy of the repository as synced
@@ -293,8 +303,25 @@ class SqliteJournal:
             await self.flush()  # otherwise the replica would load without its queued commit, and never apply it (J3)
         # Read the notes before the query, so that a note that is written in between is not missed.
         noted = self._deferred.synced(repository)
-        loaded = await self._query(lambda db: reads.load(db, repository, members))
+        if repository == REGISTER.key:
+            loaded = await self._load_access(members)
+        else:
+            loaded = await self._query(lambda db: reads.load(db, repository, members))
         return replace(loaded, synced=max(loaded.synced, min(noted, loaded.register.position.version)))
+
+    async def _load_access(self, members: VoterSet) -> Loaded:
+        """Loads ``gitquorum/access``, and leaves a long list of repositories on disk (N7)."""
+        moment, computed = self._list.now, list[Totals]()
+
+        def refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
+            stored = self._list.refs(db, row, moment, computed.append)
+            return read_refs(db, row) if stored is None else stored
+
+        loaded = await self._query(lambda db: reads.load(db, REGISTER.key, members, refs))
+        if computed:
+            with suppress(StorageError):  # the next load computes the totals again, as it does if they are outdated by now
+                await self._writer.submit(lambda db: write_totals(db, computed[0]))
+        return loaded
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
         return await self._query_history(reads.unsynced)
@@ -377,7 +404,9 @@ class SqliteJournal:
             # file may be another journal's log. Or it is this journal's log, which the next start needs as the stamp is set.
             self._writer.close()
             self._reads.close()
+            self._list.close()
         else:
+            self._list.close()
             self._reads.close()
             self._writer.close()
             after_close(self._file)
@@ -424,6 +453,7 @@ class SqliteJournal:
             self._damages[error.repository, error.part, error.version] = error
 
     def _committed(self, db: sqlite3.Connection) -> None:
+        self._list.committed()
         self.epochs.committed(db)
         if self._grown or self.epochs.forgot:
             self._sequence, self._grown, self.epochs.forgot = reads.sequence(db), False, False

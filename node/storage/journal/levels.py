@@ -32,6 +32,13 @@ FORMATS = {
     ),
     12: Step(2, ("CREATE TABLE unrestored (repository TEXT PRIMARY KEY, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID",)),
     13: Step(3),
+    14: Step(
+        3,
+        (
+            "CREATE TABLE list_totals (one INTEGER PRIMARY KEY CHECK (one = 1), count INTEGER NOT NULL,"
+            " checksum INTEGER NOT NULL, total TEXT NOT NULL, sum INTEGER NOT NULL) STRICT",
+        ),
+    ),
 }
 
 
@@ -44,7 +51,7 @@ class SqliteLevels(LevelState):
             db.execute("BEGIN IMMEDIATE")
             _prepare(db, prepared)
             db.execute("COMMIT")
-        active = _read_active(db) if prepared > LOWEST else LOWEST
+        active = active_level(db) if prepared > LOWEST else LOWEST
         super().__init__(Levels(HIGHEST, prepared, active, active).restarted())
 
     def begin(self, submit: Submit) -> None:
@@ -77,7 +84,7 @@ def _last_format(level: int) -> int:
 
 def _write(db: sqlite3.Connection, levels: Levels) -> None:
     _prepare(db, levels.prepared)
-    active = max(levels.active, _read_active(db))
+    active = max(levels.active, active_level(db))
     db.execute("INSERT OR REPLACE INTO level VALUES (1, ?, ?)", (active, row_sum("level", active)))
 
 
@@ -90,7 +97,7 @@ def _prepare(db: sqlite3.Connection, level: int) -> None:
         db.execute("UPDATE identity SET schema = ?, sum = ?", (new, row_sum("identity", new, *owner)))
 
 
-def _read_active(db: sqlite3.Connection) -> int:
+def active_level(db: sqlite3.Connection) -> int:
     """Reads the active level. If its row is damaged, returns the lowest level; the node then relearns the level from peers."""
     active, checksum = db.execute("SELECT active, sum FROM level").fetchone() or (LOWEST, None)
     return int(active) if checksum == row_sum("level", active) else LOWEST

@@ -31,6 +31,7 @@ from node.storage.journal.tables.skipped import skipped
 from node.storage.journal.tables.values import read_files, read_locks, read_packs, read_refs
 
 T = TypeVar("T")
+ReadRefs = Callable[[sqlite3.Connection, RegisterRow], RefTable]
 
 HISTORY_PAGE_BYTES = 2 * 1024**2
 """A page ends at the first certified change beyond this size, so that it fits in a message and can be verified (R2)."""
@@ -48,7 +49,7 @@ class ReadPool:
         self._reads = 0
         self._connections: SimpleQueue[sqlite3.Connection] = SimpleQueue()
         for _ in range(readers):
-            self._connections.put(_hold(connect_reader(path)))
+            self._connections.put(held_reader(path))
         self._threads = ThreadPoolExecutor(readers, thread_name_prefix="journal-reader")
         self._closed = False
 
@@ -85,8 +86,9 @@ class ReadPool:
             self._connections.put(connection)
 
 
-def _hold(connection: sqlite3.Connection) -> sqlite3.Connection:
-    """Runs one read, so that the connection acquires its file lock. It keeps the lock until it is closed."""
+def held_reader(path: Path) -> sqlite3.Connection:
+    """Connects and runs one read, so that the connection acquires its file lock. It keeps the lock until it is closed."""
+    connection = connect_reader(path)
     try:
         connection.execute("SELECT 1 FROM identity").fetchone()
     except BaseException:
@@ -95,15 +97,15 @@ def _hold(connection: sqlite3.Connection) -> sqlite3.Connection:
     return connection
 
 
-def load(db: sqlite3.Connection, repository: RepoId, members: VoterSet) -> Loaded:
-    """Loads a repository and verifies all its rows. A repository with damaged rows is not loaded."""
+def load(db: sqlite3.Connection, repository: RepoId, members: VoterSet, refs: ReadRefs = read_refs) -> Loaded:
+    """Loads a repository and verifies the rows that it reads. A repository with damaged rows is not loaded."""
     row, accepted = read_row(db, repository)
     record = record_of(row, accepted)
     if row is not None and (moved := departure(row)):
         return Loaded(record, Register(repository, moved.voters), row.set_aside, departure=moved)
     if row is None or record.committed == ORIGIN:
         return Loaded(record, Register(repository, members), *((row.set_aside, row.synced) if row else ()))
-    register = register_of(row, read_refs(db, row), read_packs(db, row), read_files(db, row), read_locks(db, row))
+    register = register_of(row, refs(db, row), read_packs(db, row), read_files(db, row), read_locks(db, row))
     return Loaded(record, register, row.set_aside, row.synced)
 
 

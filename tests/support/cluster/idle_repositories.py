@@ -6,14 +6,21 @@ on all nodes. Signatures are zeros, since no node has to learn these changes fro
 """
 
 import asyncio
+import json
 import os
+import shutil
+import sqlite3
 import subprocess
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from functools import partial
 from hashlib import sha256
+from itertools import islice
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from node.access.records import REGISTER
-from node.catalog.repositories import entry_tag
+from node.catalog.repositories import entry_tag, key_of
 from node.command.client import request
 from node.command.drill.push import ZERO, commit
 from node.config import Config
@@ -21,16 +28,21 @@ from node.protocol.consensus.acceptor import AcceptOp, CommitOp, PromiseOp
 from node.protocol.messages import InlinePack
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import UPDATES_PER_REQUEST_MAX, Change, ChangeKind, PackRef, RefUpdate, Request
-from node.protocol.model.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RepoId, TxnId
+from node.protocol.model.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import DEFAULT_HEAD, Register
 from node.storage.git.locations import STAGE
 from node.storage.git.packs.pack_files import Sources
 from node.storage.git.repositories import Repositories
 from node.storage.journal.journal import SqliteJournal
+from node.storage.journal.tables.rows import read_row, row_sum, write_row
+from node.storage.journal.tables.stored_list import Row, Totals, write_totals
+from node.storage.list_index import FOLDER
 from tests.support.cluster.lab import Lab
+from tests.support.in_process import insides
 
 AT_ONCE = 500
+BULK_PAGE = 50_000
 OWNERS = 50
 SEED = "bench/seed"
 AT_MS = 1_800_000_000_000
@@ -61,6 +73,39 @@ async def list_idlers(config: Config, numbers: range) -> None:
             position = change.position
     finally:
         await journal.close()
+
+
+async def list_idlers_in_bulk(configs: Sequence[Config], numbers: range) -> None:
+    """Like ``list_idlers`` for all nodes, but ten times as fast. It writes only the rows of the refs, so the history lacks the
+    entries, and no node could catch up or rejoin. The indexes of the list are deleted, because they lack the entries too."""
+    async with AsyncExitStack() as stack:
+        journals = [SqliteJournal.open(each.data_dir, node=each.me, cluster=each.cluster) for each in configs]
+        for journal, config in zip(journals, configs, strict=True):
+            stack.push_async_callback(journal.close)
+            shutil.rmtree(config.data_dir / FOLDER, ignore_errors=True)
+        refs = (await journals[0].load(REGISTER.key, configs[0].voters)).register.refs
+        blob, listed = refs[entry_tag(SEED)].oid, ((tag, ref.oid) for tag, ref in refs.items() if key_of(tag))
+        totals = Totals().counting(_row(*each) for each in listed)
+        in_order = (number for owner in range(OWNERS) for number in numbers[owner::OWNERS])
+        while rows := [_row(entry_tag(name_of(number)), blob) for number in islice(in_order, BULK_PAGE)]:
+            before, totals = totals, totals.counting(rows)
+            add = partial(_add_rows, rows, before.checksum ^ totals.checksum, totals)
+            await asyncio.gather(*(insides.within(journal, add) for journal in journals))
+
+
+def _row(tag: RefName, blob: Oid) -> Row:
+    return tag, blob, None, row_sum("refs", REGISTER.key, tag, blob, None)
+
+
+def _add_rows(rows: Sequence[Row], checksum: int, totals: Totals, db: sqlite3.Connection) -> None:
+    columns = f"'{REGISTER.key}', key, ?, NULL, value"
+    db.execute(
+        f"INSERT INTO refs SELECT {columns} FROM json_each(?)", (rows[0][1], json.dumps({row[0]: row[3] for row in rows}))
+    )
+    register, _ = read_row(db, REGISTER.key)
+    assert register is not None
+    write_row(db, register._replace(refs_sum=register.refs_sum ^ checksum))
+    write_totals(db, totals)
 
 
 class Idlers:

@@ -144,6 +144,7 @@ class Box:
         self.store: Any = DiskObjects(cluster.disks / node, GitLimits(free_bytes_min=0)) if cluster.disks else FakeObjects()
         self.marks = MemoryMarks()
         self.stamp = MemoryStamp()
+        self.index_folder = None
         self.data, self.key = MemoryFolder(), MemoryFolder()
         self._disks = 1
         self._runtime: Runtime | None = None
@@ -195,6 +196,7 @@ class Box:
             epochs=epochs,
             hooks=HookEdges(lambda: (KEY,), FakeReceivers(cluster.receiver, self.node), self.marks),
             access_stamp=self.stamp,
+            index_folder=self.index_folder,
             certificate=ServerCertificate.of(config),
             bucket=S3Bucket(config) if config.lfs_store else None,
         )

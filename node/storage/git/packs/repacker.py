@@ -147,7 +147,7 @@ class DiskRepacker:
         def make(scratch: ScratchRepository) -> None:
             folder, packs = self._repositories.locations.need(register.name), register.needs(0).packs
             _bases(folder, packs)  # verify the pack indexes first: the bitmap would inherit a damaged index's errors
-            files = make_bitmap(scratch, folder, packs, {ref.oid for ref in register.refs.values()})
+            files = make_bitmap(scratch, folder, packs, {ref.oid for ref in register.refs.resident.values()})
             self._repositories.indexes.adopt_index(register.name, files, packs)
 
         await in_scratch(self._git, self._quarantine, register.object_format, NICE, make)

@@ -30,6 +30,7 @@ from node.storage.git.locations import Locations
 from node.storage.git.packs.multi_pack_index import beside_index, has_valid_trailer
 from node.storage.git.packs.pack_files import holds, pack_base
 from node.storage.git.process import Git, pack_bytes_in
+from node.storage.git.refs import in_files
 from node.storage.git.stat_cache import FOREIGN
 
 READ_BYTES = 1024 * 1024
@@ -106,12 +107,12 @@ def _refs(folder: Path, register: Register) -> Iterator[Finding]:
     if packed is None:
         yield Finding("refs", "packed-refs is corrupt")
         packed = {}
-    wrong = [ref for ref, oid in loose.items() if oid is None or ref not in register.refs or register.refs[ref].oid != oid]
-    wrong += [ref for ref, value in packed.items() if ref not in loose and register.refs.get(ref) != value]
-    wrong += [ref for ref in packed if ref not in register.refs and ref in loose]
-    wrong += [ref for ref in register.refs if ref not in loose and ref not in packed]
-    if wrong:
-        named = sorted(set(wrong))
+    refs = register.refs.resident
+    wrong = [ref for ref, oid in loose.items() if oid is None or ref not in refs or refs[ref].oid != oid]
+    wrong += [ref for ref, value in packed.items() if ref not in loose and refs.get(ref) != value]
+    wrong += [ref for ref in packed if ref not in refs and ref in loose]
+    wrong += [ref for ref in refs if ref not in loose and ref not in packed]
+    if named := sorted({ref for ref in wrong if in_files(register.refs, ref)}):  # the next write removes the other refs
         more = f" and {len(named) - SHOWN_MAX} more" if len(named) > SHOWN_MAX else ""
         shown = ", ".join(named[:SHOWN_MAX]).encode("utf-8", "backslashreplace").decode()  # damaged names may not be valid text
         yield Finding("refs", f"the journal disagrees about {shown}{more}")

@@ -17,7 +17,7 @@ from node.storage.journal.codec import read_accepted, read_certificate, read_cha
 from node.storage.journal.errors import DAMAGE, NO_TEXT, check_pages, primary_code, storage_error
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.rows import HistoryRow, RegisterRow, certificate_sum, pack_sum, read_record_row, use_sum
-from node.storage.journal.tables.values import read_files, read_locks, read_packs, read_refs, unsynced_uses
+from node.storage.journal.tables.values import check_refs, read_files, read_locks, read_packs, unsynced_uses
 
 HISTORY_STEP = 200
 """The number of versions per query, so that no snapshot is kept open for long."""
@@ -106,7 +106,7 @@ def _value(db: sqlite3.Connection, row: RegisterRow, value_sum: int) -> Iterator
         return
     try:
         read_voters(row.voters or "")
-        read_refs(db, row)
+        check_refs(db, row)
         read_packs(db, row)
         read_files(db, row)
         read_locks(db, row)

@@ -150,8 +150,10 @@ class SqliteEpochs:
         self._written = False  # the open transaction counted a write; used by the writer thread only
         self.forgot = False  # the open transaction dropped history; used by the writer thread only
 
-    def begin(self, submit: Submit, run: Run) -> None:
-        """Sets the functions that run writes and reads on the journal's own threads."""
+    def begin(self, submit: Submit, run: Run, dropping: Callable[[sqlite3.Connection, RepoId], None]) -> None:
+        """Sets the functions that run writes and reads on the journal's own threads. ``dropping`` is called before a
+        repository's rows are deleted."""
+        self._dropping = dropping
         self._submit = submit
         self._run = run
 
@@ -231,6 +233,7 @@ class SqliteEpochs:
         await self._submit(lambda db: self._forget(db, repository))
 
     def _forget(self, db: sqlite3.Connection, repository: RepoId) -> None:
+        self._dropping(db, repository)
         _forget(db, repository)
         self.forgot = True
 

@@ -4,7 +4,7 @@ Writes touch only the rows that change. They return the register's row with its 
 """
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from node.ports.errors import DamagedPart, JournalDamaged
@@ -34,13 +34,16 @@ class _Rows:
 
     def read(self, db: sqlite3.Connection, repository: str, wanted_sum: int) -> dict[Any, Columns]:
         """Raises ``JournalDamaged`` if a row is damaged or missing."""
-        found, total = {}, 0
+        return dict(self.each(db, repository, wanted_sum))
+
+    def each(self, db: sqlite3.Connection, repository: str, wanted_sum: int) -> Iterator[tuple[Any, Columns]]:
+        """Like ``read``, but yields one row at a time, and reports damage only after the last row."""
+        total = 0
         for row in db.execute(self._all, (repository,)):
             total ^= row_sum(self._table, repository, *row[:-1])
-            found[row[0]] = row[1:-1]
+            yield row[0], row[1:-1]
         if total != wanted_sum:
             raise JournalDamaged(RepoId(repository), DamagedPart.REFS, f"the table of {self._table} is corrupt")
-        return found
 
     def change(self, db: sqlite3.Connection, repository: str, total: int, changes: Mapping[Any, Columns | None]) -> int:
         """Writes the rows, deleting those that map to ``None``. Returns the updated checksum ``total``."""
@@ -71,6 +74,12 @@ _LOCKS = _Rows("locks", "id, holder, at_ms")
 def read_refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
     """Raises ``JournalDamaged``."""
     return RefTable({name: Ref(*columns) for name, columns in _REFS.read(db, row.repository, row.refs_sum).items()})
+
+
+def check_refs(db: sqlite3.Connection, row: RegisterRow) -> None:
+    """Raises ``JournalDamaged`` as ``read_refs`` does, but keeps no ref in memory."""
+    for _ in _REFS.each(db, row.repository, row.refs_sum):
+        pass
 
 
 def read_packs(db: sqlite3.Connection, row: RegisterRow) -> Table[str, Listed]:

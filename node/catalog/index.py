@@ -1,0 +1,122 @@
+"""Finds entries of the list of repositories by something other than their key: the live names, the trash, and so on.
+
+An index is a sorted set of *terms*. Each entry contributes a few terms, which depend on that entry alone. A term is a letter
+for its kind, a text to sort by, and the entry's key if that differs from the text. A space separates the last two, because it
+sorts before every character of a name.
+
+The terms of a short list are all in memory. Those of a long list are in a file (N7), and only recent changes are in memory.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Protocol
+
+from node.catalog.repositories import Entry
+from node.protocol.model.ids import RepoId
+
+INSERTS_MAX = 100
+"""If more terms than this change at once, the terms in memory are sorted again instead of being inserted one by one."""
+
+Changes = dict[str, bool]
+"""Maps each changed term to whether the index now has it."""
+
+
+class Kind(StrEnum):
+    """Which entries have a term, and the text that they are sorted by."""
+
+    ID = "i"
+    """Every repository, by its id."""
+    NAME = "n"
+    """Live repositories, by their name in lower case."""
+    ALIAS = "a"
+    """Current and former names that differ from the id, by the id that they resolve to."""
+    TRASH = "t"
+    """Repositories in the trash, by their id."""
+    TRASH_OWNER = "w"
+    """Repositories in the trash, by their owner."""
+    EXPIRY = "x"
+    """Repositories in the trash, by ``Listing.until_ms`` with leading zeros."""
+    PENDING = "p"
+    """Repositories with an unfinished transition, by their id."""
+    OUTPOSTS = "o"
+    """Repositories that have outposts, by their id."""
+
+
+class SavedTerms(Protocol):
+    """The terms in a file."""
+
+    def terms(self, after: str, before: str, limit: int) -> list[str]:
+        """Returns the first ``limit`` terms between the two bounds, in order."""
+
+
+class Index:
+    """The terms of the current version of the list."""
+
+    def __init__(self, saved: SavedTerms | None = None) -> None:
+        self.unsaved: Changes = {}
+        """Overrides ``saved``."""
+        self._saved = saved
+        self._added: list[str] = []
+        """The terms that ``unsaved`` maps to true, sorted."""
+
+    def page(self, kind: Kind, after: str, limit: int) -> list[tuple[str, RepoId]]:
+        """Returns up to ``limit`` (text, key) pairs whose text sorts after ``after``."""
+        return self._between(f"{kind}{after.partition(' ')[0]}!", chr(ord(kind) + 1), limit)
+
+    def having(self, kind: Kind, text: str, after: str, limit: int) -> list[RepoId]:
+        """Returns up to ``limit`` keys after ``after`` that have exactly this text. The text must differ from the keys."""
+        return [key for _, key in self._between(f"{kind}{text} {after}", f"{kind}{text}!", limit)]
+
+    def update(self, changes: Changes) -> None:
+        self.unsaved |= changes
+        if len(changes) > INSERTS_MAX:
+            self._sort()
+            return
+        for term, present in changes.items():
+            at = bisect_left(self._added, term)
+            self._added[at : at + (self._added[at : at + 1] == [term])] = [term] * present
+
+    def mark_saved(self, changes: Changes) -> None:
+        """Forgets the changes that the file now has, except for terms that have changed again."""
+        self.unsaved = {term: present for term, present in self.unsaved.items() if changes.get(term) != present}
+        self._sort()
+
+    def _sort(self) -> None:
+        self._added = sorted(term for term, present in self.unsaved.items() if present)
+
+    def _between(self, after: str, before: str, limit: int) -> list[tuple[str, RepoId]]:
+        first = bisect_right(self._added, after)
+        added, saved = [term for term in self._added[first : first + limit] if term < before], list[str]()
+        while self._saved is not None and len(saved) < limit:
+            page = self._saved.terms(after, before, limit)
+            saved += [term for term in page if term not in self.unsaved]
+            if len(page) < limit:
+                break
+            after = page[-1]
+        parts = (term[1:].partition(" ") for term in sorted(added + saved)[:limit])
+        return [(text, RepoId(key or text)) for text, _, key in parts]
+
+
+def changes_between(before: Mapping[RepoId, Entry | None], after: Mapping[RepoId, Entry | None]) -> Changes:
+    """Returns how the terms change if the entries of ``before`` are replaced by those of ``after``."""
+    old, new = ({term for key, entry in each.items() if entry for term in terms_of(key, entry)} for each in (before, after))
+    return dict.fromkeys(old - new, False) | dict.fromkeys(new - old, True)
+
+
+def terms_of(key: str, entry: Entry) -> list[str]:
+    terms = [f"{Kind.ALIAS}{entry.leads_to} {key}"] if entry.leads_to else []
+    if (listing := entry.listing) is None:
+        return terms
+    name = listing.name.lower() or key
+    terms.append(Kind.ID + key)
+    if listing.state == "live":
+        terms.append(Kind.NAME + (key if name == key else f"{name} {key}"))
+    elif listing.state == "trash":
+        owner, until = name.partition("/")[0], f"{listing.until_ms:020}"
+        terms += [Kind.TRASH + key, f"{Kind.TRASH_OWNER}{owner} {key}", f"{Kind.EXPIRY}{until} {key}"]
+    if listing.pending:
+        terms.append(Kind.PENDING + key)
+    if listing.outposts:
+        terms.append(Kind.OUTPOSTS + key)
+    return terms

@@ -1,0 +1,307 @@
+"""Keeps the index of a long list of repositories in step with ``gitquorum/access`` (N7). ``authorizer.py`` drives it.
+
+The index file records the position that it reflects. There are three ways to reach a newer register, cheapest first:
+
+1. While the node runs, the register's refs tell which tags have changed.
+2. After a start, the history between the two positions tells the same.
+3. Otherwise a new file is built from all tags. That is also the migration from a list in memory, and the repair of a damaged
+   file. It changes nothing that is replicated, so a build that a crash interrupts simply begins again.
+
+Changes take effect in memory, and are saved a moment later. So a change of the list never waits for the file.
+"""
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass
+from itertools import islice
+
+import msgspec
+import structlog
+
+from node.access.records import REGISTER
+from node.catalog.index import Index, changes_between, terms_of
+from node.catalog.repositories import Entry, belongs_on_disk, decode_entry, key_of
+from node.catalog.stored_entries import StoredEntries
+from node.common.tasks import Tasks
+from node.ports.errors import HistorySkipped, JournalDamaged, ListUnreadable, NodeError
+from node.ports.list_index import IndexFile, IndexFolder
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import Oid, Position, RefName
+from node.protocol.model.refs import Ref
+from node.protocol.model.register import Register
+from node.replica.parts import Environment, Storage
+from node.replica.registry import Registry
+
+SAVE_DELAY_S = 1.0
+QUIET_POLL_S, QUIET_WAIT_S = 0.02, 10.0
+"""How the move to disk waits for a moment at which no request uses ``gitquorum/access``. Afterwards it interrupts them."""
+MOVE_PAUSE_S = 60.0
+"""The pause after a move to disk has failed. The list stays in memory meanwhile."""
+CHANGES_MAX = 20_000
+"""If more changes or tags than this separate the file from the register, a new file is built, which needs less memory."""
+HISTORY_PAGE = 128
+BUILD_PAGE = 10_000
+DECODED_MAX = 4096
+"""How many decoded blobs are cached. Repositories with the same first voters share one blob until they are renamed."""
+
+Moves = dict[RefName, tuple[Oid | None, Oid | None]]
+"""The old and the new object ID of each tag that has changed."""
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class Followed:
+    """The list at one version, and the tags that have changed since the previous version, with their blobs."""
+
+    entries: StoredEntries
+    index: Index
+    changed: Mapping[RefName, bytes | None]
+
+
+class _IndexedList:
+    """One index file, and what has not been saved to it yet."""
+
+    def __init__(self, file: IndexFile) -> None:
+        self.file, self.index, self.position = file, Index(file), file.position
+        self.register: Register | None = None
+        """The register at ``position``, if it was seen in this process."""
+        self.unsaved: dict[Oid, bytes] = {}
+        self.lacks_blob = False
+        self._decoded: dict[Oid, Entry] = {}
+
+    @property
+    def damaged(self) -> bool:
+        return self.lacks_blob or self.file.damaged
+
+    def blob(self, oid: Oid) -> bytes | None:
+        return self.unsaved.get(oid) or self.file.blob(oid)
+
+    def entry(self, oid: Oid) -> Entry:
+        """Raises ``ListUnreadable``."""
+        if (entry := self._decoded.get(oid)) is None:
+            if (blob := self.blob(oid)) is None:
+                self.lacks_blob = True
+                raise ListUnreadable("its index is damaged, and is being built again")
+            if len(self._decoded) >= DECODED_MAX:
+                self._decoded = {}
+            entry = self._decoded[oid] = _decoded(oid, blob)
+        return entry
+
+
+class ListFollower:
+    """Owns this node's index file. Calls of ``follow`` must not overlap."""
+
+    def __init__(
+        self, env: Environment, storage: Storage, registry: Registry, folder: IndexFolder, load: Callable[[], Awaitable[None]]
+    ) -> None:
+        """``load`` makes the node read the register again, after the list has moved to disk."""
+        self._env, self._storage, self._registry, self._folder, self._load = env, storage, registry, folder, load
+        self._moving: asyncio.Task[None] | None = None
+        self._move_at = -math.inf
+        self._list: _IndexedList | None = None
+        self._tasks = Tasks()
+        self._building: asyncio.Task[None] | None = None
+        self._saving: asyncio.Task[None] | None = None
+        self._checking: asyncio.Task[None] | None = None
+        self._opened = False
+        self._failure = ""
+
+    async def close(self) -> None:
+        await self._tasks.end()
+        await self._folder.close()
+
+    @property
+    def damaged(self) -> bool:
+        """Whether ``follow`` must be called again, even for the same register."""
+        return self._list is not None and self._list.damaged
+
+    async def follow(self, register: Register, *, continuous: bool) -> Followed:
+        """Returns the list of ``register``. ``continuous`` says that the node has not rejoined since the previous call.
+
+        Raises:
+            NodeError: the list cannot be read now.
+        """
+        if not self._opened:
+            file = await self._folder.open()
+            self._list, self._opened = self._list or (_IndexedList(file) if file else None), True
+        if self._building is not None and not self._building.done():
+            await self._build_once(register)
+        known = self._list
+        moves = None if known is None or known.damaged else await self._moves(known, register, continuous)
+        if moves is None:
+            await self._build_once(register)
+            known = self._list
+            if known is None or known.position != register.position:
+                raise ListUnreadable("its index is being built; try again")
+        assert known is not None
+        self._checking = self._checking or self._tasks.spawn(self._check_regularly())
+        return await self._advance(known, register, moves or {})
+
+    async def _build_once(self, register: Register) -> None:
+        """Builds a new file for ``register``, or waits for the build that is running. Cancelling the call does not cancel the
+        build. Raises ``ListUnreadable``."""
+        if self._building is None or self._building.done():
+            self._building = self._tasks.spawn(self._build_or_report(register))
+        await asyncio.shield(self._building)
+        if self._failure:
+            raise ListUnreadable(self._failure)
+
+    # ------------------------------------------------------------ moving to disk
+
+    def move_if_due(self, register: Register) -> bool:
+        """Begins to move the list to disk, if ``register`` holds a long list in memory. Returns whether a move is running."""
+        refs, level = register.refs, self._storage.journal.levels.current.active
+        if self._moving is not None and not self._moving.done():
+            return True
+        if refs.resident is not refs or not belongs_on_disk(level, len(refs)) or self._env.clock.now() < self._move_at:
+            return False
+        self._moving = self._tasks.spawn(self._move(register))
+        return True
+
+    async def _move(self, register: Register) -> None:
+        """Builds the index while the list in memory still serves requests, and then has the journal load the replica again."""
+        clock = self._env.clock
+        try:
+            await self._build_once(register)
+            await (await self._registry.get(REGISTER.key)).write_out()
+            until = clock.now() + QUIET_WAIT_S
+            while (replica := await self._registry.get(REGISTER.key)).is_in_use and clock.now() < until:  # noqa: ASYNC110
+                await asyncio.sleep(QUIET_POLL_S)
+            if not replica.aside:  # a repair loads the replica again by itself
+                replica = await self._registry.reload(REGISTER.key, "the list of repositories is moving to disk; try again")
+            if (refs := replica.register.refs).resident is refs:
+                raise ListUnreadable("it is still in memory")
+            await self._load()
+        except NodeError as error:
+            self._move_at = clock.now() + MOVE_PAUSE_S
+            log.warning("list not moved to disk", reason=str(error))
+
+    # ------------------------------------------------------------ following
+
+    async def _moves(self, known: _IndexedList, register: Register, continuous: bool) -> Moves | None:
+        """Returns the tags that differ between ``known`` and ``register``, or ``None`` if a build is needed."""
+        if known.position == register.position:
+            return {}
+        if continuous and (before := known.register) is not None:
+            try:
+                tags = [tag for tag in register.refs.keys_changed_since(before.refs) if key_of(tag)]
+                return {tag: (_oid(before.refs.get(tag)), _oid(register.refs.get(tag))) for tag in tags}
+            except ListUnreadable:
+                pass  # a damaged row may have been overwritten since, and history does not depend on it
+        try:
+            return await self._moves_in_history(known.position, register.position) if known.position else None
+        except (HistorySkipped, JournalDamaged):
+            return None
+
+    async def _moves_in_history(self, at: Position, goal: Position) -> Moves | None:
+        moves: Moves = {}
+        while at != goal:
+            if not 0 < (left := goal.version - at.version) <= CHANGES_MAX:
+                return None
+            if not (entries := await self._storage.journal.history(REGISTER.key, at.version, min(left, HISTORY_PAGE))):
+                return None
+            for change in (entry.change for entry in entries):
+                if change.base != at or change.kind is ChangeKind.DELETE or len(moves) + change.update_count > CHANGES_MAX:
+                    return None
+                for update in (update for request in change.requests for update in request.updates if key_of(update.ref)):
+                    old = moves[update.ref][0] if update.ref in moves else update.old if update.old.strip("0") else None
+                    moves[update.ref] = old, None if update.deletes else update.new
+                at = change.position
+        return moves
+
+    async def _advance(self, known: _IndexedList, register: Register, moves: Moves) -> Followed:
+        oids = {oid for pair in moves.values() for oid in pair if oid}
+        blobs = {oid: blob for oid in oids if (blob := known.blob(oid)) is not None}
+        new = await self._read(register, oids - blobs.keys())
+        blobs |= new
+        entries = {oid: _decoded(oid, blob) for oid, blob in blobs.items()}
+        before, after = (
+            {key: entries[oid] for tag, pair in moves.items() if (oid := pair[side]) and (key := key_of(tag))}
+            for side in (0, 1)
+        )
+        known.unsaved |= new
+        known.index.update(changes_between(before, after))
+        known.position, known.register = register.position, register
+        if self._saving is None or self._saving.done():
+            self._saving = self._tasks.spawn(self._save())
+        changed = {tag: blobs[oid] if oid else None for tag, (_, oid) in moves.items()}
+        return Followed(StoredEntries(register.refs, known.entry, {}), known.index, changed)
+
+    async def _read(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
+        """Reads blobs from the packs. A missing entry is an error, because its name must not appear to be free."""
+        blobs = await (await self._registry.get(REGISTER.key)).read_blobs(register, oids)
+        if missing := [oid for oid in oids if oid not in blobs]:
+            self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
+            raise ListUnreadable(f"the entry {min(missing)} is missing; ask another node")
+        return blobs
+
+    async def _save(self) -> None:
+        """Saves until nothing is left. After a failure the changes stay in memory, and the next change tries again."""
+        while (known := self._list) is not None and known.position != known.file.position and not known.damaged:
+            await asyncio.sleep(SAVE_DELAY_S)
+            terms, blobs, position = known.index.unsaved.copy(), known.unsaved.copy(), known.position
+            try:
+                await self._storage.journal.flush()  # a file that is ahead of the journal would be useless after a crash
+                await known.file.save(terms, blobs, position)
+            except NodeError as error:
+                log.warning("list index not saved", reason=str(error))
+                return
+            known.index.mark_saved(terms)
+            known.unsaved = {oid: blob for oid, blob in known.unsaved.items() if oid not in blobs}
+
+    # ------------------------------------------------------------ building and checking
+
+    async def _build_or_report(self, register: Register) -> None:
+        began_at, self._failure = self._env.clock.now(), ""
+        log.info("building the list index", version=register.position.version, refs=len(register.refs))
+        try:
+            self._list = await self._build(register)
+        except NodeError as error:
+            self._failure = f"its index cannot be built: {error}"
+            log.warning("list index not built", reason=str(error))
+        else:
+            log.info("list index built", seconds=round(self._env.clock.now() - began_at, 1))
+
+    async def _build(self, register: Register) -> _IndexedList:
+        file, refs = await self._folder.create(), iter(register.refs.items())
+        while (page := await asyncio.to_thread(_next_page, refs)) is not None:
+            blobs = await self._read(register, set(page.values()))
+            await file.save(await asyncio.to_thread(_terms, page, blobs), blobs, None)
+        await self._storage.journal.flush()
+        await file.save({}, {}, register.position)
+        self._opened = True
+        return _IndexedList(file)
+
+    async def _check_regularly(self) -> None:
+        """Verifies the file as often as the scrub runs. Damage sets ``damaged``."""
+        while True:
+            await asyncio.sleep(self._env.config.scrub_interval_s)
+            try:
+                if self._list is not None:
+                    await self._list.file.check()
+            except ListUnreadable as error:
+                log.warning("list index not verified", reason=str(error))
+
+
+def _next_page(refs: Iterator[tuple[RefName, Ref]]) -> dict[str, Oid] | None:
+    """Returns the entries among the next refs, by key, or ``None`` after the last ref."""
+    page = list(islice(refs, BUILD_PAGE))
+    return {key: ref.oid for tag, ref in page if (key := key_of(tag))} if page else None
+
+
+def _terms(page: Mapping[str, Oid], blobs: Mapping[Oid, bytes]) -> dict[str, bool]:
+    entries = {oid: _decoded(oid, blob) for oid, blob in blobs.items()}
+    return {term: True for key, oid in page.items() for term in terms_of(key, entries[oid])}
+
+
+def _decoded(oid: Oid, blob: bytes) -> Entry:
+    try:
+        return decode_entry(blob)
+    except (msgspec.DecodeError, UnicodeError) as error:
+        raise ListUnreadable(f"the entry {oid}: {error}") from error
+
+
+def _oid(ref: Ref | None) -> Oid | None:
+    return None if ref is None else ref.oid

@@ -1,0 +1,253 @@
+"""Keeps the list of repositories in the journal, instead of loading it with the other refs of ``gitquorum/access`` (N7).
+
+The list's tags are ordinary rows of ``refs``. This module adds two things, so that ``StoredRefs`` can read them on demand:
+
+- The rows change, but a register's value must not. So the writer saves a row's old content in the current ``Moment`` before it
+  overwrites the row. A reader fetches the row first, and then prefers what its own moment or a later one has saved. A moment
+  refers only to later moments, so it is freed with the last value that needs it.
+- A register's digest covers all refs (K6), and loading must not read them all. So the table ``list_totals`` holds the totals
+  of the list's rows, and is updated in the same transaction as they are. Totals that do not add up to the register's checksum
+  are computed again from the rows.
+
+Lookups run on the event loop, through a connection of their own. A lookup reads one path of a B-tree, takes about ten
+microseconds, and never waits for the writer, because the journal has a write-ahead log.
+"""
+
+import sqlite3
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import contextmanager
+from threading import Lock
+from typing import NamedTuple
+
+from node.access.records import REGISTER
+from node.catalog.repositories import ENTRY_PREFIX, belongs_on_disk
+from node.ports.errors import DamagedPart, JournalDamaged, ListUnreadable
+from node.protocol.consensus.acceptor import CommitOp, Op, SnapshotOp
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import Oid, RefName, RepoId
+from node.protocol.model.refs import Ref, RefTable
+from node.protocol.model.table import MODULUS, entry_hash
+from node.storage.journal.errors import storage_error
+from node.storage.journal.levels import active_level
+from node.storage.journal.tables.rows import RegisterRow, row_sum
+from node.storage.journal.tables.stored_refs import StoredRefs
+
+Row = tuple[RefName, Oid, Oid | None, int]
+"""A row of ``refs``: the name, the object ID, the peeled object ID and the checksum."""
+
+PAGE = 1000
+
+_END = ENTRY_PREFIX[:-1] + "0"
+"""The first name after all tags of the list."""
+_OUTSIDE = ("<", ENTRY_PREFIX), (">=", _END)
+_ROWS = "SELECT name, oid, peeled, sum FROM refs WHERE repository = ? AND name"
+
+
+class Totals(NamedTuple):
+    """The number of the list's rows, the XOR of their checksums, and their share of ``Table.sum``."""
+
+    rows: int = 0
+    checksum: int = 0
+    total: int = 0
+
+    def counting(self, rows: Iterable[Row], sign: int = 1) -> "Totals":
+        """Returns the totals with ``rows`` added, or removed if ``sign`` is -1. Raises ``JournalDamaged``."""
+        count, checksum, total = self
+        for row in rows:
+            count, checksum, total = count + sign, checksum ^ row[3], total + sign * entry_hash(row[0], _verified(row))
+        return Totals(count, checksum, total % MODULUS)
+
+
+class Moment:
+    """The list's rows as they were between two transactions. Implements ``stored_refs.Rows``. Any thread may read it."""
+
+    __slots__ = ("_list", "later", "overwritten")
+
+    def __init__(self, stored_list: "StoredList") -> None:
+        self._list = stored_list
+        self.overwritten: dict[RefName, Row | None] = {}
+        """The rows that the next transaction changes, as they were before it. ``None`` stands for a row that did not exist."""
+        self.later: Moment | None = None
+
+    @property
+    def newest(self) -> "Moment":
+        return self._list.now
+
+    def get(self, name: RefName) -> Ref | None:
+        row = next(iter(self._list.query(f"{_ROWS} = ?", name)), None)
+        for moment in self._onward():
+            if name in moment.overwritten:
+                row = moment.overwritten[name]
+                break
+        return row and self._list.verified(row)
+
+    def page(self, folder: str, after: str) -> tuple[dict[RefName, Ref], str | None]:
+        end = f"{folder[:-1]}0"  # the digit follows the slash in ASCII
+        fetched = self._list.query(f"{_ROWS} > ? AND name < ? ORDER BY name LIMIT ?", after, end, PAGE)
+        last = fetched[-1][0] if len(fetched) == PAGE else None
+        rows: dict[RefName, Row | None] = {row[0]: row for row in fetched}
+        for moment in reversed(list(self._onward())):
+            saved = moment.overwritten.copy()
+            rows |= {name: row for name, row in saved.items() if after < name <= (last or end) and name != end}
+        return {name: self._list.verified(row) for name, row in rows.items() if row}, last
+
+    def changed_since(self) -> set[RefName]:
+        return {name for moment in self._onward() for name in moment.overwritten.copy()}
+
+    def _onward(self) -> Iterator["Moment"]:
+        moment: Moment | None = self
+        while moment is not None:
+            yield moment
+            moment = moment.later
+
+
+class StoredList:
+    """The list's rows in one journal. It owns ``reader``, and tells ``on_damage`` of each damaged row that a lookup meets."""
+
+    def __init__(self, reader: sqlite3.Connection, on_damage: Callable[[JournalDamaged], None]) -> None:
+        self.now = Moment(self)
+        self._on_damage = on_damage
+        self._lock = Lock()
+        self._reader = reader
+
+    def close(self) -> None:
+        with self._lock:
+            self._reader.close()
+
+    # ------------------------------------------------------------ lookups
+
+    def query(self, statement: str, *parameters: object) -> list[Row]:
+        """Raises ``ListUnreadable``."""
+        try:
+            with self._lock:
+                return self._reader.execute(statement, (REGISTER.key, *parameters)).fetchall()
+        except UnicodeEncodeError:
+            return []  # no stored ref has such a name
+        except sqlite3.Error as error:
+            problem = storage_error(error)  # whatever its cause, only a repair returns a set-aside replica to service
+            self._on_damage(problem if isinstance(problem, JournalDamaged) else _damage(str(problem)))
+            raise ListUnreadable(str(problem)) from error
+
+    def verified(self, row: Row) -> Ref:
+        """Raises ``ListUnreadable``."""
+        try:
+            return _verified(row)
+        except JournalDamaged as error:
+            self._on_damage(error)
+            raise ListUnreadable(str(error)) from error
+
+    # ------------------------------------------------------------ loading
+
+    def refs(
+        self, db: sqlite3.Connection, row: RegisterRow, moment: Moment, computed: Callable[[Totals], None]
+    ) -> StoredRefs | None:
+        """Loads the refs without the list, or returns ``None`` if the list belongs in memory. ``moment`` must not be newer than
+        the snapshot that ``db`` sees. ``computed`` receives totals that should be stored. Raises ``JournalDamaged``."""
+        if not _has_table(db):
+            return None
+        if not (db.execute("SELECT 1 FROM list_totals").fetchone() or belongs_on_disk(active_level(db), _count(db))):
+            return None
+        below, above = (db.execute(f"{_ROWS} {side} ?", (REGISTER.key, name)).fetchall() for side, name in _OUTSIDE)
+        wanted = row.refs_sum
+        for each in (*below, *above):
+            wanted ^= each[3]
+        totals = _read_totals(db)
+        if totals is None or totals.checksum != wanted:
+            totals = Totals().counting(_all(db))
+            if totals.checksum != wanted:
+                raise _damage()
+            computed(totals)
+        newer = {name: (found := _one(db, name)) and _verified(found) for name in moment.changed_since()}
+        resident = RefTable({each[0]: _verified(each) for each in (*below, *above)})
+        return StoredRefs(resident, moment, newer, totals.rows, totals.total)
+
+    # ------------------------------------------------------------ in the writer thread
+
+    @contextmanager
+    def writing(self, db: sqlite3.Connection, op: Op) -> Iterator[None]:
+        """Surrounds a write to ``gitquorum/access``. Saves the rows that ``op`` may overwrite, and then updates the totals."""
+        if not isinstance(op, CommitOp | SnapshotOp):
+            yield
+        elif isinstance(op, SnapshotOp):
+            self._save_differences(db, op.register.refs)
+            yield  # the totals no longer add up, so the next load computes them
+        elif op.change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
+            self.dropping(db, op.repository)
+            yield
+        else:
+            updates = (update for request in op.change.requests for update in request.updates)
+            before = {update.ref: _one(db, update.ref) for update in updates if update.ref.startswith(ENTRY_PREFIX)}
+            self._save(before.items())
+            yield
+            _update_totals(db, before.values(), [_one(db, name) for name in before])
+
+    def dropping(self, db: sqlite3.Connection, repository: RepoId) -> None:
+        """Saves every row before all of the repository's rows are deleted. They stay in memory while an older value exists."""
+        if repository == REGISTER.key:
+            self._save((row[0], row) for row in _all(db))
+
+    def committed(self) -> None:
+        """Begins a new moment if the transaction that has just become durable may have changed the list."""
+        if self.now.overwritten:
+            self.now.later = later = Moment(self)
+            self.now = later
+
+    def _save_differences(self, db: sqlite3.Connection, refs: RefTable) -> None:
+        self._save((row[0], row) for row in _all(db) if refs.get(row[0]) != Ref(row[1], row[2]))
+        self._save((name, None) for name in refs if name.startswith(ENTRY_PREFIX) and _one(db, name) is None)
+
+    def _save(self, rows: Iterable[tuple[RefName, Row | None]]) -> None:
+        """Keeps the first content of each row, which is the durable one, even if a transaction is rolled back and repeated."""
+        for name, row in rows:
+            self.now.overwritten.setdefault(name, row)
+
+
+def write_totals(db: sqlite3.Connection, totals: Totals) -> None:
+    columns = totals.rows, totals.checksum, f"{totals.total:x}"
+    db.execute("INSERT OR REPLACE INTO list_totals VALUES (1, ?, ?, ?, ?)", (*columns, row_sum("list_totals", *columns)))
+
+
+def distrust_totals(db: sqlite3.Connection) -> None:
+    """Makes the next load compute the totals. The row remains, because it also records that the list is kept on disk."""
+    if _has_table(db):
+        db.execute("UPDATE list_totals SET sum = 0")
+
+
+def _update_totals(db: sqlite3.Connection, before: Collection[Row | None], after: Collection[Row | None]) -> None:
+    if before and _has_table(db) and (totals := _read_totals(db)):
+        try:
+            write_totals(db, totals.counting(filter(None, before), -1).counting(filter(None, after)))
+        except JournalDamaged:
+            distrust_totals(db)
+
+
+def _read_totals(db: sqlite3.Connection) -> Totals | None:
+    row = db.execute("SELECT count, checksum, total, sum FROM list_totals").fetchone()
+    return Totals(row[0], row[1], int(row[2], 16)) if row and row_sum("list_totals", *row[:3]) == row[3] else None
+
+
+def _has_table(db: sqlite3.Connection) -> bool:
+    return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'list_totals'").fetchone() is not None
+
+
+def _count(db: sqlite3.Connection) -> int:
+    return int(db.execute("SELECT COUNT(*) FROM refs WHERE repository = ?", (REGISTER.key,)).fetchone()[0])
+
+
+def _one(db: sqlite3.Connection, name: str) -> Row | None:
+    row: Row | None = db.execute(f"{_ROWS} = ?", (REGISTER.key, name)).fetchone()
+    return row
+
+
+def _all(db: sqlite3.Connection) -> Iterator[Row]:
+    return db.execute(f"{_ROWS} >= ? AND name < ?", (REGISTER.key, ENTRY_PREFIX, _END))
+
+
+def _verified(row: Row) -> Ref:
+    if row_sum("refs", REGISTER.key, *row[:3]) != row[3]:
+        raise _damage()
+    return Ref(row[1], row[2])
+
+
+def _damage(detail: str = "the table of refs is corrupt") -> JournalDamaged:
+    return JournalDamaged(REGISTER.key, DamagedPart.REFS, detail)

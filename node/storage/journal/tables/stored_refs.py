@@ -1,0 +1,167 @@
+"""The refs of ``gitquorum/access``, with the list of repositories left in the journal (N7).
+
+To the protocol, ``StoredRefs`` is a ``RefTable`` like any other: it never changes, and it has the same sum as a table with the
+same refs in memory. It has three layers: the refs outside the list, the list's rows at one moment (``stored_list.py``), and the
+few tags that differ from those rows. Each changed copy moves on to the newest moment, so the last layer stays small.
+"""
+
+from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from contextlib import suppress
+from itertools import chain, islice
+from typing import Any, Protocol, Self
+
+from node.catalog.repositories import ENTRY_PREFIX
+from node.ports.errors import ListUnreadable
+from node.protocol.model.ids import RefName
+from node.protocol.model.refs import Ref, RefTable
+from node.protocol.model.table import MODULUS, Table, entry_hash
+
+REMEMBERED_MAX = 20_000
+
+
+class Rows(Protocol):
+    """The list's tags at one moment. Reading them may raise ``ListUnreadable``."""
+
+    @property
+    def newest(self) -> "Rows": ...
+
+    def get(self, name: RefName) -> Ref | None: ...
+
+    def page(self, folder: str, after: str) -> tuple[dict[RefName, Ref], str | None]:
+        """Returns the next tags in ``folder``, and the value of ``after`` for the next page, or ``None`` at the end."""
+
+    def changed_since(self) -> set[RefName]:
+        """Returns the tags that may have been written after this moment."""
+
+
+class StoredRefs(RefTable):
+    """A ``RefTable`` that reads the list's tags on demand. Iterating over it reads all of them, so do that in a thread."""
+
+    __slots__ = ("_differing", "_listed", "_paused", "_remembered", "_resident", "_rows")
+
+    def __init__(self, resident: RefTable, rows: Rows, differing: dict[RefName, Ref | None], count: int, total: int) -> None:
+        """``count`` and ``total`` are the list's share of ``Table.count`` and ``Table.sum``."""
+        self._resident, self._rows, self._differing, self._listed = resident, rows, differing, (count, total)
+        self._remembered: dict[RefName, Ref | None] = {}
+        """The values that ``changed`` has read. A change that has passed the vote can thus be committed without any read."""
+        self._paused: dict[int, Iterator[tuple[RefName, Ref]]] = {}
+        """The iterator that the last call of ``part`` left, by its position."""
+        self.count, self.sum, self.branches = resident.count + count, (resident.sum + total) % MODULUS, resident.branches
+        self.folders = _Folders(resident, rows, differing)
+
+    @property
+    def resident(self) -> RefTable:
+        return self._resident
+
+    def get(self, key: RefName, default: Any = None) -> Any:
+        if not key.startswith(ENTRY_PREFIX):
+            return self._resident.get(key, default)
+        return (self._differing[key] if key in self._differing else self._rows.get(key)) or default
+
+    def changed(self, changes: Mapping[RefName, Ref | None]) -> Self:
+        if not changes:
+            return self
+        listed = {name: ref for name, ref in changes.items() if name.startswith(ENTRY_PREFIX)}
+        known, (count, total) = self._remembered, self._listed
+        before = {name: known[name] if name in known else self.get(name) for name in listed}
+        self._remembered = before if len(known) > REMEMBERED_MAX else known | before
+        for name, new in listed.items():
+            if (old := before[name]) is not None:
+                count, total = count - 1, total - entry_hash(name, old)
+            if new is not None:
+                count, total = count + 1, total + entry_hash(name, new)
+        resident = self._resident.changed({name: ref for name, ref in changes.items() if name not in listed})
+        rows, differing = self._rows, self._differing | listed
+        with suppress(ListUnreadable):  # the older moment gives the same answers
+            rows, differing = _rebased(rows, differing)
+        return type(self)(resident, rows, differing, count, total % MODULUS)
+
+    def keys_changed_since(self, earlier: RefTable) -> set[RefName]:
+        """Reads only the tags that may have changed, unless ``earlier`` is in memory."""
+        if not isinstance(earlier, StoredRefs):
+            return super().keys_changed_since(earlier)  # type: ignore[arg-type]
+        names = {*self._differing, *earlier._differing, *self._rows.changed_since(), *earlier._rows.changed_since()}
+        listed = {name for name in names if self.get(name) != earlier.get(name)}
+        return listed | self._resident.keys_changed_since(earlier._resident)
+
+    def part(self, start: int, end: int) -> list[tuple[RefName, Ref]]:
+        """Continues where the last call stopped, if possible, so that reading all parts in order reads each row once."""
+        rest = self._paused.pop(start, None) or islice(iter(self.items()), start, None)
+        found = list(islice(rest, end - start))
+        self._paused = {end: rest} if len(found) == end - start else {}
+        return found
+
+    def items(self) -> ItemsView[RefName, Ref]:
+        return _Items(self)
+
+    def values(self) -> ValuesView[Ref]:
+        return _Values(self)
+
+    def __getitem__(self, key: RefName) -> Ref:
+        ref: Ref | None = self.get(key)
+        if ref is None:
+            raise KeyError(key)
+        return ref
+
+    def __contains__(self, key: Any) -> bool:
+        return isinstance(key, str) and self.get(RefName(key)) is not None
+
+    def __iter__(self) -> Iterator[RefName]:
+        return (name for name, _ in self.items())
+
+    @property
+    def _large(self) -> object:  # type: ignore[override]
+        """Differs from the layer of every other table, so that ``Table.keys_changed_since`` compares all refs."""
+        return self._rows
+
+    def _flattened(self) -> dict[RefName, Ref]:
+        return dict(self.items())
+
+
+class _Items(ItemsView[RefName, Ref]):
+    _mapping: StoredRefs
+
+    def __iter__(self) -> Iterator[tuple[RefName, Ref]]:
+        refs = self._mapping
+        return chain(refs.resident.items(), _below(refs._rows, refs._differing, ENTRY_PREFIX))
+
+
+class _Values(ValuesView[Ref]):
+    _mapping: StoredRefs
+
+    def __iter__(self) -> Iterator[Ref]:
+        return (ref for _, ref in self._mapping.items())
+
+
+class _Folders(Table[RefName, int]):
+    """Counts the refs below a folder when asked. The protocol asks only about the name of a new ref, which has none below."""
+
+    __slots__ = ("_differing", "_resident", "_rows")
+
+    def __init__(self, resident: RefTable, rows: Rows, differing: Mapping[RefName, Ref | None]) -> None:
+        self._resident, self._rows, self._differing = resident, rows, differing
+
+    def get(self, key: RefName, default: Any = None) -> Any:
+        if not (folder := f"{key}/").startswith(ENTRY_PREFIX):
+            return self._resident.folders.get(key, default)
+        return sum(1 for _ in _below(self._rows, self._differing, folder)) or default
+
+    def __contains__(self, key: Any) -> bool:
+        return self.get(key) is not None
+
+
+def _below(rows: Rows, differing: Mapping[RefName, Ref | None], folder: str) -> Iterator[tuple[RefName, Ref]]:
+    """Yields the list's tags in ``folder``, which ends in a slash. The order is the same in every call."""
+    after: str | None = folder
+    while after is not None:
+        page, after = rows.page(folder, after)
+        yield from ((name, page[name]) for name in sorted(page) if name not in differing)
+    yield from ((name, ref) for name, ref in differing.items() if ref and name.startswith(folder))
+
+
+def _rebased(rows: Rows, differing: dict[RefName, Ref | None]) -> tuple[Rows, dict[RefName, Ref | None]]:
+    """Returns the newest moment, and the tags that must differ from it to give the same refs."""
+    if (newest := rows.newest) is rows:
+        return rows, differing
+    values = {name: rows.get(name) for name in rows.changed_since() - differing.keys()} | differing
+    return newest, {name: ref for name, ref in values.items() if newest.get(name) != ref}

@@ -1,0 +1,315 @@
+"""A list of repositories on disk gives the same answers as one in memory (N7). Tiny limits make a short list a long one."""
+
+import asyncio
+import random
+import shutil
+import sqlite3
+from contextlib import asynccontextmanager, closing
+from dataclasses import replace
+from hashlib import sha1
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from node.access.records import REGISTER
+from node.catalog.index import Kind
+from node.catalog.repositories import Entry, Listing, Lists, Outpost, entry_tag
+from node.peers.catalog import Catalog
+from node.ports.errors import DamagedPart, ListUnreadable
+from node.protocol.consensus.acceptor import SnapshotOp
+from node.protocol.levels import FINAL, Levels
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.refs import Draft, Ref
+from node.protocol.model.register import Register
+from node.protocol.recovery.snapshot import Snapshot
+from node.replica.damage_signs import DamageSigns
+from node.service.access.list_follower import ListFollower
+from node.storage.journal.journal import SqliteJournal
+from node.storage.list_index import FOLDER, SqliteIndexFile, SqliteIndexFolder
+from tests.support.in_process import insides
+from tests.support.values.journal import ME, MEMBERS, commit, create, oid, update
+from tests.support.waiting import until
+
+KEY = REGISTER.key
+NAMES = [f"{owner}/{name}" for owner in ("a", "a-b", "b") for name in ("x", "x.", "x-1", "x.y", ".x", "-x", "y", "z")]
+RIGHTS = ["refs/tags/cluster/nodes", "refs/tags/keys", "refs/tags/list0", "refs/tags/repo/a/x"]
+TAGS = [*map(entry_tag, NAMES), *RIGHTS]
+
+
+@pytest.fixture(autouse=True)
+def tiny_limits(monkeypatch):
+    for name, value in {
+        "catalog.repositories.IN_MEMORY_MAX": 3,
+        "catalog.stored_entries.CACHED_MAX": 4,
+        "catalog.index.INSERTS_MAX": 6,
+        "peers.catalog.PAGE": 2,
+        "protocol.recovery.snapshot.REFS_PER_PAGE": 4,
+        "service.access.list_follower.BUILD_PAGE": 8,
+        "service.access.list_follower.CHANGES_MAX": 12,
+        "service.access.list_follower.HISTORY_PAGE": 2,
+        "service.access.list_follower.SAVE_DELAY_S": 0,
+        "storage.journal.tables.stored_list.PAGE": 3,
+    }.items():
+        monkeypatch.setattr(f"node.{name}", value)
+
+
+class Node:
+    """A real journal and index folder. ``model`` and ``lists`` are the same register and list in memory."""
+
+    def __init__(self, folder, seed=0):
+        self.folder, self.chance = folder, random.Random(seed)
+        self.model, self.lists, self.blobs = Register(KEY, MEMBERS), Lists(), {}
+
+    async def start(self):
+        self.journal = SqliteJournal.open(self.folder, node=ME, cluster="test")
+        clock = SimpleNamespace(now=asyncio.get_running_loop().time)
+        env = SimpleNamespace(clock=clock, config=SimpleNamespace(scrub_interval_s=3600))
+        storage = SimpleNamespace(journal=self.journal, damage_signs=DamageSigns())
+        self.follower = ListFollower(env, storage, self, SqliteIndexFolder(self.folder), None)
+        self.catalog = Catalog(None, None, lambda _: None)
+        await self.load()
+
+    async def stop(self):
+        await self.follower.close()
+        await self.journal.close()
+
+    async def load(self):
+        self.register = (await self.journal.load(KEY, MEMBERS)).register
+
+    async def get(self, _):
+        return self
+
+    async def read_blobs(self, _, oids):
+        return {each: self.blobs[each] for each in oids}
+
+    def random_change(self, tags):
+        blobs = {tag: None if self.chance.random() < 0.15 else self.random_blob() for tag in tags}
+        ids = {tag: ZERO_OID if blob is None else sha1(blob).hexdigest() for tag, blob in blobs.items()}
+        self.blobs |= {ids[tag]: blob for tag, blob in blobs.items()}
+        refs = self.model.refs
+        updates = [RefUpdate(tag, refs[tag].oid if tag in refs else ZERO_OID, new) for tag, new in ids.items()]
+        change = replace(update(self.model.position, f"t-{self.chance.random()}", *updates), repository=KEY)
+        self.model = self.model.applied(change)
+        self.lists = self.lists.updated({tag: blob for tag, blob in blobs.items() if tag not in RIGHTS})
+        return change
+
+    def random_blob(self):
+        pick = self.chance.choice
+        outposts = pick([(), (), (Outpost("eu", "a/y"),)])
+        state, name = pick(["live", "live", "trash", "erased"]), pick(["", "", pick(NAMES).upper()])
+        listing = Listing(MEMBERS.nodes, name, state, pending=pick([True, False]), until_ms=pick([5, 40]), outposts=outposts)
+        return msgspec.json.encode(Entry(pick([listing, listing, None]), pick(["", pick(NAMES)])))
+
+    async def write(self, tags):
+        change = self.random_change(tags)
+        self.register = self.register.applied(change)
+        await self.journal.write(commit(change), at_ms=1)
+
+    async def follow(self):
+        followed = await self.follower.follow(self.register, continuous=True)
+        self.catalog.advance(Lists(followed.entries), self.register.position.version, (), followed.index)
+
+    async def check_list(self):
+        """Compares every lookup and every kind of page with a scan of the list in memory."""
+        await self.follow()
+        catalog, entries, after = self.catalog, dict(self.lists.entries.items()), self.chance.choice(["", *NAMES])
+        assert {key: catalog.lists.entries.get(key) for key in NAMES} == {key: entries.get(key) for key in NAMES}
+        assert catalog.lists.entries.get("a/%2Ex") is catalog.lists.entries.get("a/\udc80") is None
+        listings = {key: self.lists.get(key) for key in sorted(entries) if entries[key].listing}
+        trash = {key: each for key, each in listings.items() if each.state == "trash"}
+        names = sorted((each.key, key) for key, each in listings.items() if each.state == "live")
+        assert catalog.ids(after, 3) == [key for key in listings if key > after][:3]
+        assert [name for name, _ in catalog.names(after, 3)] == [name for name, _ in names if name > after][:3]
+        assert sorted(catalog.names("", 99)) == names
+        assert [key async for key in catalog.walk(Kind.TRASH, after)] == [key for key in trash if key > after]
+        assert [key async for key in catalog.walk(Kind.PENDING)] == [key for key, each in listings.items() if each.pending]
+        assert [key async for key in catalog.walk(Kind.OUTPOSTS)] == [key for key, each in listings.items() if each.outposts]
+        assert [key async for key in catalog.expired(39)] == [key for key, each in trash.items() if each.until_ms == 5]
+        assert await catalog.having(Kind.TRASH_OWNER, "a") == [key for key, each in trash.items() if each.key.startswith("a/")]
+        assert await catalog.having(Kind.ALIAS, "a/x") == sorted(key for key in entries if entries[key].leads_to == "a/x")
+
+
+@asynccontextmanager
+async def node_at_level_2(folder, seed=0):
+    node = Node(folder, seed)
+    await node.start()
+    try:
+        await node.journal.levels.raise_to(Levels(3, 2, 2, 2))
+        await node.journal.write(commit(first := create(repository=KEY)), at_ms=1)
+        node.register = node.model = node.model.applied(first)
+        await node.write(TAGS)
+        yield node
+    finally:
+        await node.stop()
+
+
+@asynccontextmanager
+async def node_with_stored_list(folder, seed=0):
+    async with node_at_level_2(folder, seed) as node:
+        await node.journal.levels.raise_to(FINAL)
+        await node.load()
+        yield node
+
+
+def check_refs(stored, model):
+    refs, plain = stored.refs, model.refs
+    assert set(refs.resident) == set(plain) & set(RIGHTS)
+    assert (stored.value, len(refs)) == (model.value, len(plain))
+    assert sorted(refs.items()) == sorted(plain.items())
+    assert [refs.get(tag) for tag in TAGS] == [plain.get(tag) for tag in TAGS]
+    for name in ("refs/tags/list/a", "refs/tags/list", "refs/tags/repo", entry_tag("a/x") + "/below", entry_tag("c/new")):
+        creation = RefUpdate(name, ZERO_OID, oid(1))
+        assert bool(Draft(refs, stored.head).refuses(creation)) == bool(Draft(plain, model.head).refuses(creation))
+
+
+@pytest.mark.parametrize("seed", range(2))
+async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
+    async with node_with_stored_list(tmp_path, seed) as node:
+        chance, kept = node.chance, []
+        for step in chance.sample(["write", "write", "late", "undone", "snapshot", "load", "restart", "lost index"] * 4, 32):
+            tags = chance.sample(TAGS, chance.choice([1, 2, 9]))
+            if step == "write":
+                await node.write(tags)
+            elif step == "late":  # a commit takes effect before the journal has it (J1)
+                change = node.random_change(tags)
+                node.register = node.register.applied(change)
+                node.journal.write(commit(change), at_ms=1, later=True)
+            elif step == "undone":  # a failing write makes the journal roll back and repeat its transaction
+                change = node.random_change(tags)
+                node.register = node.register.applied(change)
+                node.journal.write(commit(change), at_ms=1, later=True)
+                with pytest.raises(Exception, match="no such table"):
+                    await insides.damage(node.journal, "DELETE FROM absent")
+            elif step == "snapshot":
+                node.random_change(chance.sample(TAGS, 5))
+                await node.journal.write(SnapshotOp(KEY, node.random_change(tags), node.model), at_ms=1)
+                await node.load()
+            elif step == "load":
+                await node.load()
+            else:
+                await node.stop()
+                if step == "lost index":
+                    shutil.rmtree(tmp_path / FOLDER, ignore_errors=True)
+                kept.clear()
+                await node.start()
+            kept = [*kept[-3:], (node.register, node.model)]
+            for stored, model in kept:  # older values do not change
+                check_refs(stored, model)
+                assert node.register.refs.keys_changed_since(stored.refs) == node.model.refs.keys_changed_since(model.refs)
+            if chance.random() < 0.7:
+                await node.check_list()
+        pages = [Snapshot(node.register, None).page(number) for number in (0, 0, 1, 2, 3, 4, 5, 6, 7)][1:]
+        assert {name: Ref(*ids) for page in pages for name, *ids in page.refs} == dict(node.model.refs)
+        await node.journal.epochs.forget(KEY)
+        check_refs(node.register, node.model)
+
+
+async def test_the_list_stays_in_memory_until_level_3_is_active(tmp_path):
+    async with node_at_level_2(tmp_path) as node:
+        for levels in (Levels(3, 2, 2, 2), Levels(3, 3, 3, 2), FINAL):
+            await node.journal.levels.raise_to(levels)
+            await node.load()
+            assert (node.register.refs.resident is not node.register.refs) == (levels == FINAL)
+
+
+async def test_a_start_reads_neither_all_refs_nor_all_entries(tmp_path, monkeypatch):
+    async with node_with_stored_list(tmp_path) as node:
+        await node.follow()
+        await node.write(TAGS[:2])
+        await node.stop()
+        monkeypatch.delattr("node.storage.journal.tables.stored_list._all")
+        monkeypatch.delattr(SqliteIndexFolder, "create")
+        await node.start()
+        assert node.register.value == node.model.value
+        await node.check_list()
+
+
+async def test_a_kill_at_any_step_of_the_migration_loses_no_name(tmp_path, monkeypatch):
+    """A copy of the files between two writes is what a kill leaves behind."""
+    images, save = [], SqliteIndexFile.save
+
+    def kill():
+        images.append((shutil.copytree(tmp_path / "node", tmp_path / f"image-{len(images)}"), node.model, node.lists))
+
+    async def save_and_kill(file, *arguments):
+        await save(file, *arguments)
+        kill()
+
+    async with node_at_level_2(tmp_path / "node") as node:
+        await node.journal.levels.raise_to(FINAL)
+        kill()
+        with monkeypatch.context() as patch:
+            patch.setattr(SqliteIndexFile, "save", save_and_kill)
+            await node.follower._build_once(node.register)
+        await node.write(TAGS[:5])
+        kill()
+        await node.load()
+        kill()
+        await node.write(TAGS[3:8])
+        kill()
+    assert len(images) >= 8
+    for folder, model, lists in images:
+        again = Node(folder)
+        again.model, again.lists, again.blobs = model, lists, node.blobs
+        await again.start()
+        try:
+            check_refs(again.register, model)
+            await again.check_list()
+            assert len(list((folder / FOLDER).glob("*.sqlite"))) == 1
+        finally:
+            await again.stop()
+
+
+async def test_a_damaged_row_is_reported_and_its_repair_heals_existing_values(tmp_path):
+    async with node_with_stored_list(tmp_path) as node:
+        tag = next(tag for tag in node.model.refs if tag not in RIGHTS)
+        await insides.damage(node.journal, "UPDATE refs SET oid = ? WHERE name = ?", oid(7), tag)
+        with pytest.raises(ListUnreadable, match="the table of refs is corrupt"):
+            node.register.refs.get(tag)
+        assert [(each.repository, each.part) for each in node.journal.damages] == [(KEY, DamagedPart.REFS)]
+        assert await node.journal.integrity.repair_value(node.model)
+        check_refs(node.register, node.model)
+        await insides.damage(node.journal, "UPDATE list_totals SET count = count + 1")
+        await node.load()
+        check_refs(node.register, node.model)
+
+
+@pytest.mark.parametrize(
+    "damage",
+    ["UPDATE blobs SET content = x'7b7d'", "DELETE FROM terms WHERE term < 'j'", "DROP TABLE terms", "PRAGMA user_version = 9"],
+)
+async def test_a_damaged_index_is_built_again(tmp_path, damage):
+    async with node_with_stored_list(tmp_path) as node:
+        await node.follow()
+        await node.stop()
+        (path,) = (tmp_path / FOLDER).glob("*.sqlite")
+        with closing(sqlite3.connect(path, isolation_level=None)) as db:
+            db.execute(damage)
+        await node.start()
+        node.follower._env.config.scrub_interval_s = 0.01
+        await node.follow()
+        if "blobs" in damage:
+            with pytest.raises(ListUnreadable, match="its index is damaged"):
+                dict(node.catalog.lists.entries.items())
+        await until(lambda: node.follower.damaged or not path.exists())
+        node.follower._env.config.scrub_interval_s = 3600
+        await node.check_list()
+        assert not path.exists()
+
+
+async def test_paging_by_offset_skips_no_id_while_ids_are_added():
+    catalog, blob = Catalog(None, None, lambda _: None), msgspec.json.encode(Entry(Listing(MEMBERS.nodes)))
+
+    def add(*keys):
+        tags = dict.fromkeys(map(entry_tag, keys), blob)
+        catalog.advance(catalog.lists.updated(tags), 1, tags)
+
+    add("b/1", "b/2", "b/3", "b/4", "b/5")
+    assert await catalog.ids_at(3, 9) == (["b/4", "b/5"], 5)
+    assert await catalog.ids_at(0, 2) == (["b/1", "b/2"], 2)
+    add("a/1")
+    assert await catalog.ids_at(0, 2) == (["a/1", "b/1"], 2)
+    assert await catalog.ids_at(2, 9) == (["b/2", "b/3", "b/4", "b/5"], 6)
+    assert await catalog.ids_at(6, 9) == ([], 6)
