@@ -19,7 +19,7 @@ from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectEndpoint
 PATH = "/replicate/"
 
 ENVELOPE_BYTES_MAX = 16 * 1024**2
-"""RabbitMQ 4 has the same limit. Packs larger than 64 KiB never travel in envelopes."""
+"""RabbitMQ 4 has the same limit. A prepare carries at most 1 MiB of packs."""
 
 READING_BYTES_MAX = 128 * 1024**2
 """The limit on the total size of all envelopes that are being read. Only bytes that have arrived count."""

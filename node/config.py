@@ -390,7 +390,7 @@ class Config(BaseSettings):
     inflated_bytes_max: int = Field(
         default=4 * 1024**3,
         ge=1024**2,
-        description="Largest uncompressed object in a pack; in a small pack, largest sum of all objects.",
+        description="Largest uncompressed object in a pack; in an upload of up to 64 KiB, largest sum of all objects.",
     )
     free_bytes_min: int = Field(
         default=256 * 1024**2, ge=0, description="Free disk space below which the node refuses pushes and votes no."
@@ -413,7 +413,7 @@ class Config(BaseSettings):
     join_packs: int = Field(
         default=128, ge=0, le=2048, description="Number of packs that triggers a repack. 0: this node never repacks."
     )
-    join_bytes: int = Field(default=4 * 1024**2, ge=1, description="Total size of small packs that triggers a repack.")
+    join_bytes: int = Field(default=4 * 1024**2, ge=1, description="Total size of packs up to 64 KiB that triggers a repack.")
     join_quiet_packs: int = Field(default=20, ge=1, description="An idle repository with more packs than this is repacked.")
     join_quiet_s: Positive = Field(default=120.0, description="Time without a change after which a repository is idle.")
     bitmap_objects: int = Field(

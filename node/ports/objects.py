@@ -12,7 +12,7 @@ from node.ports.object_cleanup import Cleanup
 from node.ports.object_reader import ObjectReader
 from node.ports.object_repairer import Repairer
 from node.ports.packing import ObsoletePacks, Repacker
-from node.protocol.messages import InlinePack
+from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import Change, Needs, PackRef, RefUpdate
 from node.protocol.model.ids import Digest, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
@@ -137,11 +137,13 @@ class ObjectStore(Protocol):
         write_out: WriteOut = already_on_disk,
         source_bytes: int = 0,
         object_format: ObjectFormat = ObjectFormat.SHA1,
+        inline_bytes_max: int = TINY_PACK_BYTES_MAX,
     ) -> Quarantine:
-        """Runs git to index and check the pack of a push. ``head`` is all of a small pack, or the start of a large one whose
+        """Runs git to index and check the pack of a push. ``head`` is the whole pack, or the start of a pack whose
         ``rest`` streams in with bounded memory. An exception from ``rest`` is passed on. With ``urgent``, the remaining disk
         space may be used up. If this node makes the pack from a stored repository, ``source_bytes`` is that repository's size,
-        and the limits on the size and the CPU time of a client's push do not apply.
+        and the limits on the size and the CPU time of a client's push do not apply. The result is inline if the completed pack
+        and its index have at most ``inline_bytes_max`` bytes.
 
         Raises:
             PackRefused: in git's own words; nothing is left behind.
@@ -159,7 +161,8 @@ class ObjectStore(Protocol):
         ...
 
     async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
-        """Checks small packs, and keeps them in a bounded cache until the journal stores them. Raises ``PackRefused``."""
+        """Checks small packs, and keeps them in a bounded cache until the journal stores them. A pack that is not tiny may be
+        staged like a large pack instead. Raises ``PackRefused``, ``Busy`` or ``StorageError``."""
         ...
 
     def inline(self, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:

@@ -7,6 +7,7 @@ vote. All other requests (``DirectRequest``) and their replies always use direct
 broker is down.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum
 from typing import Literal
@@ -30,8 +31,13 @@ from node.protocol.recovery.hash_tree import PREFIXES_MAX, Subtree, check_prefix
 from node.protocol.recovery.incarnations import Incarnations
 from node.protocol.unset import UNSET, Unset
 
-INLINE_PACK_BYTES_MAX = 64 * 1024
-"""Larger packs are downloaded separately: 8 MB took 77 ms by AMQP and 32 ms by HTTP, and RabbitMQ 4 refuses over 16 MB."""
+INLINE_PACK_BYTES_MAX, INLINE_LEVEL = 512 * 1024, 3
+"""From this cluster level on, a pack of up to this size, including its index, is small: it travels in the prepare and is stored
+in the journal (O1). Voters download a larger pack. Only the node that receives a push applies the limit."""
+
+TINY_PACK_BYTES_MAX = 64 * 1024
+"""The limit for small packs at lower levels. At every level, tiny packs are handled in bulk: pages of history include them, one
+job verifies many of them, and every repack takes them all."""
 
 INLINE_TOTAL_BYTES_MAX = 1024 * 1024
 """The maximum total size of the packs in one message. A batch that would exceed it is split."""
@@ -47,6 +53,21 @@ class InlinePack:
     sha256: Digest
     pack: bytes
     index: bytes
+
+
+def inline_bytes_max(level: int) -> int:
+    """Returns the size limit for small packs while ``level`` is active."""
+    return INLINE_PACK_BYTES_MAX if level >= INLINE_LEVEL else TINY_PACK_BYTES_MAX
+
+
+def for_one_message(packs: Iterable[InlinePack]) -> tuple[InlinePack, ...]:
+    """Returns the packs that fit into one message. The receiver downloads the other packs."""
+    chosen, left = [], INLINE_TOTAL_BYTES_MAX
+    for pack in packs:
+        if (size := len(pack.pack) + len(pack.index)) <= left:
+            chosen.append(pack)
+            left -= size
+    return tuple(chosen)
 
 
 class VoteKind(Enum):
@@ -560,7 +581,7 @@ class HistoryPage:
     deleted_at_version: int
     """The version of the last deletion. The packs of all changes up to that version are gone, and are not needed."""
     packs: tuple[InlinePack, ...] = ()
-    """Small packs of these changes, up to ``INLINE_TOTAL_BYTES_MAX``; the others are downloaded one by one."""
+    """Tiny packs of these changes, up to ``INLINE_TOTAL_BYTES_MAX``; the others are downloaded one by one."""
     snapshot_is_shorter: bool = False
     """Whether a snapshot would be cheaper. If so, the page has only the first change, to prove that the histories match."""
 

@@ -1,6 +1,6 @@
 """Chooses the packs to repack into one (K1). Safety does not depend on the choice, because a quorum verifies the result (K2).
 
-All small packs are chosen, as is any pack less than twice as large as all smaller packs combined. Each byte is thus rewritten
+All tiny packs are chosen, as is any pack less than twice as large as all smaller packs combined. Each byte is thus rewritten
 only a few times. Repacking shrinks pushed packs to a tenth of their size, so choosing by size alone would rewrite a whole
 history too early. A pack is therefore also skipped if it has ``OBJECTS_FACTOR`` times as many objects as all smaller packs.
 """
@@ -8,7 +8,7 @@ history too early. A pack is therefore also skipped if it has ``OBJECTS_FACTOR``
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from node.protocol.messages import INLINE_PACK_BYTES_MAX
+from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.change import REPLACED_MAX, PackRef
 from node.protocol.model.object_format import ObjectFormat
 
@@ -44,9 +44,9 @@ def chosen(packs: Iterable[PackRef], thresholds: Thresholds, *, quiet: bool) -> 
         if total + size > thresholds.bytes_max:
             break
         within += 1
-        if size <= INLINE_PACK_BYTES_MAX:
+        if size <= TINY_PACK_BYTES_MAX:
             small_bytes += size
-        if size <= INLINE_PACK_BYTES_MAX or (size < FACTOR * total and _objects_in(pack) < OBJECTS_FACTOR * objects):
+        if size <= TINY_PACK_BYTES_MAX or (size < FACTOR * total and _objects_in(pack) < OBJECTS_FACTOR * objects):
             count = within
         total += size
         objects += _objects_in(pack)

@@ -26,6 +26,7 @@ from node.protocol.messages import (
     TransportRequest,
     Vote,
     VoteKind,
+    for_one_message,
     refused,
 )
 from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
@@ -96,7 +97,7 @@ class Messaging:
         if self._prepare[0] is not prepare:
             forks, holders = prepare.change.requests[0].parent, (self._env.config.me, *prepare.holders)
             packs = () if forks else self._storage.store.inline(prepare.change.packs)  # a fork's packs are linked already
-            self._prepare = (prepare, replace(prepare, packs=packs, holders=holders))
+            self._prepare = (prepare, replace(prepare, packs=for_one_message(packs), holders=holders))
         assert self._prepare[1] is not None
         return self._prepare[1]
 
@@ -161,7 +162,7 @@ class Messaging:
             log.error("objects of an accepted change unreadable", repository=self._repository, error=str(error))
             self._post(request, message)  # the promise is still valid; another node may have the objects
             return
-        along = () if change.requests[0].parent else tuple(packs.values())
+        along = () if change.requests[0].parent else for_one_message(packs.values())
         self._post(request, replace(message, staged=not missing, packs=along))
 
     def _post(self, request: int, message: TransportReply) -> None:

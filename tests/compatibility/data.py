@@ -11,6 +11,7 @@ import tarfile
 from tests.compatibility import receiver
 from tests.compatibility.fixtures import FAR_NODE, GROWN_BASE_PORT, NODES, TIMEOUT_S
 from tests.support.cluster.harness import Work, free_port_range, git, refs_of, run
+from tests.support.values.git import LARGE_BYTES
 from tests.support.waiting import wait
 
 ARCHIVE_BYTES_MAX = 500_000
@@ -112,7 +113,7 @@ def _repositories(cluster):
         work.git("push", cluster.remote(1, name), "main", "main:old")
     work.git("tag", "-a", "-m", "The first release", "v1")
     work.git("notes", "add", "-m", "A note")
-    work.commit("too large to travel in a message", size=130_000)
+    work.commit("too large to travel in a message", size=LARGE_BYTES)
     work.git("push", cluster.remote(2, "alice/project"), "main", "main:topic/größe", "v1", "refs/notes/commits", ":old")
     work.git("push", "--force", cluster.remote(3, "alice/project"), "main~:topic/größe")
     _delete(cluster, "alice/gone")

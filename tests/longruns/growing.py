@@ -29,6 +29,7 @@ from node.command.local.home import SSH_ABOVE, Home
 from tests.longruns.rolling_upgrade import logged_errors
 from tests.support.cluster.harness import free_port_range, git, refs_of, run
 from tests.support.cluster.lab import Lab
+from tests.support.values.git import LARGE_BYTES
 from tests.support.values.ssh import new_key, ssh_command
 from tests.support.waiting import wait
 
@@ -68,7 +69,7 @@ class Client:
     def step(self):
         scene, large = self.scene, self.commits % 3 == 0
         self.commits += 1
-        (self.path / "file").write_bytes(os.urandom(100_000 if large else 100))
+        (self.path / "file").write_bytes(os.urandom(LARGE_BYTES if large else 100))
         if large:
             (self.path / "large.bin").write_bytes(os.urandom(200_000))
         scene.git("add", ".", cwd=self.path)

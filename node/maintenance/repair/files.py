@@ -22,7 +22,7 @@ from node.ports.errors import (
 )
 from node.ports.object_checker import PART_INDEX, Finding
 from node.protocol.messages import (
-    INLINE_PACK_BYTES_MAX,
+    TINY_PACK_BYTES_MAX,
     Download,
     History,
 )
@@ -95,7 +95,7 @@ class FileRepair:
     async def _download_packs(self, repository: RepoId, packs: Sequence[PackRef], actions: list[str]) -> None:
         """Downloads a few packs at a time, and stops at the first pack that no peer has."""
         register = (await self._registry.get(repository)).disk_register
-        small = {pack.sha256: pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX}
+        small = {pack.sha256: pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX}
         if len(small) > DOWNLOADS_MAX:
             missing = dict(small)
             versions = (each.version for each in register.packs.values() if each.pack.sha256 in small)
@@ -120,7 +120,7 @@ class FileRepair:
             yield now
 
     async def _restore_page(self, register: Register, missing: dict[Digest, PackRef], failed: set[NodeId], since: int) -> None:
-        """Restores the small packs found in one page of a peer's history, and removes those packs from ``missing``. Used
+        """Restores the tiny packs found in one page of a peer's history, and removes those packs from ``missing``. Used
         when many packs are missing, for example after a folder was lost. Peers in ``failed`` are skipped."""
         question = History(register.repository, since, HISTORY_PAGE)
         for peer in (peer for peer in sources(self._config, self._peers, register) if missing and peer not in failed):

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from node.ports.errors import JournalDamaged, PermissionDenied, StorageError
 from node.ports.object_checker import Finding, Spend
 from node.ports.system import Clock
-from node.protocol.messages import INLINE_PACK_BYTES_MAX
+from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
@@ -179,8 +179,8 @@ class ReplicaChecker:
         return [finding for finding in broken if finding.pack is None or finding.pack.name in now.packs]  # skip replaced packs
 
     async def _verify_small(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
-        """Verifies all small packs in one job. Returns the packs that still need a separate check, which costs seven jobs."""
-        small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX]
+        """Verifies all tiny packs in one job. Returns the packs that still need a separate check, which costs seven jobs."""
+        small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX]
         whole = await self._storage.store.checker.intact_packs(register.name, small) if small else frozenset()
         if whole:
             await spend(sum(pack.size_bytes + pack.index_size_bytes for pack in whole))

@@ -13,8 +13,8 @@ from node.config import Config
 from node.ports.errors import HistorySkipped, NodeError
 from node.ports.journal import Held
 from node.protocol.messages import (
-    INLINE_PACK_BYTES_MAX,
     INLINE_TOTAL_BYTES_MAX,
+    TINY_PACK_BYTES_MAX,
     History,
     HistoryEntry,
     HistoryPage,
@@ -125,12 +125,12 @@ class PeerHistory:
         return Snapshot(register, entries[0]) if entries and entries[0].change.value else None
 
     async def _inline_packs(self, register: Register, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
-        """Return the small packs to send inline, which saves two requests per pack. The peer downloads the remaining packs."""
+        """Return the tiny packs to send inline, which saves two requests per pack. The peer downloads the remaining packs."""
         chosen: list[PackRef] = []
         left = INLINE_TOTAL_BYTES_MAX
         for pack in packs:
             size = pack.size_bytes + pack.index_size_bytes
-            if size <= min(left, INLINE_PACK_BYTES_MAX):
+            if size <= min(left, TINY_PACK_BYTES_MAX):
                 chosen.append(pack)
                 left -= size
         try:
@@ -142,7 +142,7 @@ class PeerHistory:
 
 
 def _are_gone(register: Register, wanted: Iterable[PackRef], along: Iterable[InlinePack]) -> bool:
-    """Whether wanted small packs were replaced and deleted. If so, no node can supply them, and a snapshot is needed (K9)."""
+    """Whether wanted tiny packs were replaced and deleted. If so, no node can supply them, and a snapshot is needed (K9)."""
     here = {pack.sha256 for pack in along}
-    replaced = (pack for pack in wanted if pack.name not in register.packs and size_of(pack) <= INLINE_PACK_BYTES_MAX)
+    replaced = (pack for pack in wanted if pack.name not in register.packs and size_of(pack) <= TINY_PACK_BYTES_MAX)
     return len(register.packs) <= PACKS_MAX and any(pack.sha256 not in here for pack in replaced)

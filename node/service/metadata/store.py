@@ -20,7 +20,7 @@ from node.ports.errors import Busy, EditRefused, FetchFailed
 from node.ports.object_reader import Log
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.levels import too_low
-from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
+from node.protocol.messages import InlinePack, inline_bytes_max
 from node.protocol.model.change import ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId, TxnId
 from node.protocol.model.metadata_refs import METADATA_LEVEL
@@ -174,7 +174,7 @@ class MetadataStore:
         admit, inline_bytes = partial(self._access.require, by, Right.WRITE, name.key), 0
         actor, me, marked, dropped = (await admit()).name, self._env.config.me, register.marked, register.dropped
         request = Request(txn, actor, me, self.now_ms(), updates, packs=(pack,), marked=marked, dropped=dropped)
-        if size_of(pack) <= INLINE_PACK_BYTES_MAX:
+        if size_of(pack) <= inline_bytes_max(self._storage.journal.levels.current.active):
             await self._storage.store.stage_inline([(pack, content)])
             inline_bytes = size_of(pack)
         else:

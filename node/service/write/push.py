@@ -31,7 +31,7 @@ from node.ports.objects import EMPTY_PACK, Quarantine
 from node.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.levels import too_low
-from node.protocol.messages import INLINE_PACK_BYTES_MAX
+from node.protocol.messages import inline_bytes_max
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName, TxnId
 from node.protocol.model.metadata_refs import METADATA_LEVEL, METADATA_PREFIX, RESTORE_OPTION, is_metadata
@@ -59,6 +59,9 @@ from node.service.write.writes import Writes
 
 MARKS_MAX = 3
 """The maximum number of times that a push is submitted. It is resubmitted if a new sweep starts while it is queued."""
+BUFFERED_BYTES_MAX = 64 * 1024
+"""A pack of up to this size, as sent, is read whole before git sees it. Every connection may hold that much memory without a
+slot. A longer pack is streamed to git. In both cases, the size of git's result decides whether the pack travels inline (O1)."""
 ACCESS_VERSION_LEVEL = 3
 """At this cluster level and above, a push to an outpost records ``Request.access_version``."""
 
@@ -254,18 +257,18 @@ class Pushes:
         return too_low("a SHA-256 repository", FORMAT_LEVEL, level) if level < FORMAT_LEVEL else ""
 
     async def _receive(self, push: _Push) -> Quarantine:
-        """Receives the pack. Keeps a small pack so that git can recheck it. Catches up before reading a large pack."""
+        """Receives the pack. Keeps a buffered pack so that git can recheck it. Catches up before streaming a pack."""
         pack, clock = push.request.pack, self._env.clock
-        start, small = await _beginning(pack)
+        start, whole = await _beginning(pack)
         push.watch.since = clock.now()
-        if not small:
+        if not whole:
             await push.revalidation.moved()
         try:
-            return await self._quarantine(push, start, None if small else _Arriving(pack, push.watch, clock))
+            return await self._quarantine(push, start, None if whole else _Arriving(pack, push.watch, clock))
         except PackRefused as error:
             if not await push.revalidation.recover_from(str(error)):
                 raise PackRefused(f"{error}{push.revalidation.lag_note}") from error
-            if not small:
+            if not whole:
                 raise PackRefused(f"{error} (this node was missing data but has now caught up; push again)") from error
         return await self._quarantine(push, start, None)
 
@@ -287,6 +290,7 @@ class Pushes:
             write_out=partial(self._write_out, push),
             source_bytes=push.request.source_bytes,
             object_format=push.object_format,
+            inline_bytes_max=inline_bytes_max(self._storage.journal.levels.current.active),
         )
 
     async def _write_out(self, push: _Push) -> None:
@@ -423,7 +427,7 @@ class Pushes:
 
 
 class _Arriving(AsyncIterator[bytes]):
-    """Streams the rest of a large pack. Starts the stopwatch at the last byte, so that timings exclude the upload."""
+    """Streams the rest of a pack. Starts the stopwatch at the last byte, so that timings exclude the upload."""
 
     def __init__(self, pack: AsyncIterator[bytes], watch: Stopwatch, clock: Clock) -> None:
         self._pack = pack
@@ -446,10 +450,10 @@ async def as_stream(pack: bytes) -> AsyncIterator[bytes]:
 
 
 async def _beginning(pack: AsyncIterator[bytes]) -> tuple[bytes, bool]:
-    """Returns the first bytes of a pack, and whether they are a complete small pack."""
+    """Returns the first bytes of a pack, and whether they are the whole pack."""
     head = bytearray()
     async for chunk in pack:
         head += chunk
-        if len(head) > INLINE_PACK_BYTES_MAX:
+        if len(head) > BUFFERED_BYTES_MAX:
             return bytes(head), False
     return bytes(head), True

@@ -21,7 +21,7 @@ from node.common.counts import Histogram, Load
 from node.ports.errors import StorageError
 from node.ports.objects import WriteOut, already_on_disk
 from node.ports.packing import GIT_VERSION_MIN
-from node.protocol.messages import InlinePack
+from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import Change, ChangeKind, Needs, PackRef
 from node.protocol.model.ids import Oid, TxnId
 from node.protocol.model.names import RepositoryName
@@ -112,8 +112,10 @@ class DiskObjects:
         write_out: WriteOut = already_on_disk,
         source_bytes: int = 0,
         object_format: ObjectFormat = ObjectFormat.SHA1,
+        inline_bytes_max: int = TINY_PACK_BYTES_MAX,
     ) -> ReceivedObjects:
-        intake = Intake(self._shared, self.path(str(repository)), object_format, txn, shallow, write_out, source_bytes)
+        path = self.path(str(repository))
+        intake = Intake(self._shared, path, object_format, txn, shallow, write_out, source_bytes, inline_bytes_max)
         return await intake.receive(head, rest, urgent=urgent)
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:

@@ -42,7 +42,7 @@ pytestmark = pytest.mark.cluster
 MAIN = "refs/heads/main"
 MIB = 1024**2
 LARGE = os.urandom(200_000)
-"""Content that exceeds the limit for inline packs (64 KiB), so that the nodes use their code path for large packs."""
+"""Content that exceeds the limit for buffered uploads (64 KiB), so that the node streams the pack to git."""
 
 
 # ---------------------------------------------------------------- nothing is left

@@ -19,6 +19,7 @@ import pytest
 
 from tests.cluster import over
 from tests.support.cluster.harness import ABORT_S, DEADLINE_S, NODES, PATIENCE_S, Cluster, Ran, Work, git, timed, txns_of
+from tests.support.values.git import LARGE_BYTES
 from tests.support.waiting import wait
 from tests.support.wire import ZERO, push
 
@@ -483,7 +484,7 @@ def test_a_lagging_node_catches_up_with_small_and_large_packs_and_deletions(dire
     work.commit()
     work.git("push", direct.url(1, name), "HEAD:main", "HEAD:refs/heads/gone")
     direct.kill(3)
-    work.commit(size=400_000)
+    work.commit(size=LARGE_BYTES)
     work.git("push", direct.url(2, name), "HEAD:main")
     work.git("push", direct.url(1, name), ":refs/heads/gone")
     work.git("push", direct.url(1, name), "HEAD:refs/tags/v1")

@@ -28,6 +28,7 @@ from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.register import Register
 from tests.support.cluster.harness import NODES, Cluster, Work, free_port_range, git, refs_of
 from tests.support.fakes.command_cluster import Recorder
+from tests.support.values.git import LARGE_BYTES
 from tests.support.values.ssh import public_line
 from tests.support.waiting import wait
 
@@ -102,7 +103,7 @@ def fill(site: ClosedCluster, tmp_path: Path) -> tuple[Work, dict[str, str]]:
         site.do("POST", "/repos", {"repo_id": name, "head": "refs/heads/trunk"})
     site.do("DELETE", "/repos/acme/gone")
     work = Work.init(tmp_path / "web")
-    work.commit("too large for the journal", size=400_000)
+    work.commit("too large for the journal", size=LARGE_BYTES)
     work.git("tag", "-a", "-m", "first", "v1")
     work.git("notes", "add", "-m", "noted")
     branches = [f"HEAD:refs/heads/{name}" for name in ("trunk", "main", "a", "b")]

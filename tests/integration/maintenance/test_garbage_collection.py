@@ -34,7 +34,20 @@ from tests.support.in_process import insides
 from tests.support.in_process.repacked import files_of, pack_files, push
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, stream
 from tests.support.values.access import user
-from tests.support.values.git import MAIN, NAME, Thing, blob, commit, git, history, pack_of, tag, tree
+from tests.support.values.git import (
+    LARGE_BYTES,
+    MAIN,
+    MEDIUM_BYTES,
+    NAME,
+    Thing,
+    blob,
+    commit,
+    git,
+    history,
+    pack_of,
+    tag,
+    tree,
+)
 from tests.support.waiting import until
 
 SOON: dict[str, Any] = {"replaced_packs_keep_s": 0.05}
@@ -173,7 +186,7 @@ async def test_a_push_that_depends_on_marked_objects_preserves_them(tmp_path: Pa
         )
         await mark(cluster)
         await asyncio.wait_for(reached.wait(), 30)
-        new = [] if sends == "nothing" else history(1, os.urandom(100_000) if "large" in sends else b"new", gone[2])
+        new = [] if sends == "nothing" else history(1, os.urandom(LARGE_BYTES) if "large" in sends else b"new", gone[2])
         assert (await create(cluster, A, AGAIN, (gone[:3] + new)[-1], *new)).kind is OutcomeKind.COMMITTED
         go_on.set()
         assert await swept(cluster) == names(*main, *gone[:3], *new)
@@ -189,7 +202,7 @@ async def test_a_small_push_cannot_depend_on_packs_from_before_the_mark(tmp_path
             await create(cluster, A, AGAIN, new[-1], *new)
 
 
-@pytest.mark.parametrize("size", [10, 100_000])
+@pytest.mark.parametrize("size", [10, LARGE_BYTES])
 async def test_a_push_is_checked_again_if_a_sweep_begins_before_it_commits(tmp_path: Path, size: int) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
@@ -430,7 +443,7 @@ async def test_a_pack_downloaded_late_by_a_peer_is_unstaged_within_15_minutes(tm
         await cluster.read(C)
         away = cluster[C].release()
         cluster.network.down.add(C)
-        await push(cluster, A, TOPIC, None, gone := history(1, os.urandom(200_000), main[-1]))
+        await push(cluster, A, TOPIC, None, gone := history(1, os.urandom(LARGE_BYTES), main[-1]))
         await (await cluster[A].replica()).write_out()
         await cluster.read(B)
         await (await cluster[B].replica()).write_out()
@@ -449,7 +462,7 @@ async def test_looking_up_a_pack_for_a_promise_does_not_keep_it_staged(tmp_path:
     """B's claim makes A look up the packs of the last change that A accepted. That change is already applied on A."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
-        await push(cluster, A, MAIN, None, things := history(1, os.urandom(100_000)))
+        await push(cluster, A, MAIN, None, things := history(1, os.urandom(LARGE_BYTES)))
         await (await cluster[A].replica()).write_out()
         await push(cluster, B, MAIN, things[-1], history(1, b"next", things[-1]))
         await cluster.read(A)
@@ -519,7 +532,8 @@ class Client:
         elif draw < 0.45 and self._commits:
             await self._push(node, "old commit", ref, rng.choice(self._commits[-12:]).oid)
         else:
-            file = blob(rng.randbytes(70_000) if draw > 0.98 else b"%d %d\n" % (self._seed, number))
+            size = LARGE_BYTES if draw > 0.99 else MEDIUM_BYTES
+            file = blob(rng.randbytes(size) if draw > 0.98 else b"%d %d\n" % (self._seed, number))
             root = tree((b"100644", b"file", file))
             made = commit(root, *rng.sample(self._commits[-6:], min(len(self._commits), rng.choice((0, 1, 1, 2)))))
             if await self._push(node, "new commit", ref, made.oid, file, root, made):

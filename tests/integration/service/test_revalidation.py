@@ -12,13 +12,14 @@ from api.git.pkt import pkt
 from api.git.smart_http import SmartHttp
 from node.ports.errors import ReadUnavailable
 from node.ports.objects import EMPTY_PACK
-from node.protocol.messages import INLINE_PACK_BYTES_MAX, Commit, Message, Pong, Prepare
+from node.protocol.messages import Commit, Message, Pong, Prepare
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.applier import SYNC_DELAY_S
 from node.service.read.reads import Consistency
 from node.service.write import revalidation
+from node.service.write.push import BUFFERED_BYTES_MAX
 from node.service.write.revalidation import Revalidation
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.git_node import GitNode, git
@@ -140,8 +141,8 @@ async def test_a_node_catches_up_before_receiving_a_pack_too_large_to_buffer(
         return await receive(*arguments, **how)
 
     monkeypatch.setattr(node.store, "receive", noted)
-    new, pack = node.thin_pack(random.Random(3).randbytes(2 * INLINE_PACK_BYTES_MAX))
-    assert len(pack) > INLINE_PACK_BYTES_MAX
+    new, pack = node.thin_pack(random.Random(3).randbytes(2 * BUFFERED_BYTES_MAX))
+    assert len(pack) > BUFFERED_BYTES_MAX
     assert TAKEN in (await node.push(new, pack)).body
     assert node.questions == 1
     assert len(received) == 1, "git saw it once"
@@ -218,7 +219,7 @@ async def test_unresponsive_peers_delay_a_push_by_only_one_timeout_in_total() ->
 
 @pytest.mark.parametrize("more", [0, 1])
 @simulated
-async def test_a_pack_is_buffered_up_to_the_inline_limit_and_streamed_beyond_it(more: int) -> None:
+async def test_a_pack_is_buffered_up_to_a_limit_and_streamed_beyond_it(more: int) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         store, received = cluster[A].store, []
@@ -229,5 +230,5 @@ async def test_a_pack_is_buffered_up_to_the_inline_limit_and_streamed_beyond_it(
             return await receive(name, txn, head, rest)
 
         store.receive = noted
-        await cluster.push(A, 1, content=b"x" * (INLINE_PACK_BYTES_MAX + more))
-        assert received == [(INLINE_PACK_BYTES_MAX + more, not more)]
+        await cluster.push(A, 1, content=b"x" * (BUFFERED_BYTES_MAX + more))
+        assert received == [(BUFFERED_BYTES_MAX + more, not more)]

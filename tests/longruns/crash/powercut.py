@@ -34,6 +34,7 @@ from tests.longruns.crash import checks
 from tests.longruns.crash.ext4 import Ext4, release_stale, why_not
 from tests.longruns.crash.subject import Subject, hurry
 from tests.longruns.crash.values import A, packed
+from tests.support.values.git import LARGE_BYTES, MEDIUM_BYTES
 
 REPOSITORIES = tuple(RepositoryName("alice", f"r{number}") for number in range(3))
 BRANCHES = 4
@@ -100,7 +101,9 @@ class Cuts:
         self.report = Report(seed=seed)
         self.memory = Memory()
         self.packs = [packed(folder / "packs", f"small-{n}", size=1500)[0] for n in range(SMALL_PACKS)]
-        self.packs += [packed(folder / "packs", f"large-{n}", size=120_000)[0] for n in range(LARGE_PACKS)]
+        self.packs += [
+            packed(folder / "packs", f"large-{n}", size=LARGE_BYTES if n % 2 else MEDIUM_BYTES)[0] for n in range(LARGE_PACKS)
+        ]
         self.disk = Ext4(folder)
         self.data = self.disk.path / "data"
         self.epoch = 0

@@ -15,6 +15,7 @@ from node.maintenance.housekeeping.pack_replacement import NotReplaced
 from node.ports.errors import NodeError
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.levels import FINAL
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Vote, VoteKind
 from node.protocol.model.change import Change
 from node.protocol.model.ids import ZERO_OID, Ballot, NodeId, RefName
@@ -26,10 +27,9 @@ from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import NAME, A, B, C, Chain, Packed, packed
 from tests.support.in_process.insides import packing_parts, sweeping
 from tests.support.in_process.repacked import files_of, pack_files
-from tests.support.values.git import git
+from tests.support.values.git import LARGE_BYTES, MEDIUM_BYTES, git
 
-SMALL, LARGE = 2_000, 150_000
-"""Sizes of an incompressible file, below and above the limit for inline packs (64 KiB)."""
+SMALL_BYTES = 2_000
 
 PUSHES_MAX = 6
 ALONE, THREE = (A,), (A, B, C)
@@ -49,7 +49,8 @@ class Script:
     nodes: tuple[NodeId, ...]
     operation: Step
     prepare: Step = _nothing
-    large: bool = False
+    size: int = SMALL_BYTES
+    """The size of the incompressible file in each pack."""
     chain: Chain | None = None
     packs: list[Packed] = field(default_factory=list)
 
@@ -57,7 +58,7 @@ class Script:
         """Builds the packs and the history that uses them, deterministically."""
         parent = None
         for number in range(PUSHES_MAX):
-            pack, tip = packed(folder, f"{self.name}-{number}", size=LARGE if self.large else SMALL, parent=parent)
+            pack, tip = packed(folder, f"{self.name}-{number}", size=self.size, parent=parent)
             self.packs.append(pack)
             parent = tip if self.nodes == THREE else None
         if self.nodes == THREE:
@@ -108,6 +109,12 @@ async def _push(script: Script, node: Subject) -> bool:
 
 async def _created_and_pushed(script: Script, node: Subject) -> bool:
     return await node.create() and await _push(script, node)
+
+
+async def _created_with_a_medium_pack(script: Script, node: Subject) -> bool:
+    """Activates the highest level, and checks with a first push that a medium pack is then held in memory."""
+    await node.journal.levels.raise_to(FINAL)
+    return await _created_and_pushed(script, node) and bool(node.store.inline([script.packs[0].ref]))
 
 
 async def _upload(script: Script, node: Subject) -> bool:
@@ -217,7 +224,7 @@ async def _sweep(script: Script, node: Subject) -> bool:
 
 
 def _prepare_of(script: Script, change: Change, round_: int) -> Prepare:
-    packs = tuple(pack.inline for pack in script.packs if pack.ref in change.packs) if not script.large else ()
+    packs = tuple(pack.inline for pack in script.packs if pack.ref in change.packs) if script.size < LARGE_BYTES else ()
     voters = script.history.voters.digest
     return Prepare(NAME.key, voters, Ballot(round_, B, 1), change, 2, 15.0, packs, (B,))
 
@@ -312,19 +319,22 @@ def all_scripts() -> list[Script]:
     return [
         Script("create", ALONE, _create),
         Script("push-small", ALONE, _push, _created),
-        Script("push-large", ALONE, _push, _created, large=True),
+        Script("push-medium", ALONE, _push, _created_with_a_medium_pack, size=MEDIUM_BYTES),
+        Script("push-large", ALONE, _push, _created, size=LARGE_BYTES),
         Script("upload", ALONE, _upload, _created),
-        Script("fork", ALONE, _fork, _created_and_pushed, large=True),
+        Script("fork", ALONE, _fork, _created_and_pushed, size=LARGE_BYTES),
         Script("delete", ALONE, _delete, _created_and_pushed),
         Script("join", ALONE, _join, _with_two_packs),
         Script("sweep", ALONE, _sweep, _with_a_deleted_branch),
         Script("prepare-small", THREE, _vote, _learned_creation),
-        Script("prepare-large", THREE, _vote, _learned_creation, large=True),
+        Script("prepare-medium", THREE, _vote, _learned_creation, size=MEDIUM_BYTES),
+        Script("prepare-large", THREE, _vote, _learned_creation, size=LARGE_BYTES),
         Script("commit-small", THREE, _commit, _accepted),
-        Script("commit-large", THREE, _commit, _accepted, large=True),
+        Script("commit-medium", THREE, _commit, _accepted, size=MEDIUM_BYTES),
+        Script("commit-large", THREE, _commit, _accepted, size=LARGE_BYTES),
         Script("abort", THREE, _abort, _accepted),
         Script("catch-up-small", THREE, _catch_up, _learned_creation),
-        Script("catch-up-large", THREE, _catch_up, _learned_creation, large=True),
+        Script("catch-up-large", THREE, _catch_up, _learned_creation, size=LARGE_BYTES),
         Script("snapshot-small", THREE, _snapshot, _accepted),
-        Script("snapshot-large", THREE, _snapshot, _learned_creation, large=True),
+        Script("snapshot-large", THREE, _snapshot, _learned_creation, size=LARGE_BYTES),
     ]

@@ -17,7 +17,7 @@ from node.ports.errors import NodeError, PeerUnreachable
 from node.ports.hooks import HookEdges
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import (
-    INLINE_PACK_BYTES_MAX,
+    TINY_PACK_BYTES_MAX,
     Commit,
     DirectReply,
     DirectRequest,
@@ -85,7 +85,7 @@ class Source:
         chain = self._chain
         entries = tuple(HistoryEntry(change, chain.certificate(change), 1) for change in chain.changes[message.since :])
         if isinstance(message, SnapshotWanted):
-            small = tuple(pack for pack in self._packs.values() if len(pack.pack) < INLINE_PACK_BYTES_MAX)
+            small = tuple(pack for pack in self._packs.values() if len(pack.pack) < TINY_PACK_BYTES_MAX)
             return replace(Snapshot(chain.register, entries[-1]).page(0), packs=small)
         far = chain.by_snapshot and message.to_catch_up
         return HistoryPage(message.repository, entries[: message.limit], chain.position, 0, snapshot_is_shorter=far)

@@ -20,6 +20,7 @@ from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Updat
 from tests.support.regions.commits import SHA256_SUFFIX, Commits, format_of
 from tests.support.regions.git_session import GitSession
 from tests.support.regions.ledger import Ledger
+from tests.support.values.git import LARGE_BYTES, MEDIUM_BYTES
 
 REFS = ("refs/heads/main", "refs/heads/dev", "refs/tags/t", "refs/exps/ab/trial", "refs/meta/config")
 NAME_PREFIXES = ("r", ".r", "_r")
@@ -28,8 +29,6 @@ OPERATIONS_MAX = 400
 CHURN_OPERATIONS_MAX = 150
 OLD_OPERATIONS_MAX = 4000
 SWEEP_PAUSE_S = (0.5, 2.5)
-LARGE_BYTES = 150_000
-"""Larger than 64 KiB, so that the pack is fetched separately instead of being sent inline."""
 OLD_KEPT = 20
 PAUSE_S = (0.02, 0.15)
 """The pause between two operations of a client. ``pace`` multiplies this and the other pauses."""
@@ -145,7 +144,8 @@ class Person:
         return await self._push(repository, node, {ref: repository.latest.get(ref, ZERO) for ref in chosen})
 
     async def _push(self, repository: Repository, node: int, olds: Mapping[str, str]) -> Operation:
-        size = LARGE_BYTES if self._rng.random() < 0.03 else 60
+        draw = self._rng.random()
+        size = LARGE_BYTES if draw < 0.02 else MEDIUM_BYTES if draw < 0.05 else 60
         commits = self._commits.on(list(olds.values()), size, format_of(repository.name))
         updates = tuple(Update(ref, old, commit.oid) for (ref, old), commit in zip(olds.items(), commits, strict=True))
         return await self.client.push(node, repository.name, updates, commits[-1].pack)

@@ -37,7 +37,7 @@ from node.ports.object_reader import Export, Log, RemoteArchive
 from node.ports.objects import EMPTY_PACK, WriteOut, already_on_disk
 from node.ports.transport import Answers, Mailbox, TaggedMessage
 from node.protocol.messages import (
-    INLINE_PACK_BYTES_MAX,
+    TINY_PACK_BYTES_MAX,
     AnyDownload,
     DirectReply,
     DirectRequest,
@@ -347,7 +347,7 @@ class FakeQuarantine:
         self._store = store
         self._name = name
         self._pairs = (pack_of(content),) if content else ()
-        small = len(content) <= INLINE_PACK_BYTES_MAX
+        small = len(content) <= TINY_PACK_BYTES_MAX
         self.packs = tuple(pack for pack, _ in self._pairs)
         self.inline = tuple(inline for _, inline in self._pairs if small)
 
@@ -453,7 +453,9 @@ class FakeObjects:
         write_out: WriteOut = already_on_disk,
         source_bytes: int = 0,
         object_format: ObjectFormat = ObjectFormat.SHA1,
+        inline_bytes_max: int = TINY_PACK_BYTES_MAX,
     ) -> FakeQuarantine:
+        """Treats only tiny packs as small at every level, so that tests reach the path for large packs with little data."""
         await write_out()
         self.check("receive")
         content = head if rest is None else head + b"".join([chunk async for chunk in rest])

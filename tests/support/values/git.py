@@ -9,7 +9,7 @@ from hashlib import sha1
 from itertools import count
 from pathlib import Path
 
-from node.protocol.messages import INLINE_PACK_BYTES_MAX
+from node.protocol.messages import INLINE_PACK_BYTES_MAX, TINY_PACK_BYTES_MAX
 from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
@@ -22,6 +22,9 @@ NAME = RepositoryName("alice", "project")
 MAIN = RefName("refs/heads/main")
 VOTERS = VoterSet.of([NodeId("node-1")])
 WHO = b"A <a@example.org> 1700000000 +0000"
+
+MEDIUM_BYTES, LARGE_BYTES = TINY_PACK_BYTES_MAX + 36_000, INLINE_PACK_BYTES_MAX + 10_000
+"""Sizes of an incompressible file. A medium file travels in the prepare from level 3 on, and a large file never does."""
 
 _numbers = count(1)
 
@@ -163,7 +166,7 @@ async def created(objects: DiskObjects, name: RepositoryName = NAME) -> Register
 
 async def receive(objects: DiskObjects, pack: bytes, txn: str = "", shallow: Sequence[Oid] = ()) -> ReceivedObjects:
     txn = txn or f"push-{next(_numbers)}"
-    small = len(pack) <= INLINE_PACK_BYTES_MAX
+    small = len(pack) <= TINY_PACK_BYTES_MAX
     return await objects.receive(NAME, TxnId(txn), pack if small else b"", None if small else chunked(pack), shallow)
 
 

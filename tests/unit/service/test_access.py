@@ -18,7 +18,7 @@ from node.access.rules import CLUSTER, Credential, Right, Ruling
 from node.config import Issuer
 from node.ports.errors import AccessRefused, Busy, DiskFull, PackRefused, ReadUnavailable, RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.messages import INLINE_PACK_BYTES_MAX
+from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
@@ -355,7 +355,7 @@ async def test_an_unfinished_push_reveals_nothing_after_its_user_is_disabled(fai
         await make(cluster, str(NAME), "alice-all")
 
         async def held() -> AsyncIterator[bytes]:
-            yield bytes(2 * INLINE_PACK_BYTES_MAX)
+            yield bytes(2 * TINY_PACK_BYTES_MAX)
             await edit(cluster, {"alice": {"disabled": True}})
             await cluster.settle(1)
             if failure:

@@ -5,6 +5,10 @@ the journal's copy. Messages refer to a large pack by checksum; its files are ``
 are complete, verified and fsynced before they get these names. ``.part`` files are partial downloads, which can be resumed.
 An abandoned ``.part`` file is removed after ``UNPROPOSED_S``.
 
+A small pack that is not tiny is stored like a large pack in two cases. The first is that half of the memory is in use, so that
+such packs never cause a push to be refused. The second is that the pack is already staged in files. A change may have been
+accepted with those files and without a copy in the journal, so it must not be applied from memory, which is not durable (F3).
+
 Two changes may use the same pack (a retry under a new id, or the same push to two repositories). So a change that looks for its
 packs (``missing``) becomes a holder of each, until it is applied or discarded. A pack without holders is condemned: it is
 removed after ``CONDEMNED_S``, so that a change which is proposed again still finds it. A large pack that no change has claimed
@@ -29,9 +33,10 @@ from pathlib import Path
 import structlog
 
 from node.ports.errors import Busy, DiskFull, PackRefused
-from node.protocol.messages import InlinePack
+from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import Change, Needs, PackRef
 from node.protocol.model.ids import Digest, RepoId
+from node.protocol.repack import size_of
 from node.storage.files import fsync, write_all
 from node.storage.git.packs.pack_files import holds
 from node.storage.git.packs.packfile import verify_files, verify_small
@@ -96,7 +101,8 @@ class SmallPacks:
         for inline in packs:
             self._drop(inline.sha256)
             held = Held(inline, self._now())
-            self._make_room(held.size)
+            if not self._make_room(held.size):
+                raise Busy("too many small packs are waiting to be committed")
             self._held[inline.sha256] = held
             self._bytes += held.size
 
@@ -114,13 +120,18 @@ class SmallPacks:
         if (held := self._held.get(sha256)) and held.released:
             self._drop(sha256)
 
-    def _make_room(self, size: int) -> None:
+    def make_ample_room(self, size: int) -> bool:
+        """Evicts unneeded packs, and returns whether a pack of ``size`` bytes leaves half of the memory free for tiny packs."""
+        return self._make_room(size + self._bytes_max // 2)
+
+    def _make_room(self, size: int) -> bool:
         expired = self._now() - PENDING_S
         while self._bytes + size > self._bytes_max:
             droppable = next((key for key, held in self._held.items() if held.released or held.since < expired), None)
             if droppable is None:
-                raise Busy("too many small packs are waiting to be committed")
+                return False
             self._drop(droppable)
+        return True
 
     def _drop(self, sha256: Digest) -> None:
         held = self._held.pop(sha256, None)
@@ -248,10 +259,24 @@ class DiskStage:
     # ------------------------------------------------------------ small packs
 
     async def add_small(self, packs: list[tuple[PackRef, InlinePack]]) -> None:
-        """Raises ``PackRefused`` if a checksum is wrong, ``Busy`` if there is no room."""
-        if not self.add_tiny(packs):
-            await self._threads.run(_verify_all, packs)
-            self._add(packs)
+        """Raises ``PackRefused`` if a checksum is wrong, ``Busy`` if there is no room for a tiny pack, and ``StorageError`` if
+        a pack has to be stored in files and that fails."""
+        if self.add_tiny(packs):
+            return
+        in_files = {pack.sha256 for pack, _ in packs if pack.sha256 in self._downloads}
+        in_files |= await self._threads.run(self._verify_and_find, packs)
+        for pack, inline in packs:
+            size = size_of(pack)
+            stays = size <= TINY_PACK_BYTES_MAX or self.small.get(pack.sha256) is not None
+            if stays or (pack.sha256 not in in_files and self.small.make_ample_room(size)):
+                self._add([(pack, inline)])
+            else:
+                await self.download(pack, partial(_read_inline, inline))
+
+    def _verify_and_find(self, packs: list[tuple[PackRef, InlinePack]]) -> set[Digest]:
+        """Verifies the packs, and returns those that are staged in files. Runs in a thread."""
+        _verify_all(packs)
+        return {pack.sha256 for pack, _ in packs if self.has(pack)}
 
     def add_tiny(self, packs: list[tuple[PackRef, InlinePack]]) -> bool:
         """Like ``add_small``, but on the event loop. Returns false if the packs are too large for that (G3)."""
@@ -421,6 +446,10 @@ class DiskStage:
 def _verify_all(packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
     for pack, inline in packs:
         verify_small(pack, inline)
+
+
+async def _read_inline(inline: InlinePack, index: bool, offset: int) -> AsyncIterator[bytes]:
+    yield (inline.index if index else inline.pack)[offset:]
 
 
 def _usable(part: Path, size: int) -> int:

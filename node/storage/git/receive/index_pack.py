@@ -84,7 +84,7 @@ class Indexed:
     """The object directory that holds the pack."""
     ref: PackRef
     inline: InlinePack | None
-    """The pack's content, if the pack is small."""
+    """The pack's content, if the pack is small at the highest cluster level."""
     parents: Parents = field(default_factory=dict)
     """The parents of the commits that were parsed during validation."""
 

@@ -1,8 +1,10 @@
 """Receives one push: git validates the pack in an isolated folder, and the pack is then promoted or discarded.
 
-A small pack is received whole (``pack_validator.py``) and kept in memory, to be included in messages and in the journal. A
-larger pack is streamed to git with back-pressure, limited by size and free space; ``promote`` makes it durable in the stage.
-Small and large packs each have ``pushes_max`` slots. While other pushes are waiting, a large pack must arrive fast enough.
+A small upload is received whole (``pack_validator.py``). A large upload is streamed to git with back-pressure, limited by size
+and free space. Each kind has ``pushes_max`` slots. While other pushes are waiting, a large upload must arrive fast enough.
+
+git completes a thin pack, which can make it many times larger. If the result is within the inline limit (O1), it is kept in
+memory, to be included in messages and in the journal. Otherwise ``promote`` makes it durable in the stage.
 """
 
 import asyncio
@@ -24,6 +26,7 @@ from node.protocol.model.change import PackRef, RefUpdate
 from node.protocol.model.ids import Digest, Oid, RefName, TxnId
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import RefTable
+from node.protocol.repack import size_of
 from node.storage.git.packs.pack_files import pack_base
 from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
 from node.storage.git.packs.stage import DiskStage
@@ -112,7 +115,9 @@ class Intake:
         shallow: Sequence[Oid],
         write_out: WriteOut,
         source_bytes: int,
+        inline_bytes_max: int,
     ) -> None:
+        self.inline_bytes_max = inline_bytes_max
         self.shared = shared
         self.repository = repository
         self.object_format = object_format
@@ -221,7 +226,8 @@ class ReceivedObjects:
         self._folder = indexed.folder if indexed else None
         self._parents = indexed.parents if indexed else {}
         self.packs: tuple[PackRef, ...] = (indexed.ref,) if indexed else ()
-        self.inline: tuple[InlinePack, ...] = (indexed.inline,) if indexed and indexed.inline else ()
+        inline = indexed.inline if indexed and size_of(indexed.ref) <= self._intake.inline_bytes_max else None
+        self.inline: tuple[InlinePack, ...] = (inline,) if inline else ()
 
     async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
         if all(update.new in self._parents and update.peeled is None and storable(update.ref) for update in updates):

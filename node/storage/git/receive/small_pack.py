@@ -12,7 +12,7 @@ from node.storage.git.packs.packfile import EntryKind, MalformedPack, PackEntry,
 
 OBJECTS_MAX = 64
 BYTES_MAX = 128 * 1024
-"""The limit on the total inflated size of objects and deltas."""
+"""The limit on the size of the pack, and on the total inflated size of its objects and deltas."""
 INSTRUCTIONS_MAX = 1024
 """The limit on the total number of delta instructions."""
 
@@ -33,6 +33,8 @@ class SmallPack:
     """
 
     def __init__(self, pack: bytes, object_format: ObjectFormat) -> None:
+        if len(pack) > BYTES_MAX:
+            raise MalformedPack("too large")
         self._format = object_format
         self.objects: dict[bytes, Object] = {}
         self._body = body = pack[: -object_format.oid_bytes]

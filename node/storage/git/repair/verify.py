@@ -17,7 +17,7 @@ from pathlib import Path
 
 from node.ports.errors import RepositoryAbsent, StorageError
 from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX, Finding
-from node.protocol.messages import INLINE_PACK_BYTES_MAX
+from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
@@ -181,7 +181,7 @@ def verify_presence(locations: Locations, name: str, packs: Sequence[PackRef]) -
 
 
 def intact_packs(locations: Locations, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-    """The small packs whose files have the right checksums. Blocking."""
+    """The tiny packs whose files have the right checksums. Blocking."""
     folder = locations.find(name)
     return frozenset(
         pack
@@ -195,7 +195,7 @@ def intact_packs(locations: Locations, name: str, packs: Sequence[PackRef]) -> f
 def _is(path: str, wanted: str) -> bool:
     try:
         with closing(Hashing(path)) as hashing:
-            hashing.step(INLINE_PACK_BYTES_MAX + 1)
+            hashing.step(TINY_PACK_BYTES_MAX + 1)
             return hashing.hexdigest() == wanted
     except OSError:
         return False

@@ -102,6 +102,7 @@ async def test_statuses_and_releases_survive_a_move_a_rename_a_sweep_and_a_resto
     for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"), (obsolete_packs, "SYNC_POLL_S"):
         monkeypatch.setattr(module, name, 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)
+    monkeypatch.setattr("node.protocol.messages.INLINE_PACK_BYTES_MAX", 64 * 1024)
     content, notes = random.randbytes(300_000), random.randbytes(60_000).hex()  # the notes do not fit into a small pack
     with capture_logs():
         async with forwarding_site(tmp_path, replaced_packs_keep_s=0.05) as here:

@@ -15,7 +15,7 @@ import psutil
 import pytest
 
 from node.ports.errors import Busy, DiskRefused, PackRefused, PreReceiveFailed
-from node.protocol.messages import INLINE_PACK_BYTES_MAX
+from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
@@ -75,7 +75,7 @@ async def test_a_small_pack_is_carried_inline_with_valid_checksums(objects: Disk
 
 
 async def test_promoting_a_large_pack_moves_it_from_quarantine_to_the_stage(objects: DiskObjects, tmp_path: Path) -> None:
-    things = history(1, os.urandom(INLINE_PACK_BYTES_MAX))
+    things = history(1, os.urandom(TINY_PACK_BYTES_MAX))
     received = await receive(objects, pack_of(*things))
     assert received.inline == ()
     (pack,) = received.packs
@@ -221,7 +221,7 @@ async def test_a_delta_bomb_in_a_large_pack_hits_the_memory_limit(tmp_path: Path
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=256 * MIB))
     base = blob(bytes(65536))
     delta = varint(65536) + varint(65536 * 8000) + b"\x80" * 8000
-    pack = pack_of(base, blob(os.urandom(INLINE_PACK_BYTES_MAX)), extra=[ref_delta(base, delta)])
+    pack = pack_of(base, blob(os.urandom(TINY_PACK_BYTES_MAX)), extra=[ref_delta(base, delta)])
     earlier = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss  # the peak of any earlier test's child process
     assert "ut of memory" in await refusal(store, pack)
     await store.close()

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from node.ports.errors import DiskRefused, RepositoryAbsent, StorageError
-from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
+from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import Change, PackRef
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.names import BadRepositoryName, RepositoryName
@@ -261,7 +261,7 @@ async def test_a_change_with_missing_objects_is_refused_and_moves_no_ref(objects
 
 
 async def test_one_staged_pack_serves_two_repositories(objects: DiskObjects) -> None:
-    things = history(1, os.urandom(INLINE_PACK_BYTES_MAX))
+    things = history(1, os.urandom(TINY_PACK_BYTES_MAX))
     other = RepositoryName("alice", "other")
     mine, theirs = await created(objects), await created(objects, other)
     async with await receive(objects, pack_of(*things)) as received:

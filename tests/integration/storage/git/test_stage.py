@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from node.ports.errors import Busy, DiskRefused, NoAnswer, PackRefused
-from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
+from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.names import RepositoryName
@@ -61,7 +61,7 @@ class Holder:
 
 
 async def large(source: DiskObjects) -> tuple[PackRef, Holder]:
-    async with await receive(source, pack_of(*history(1, os.urandom(3 * INLINE_PACK_BYTES_MAX)))) as received:
+    async with await receive(source, pack_of(*history(1, os.urandom(3 * TINY_PACK_BYTES_MAX)))) as received:
         await received.promote()
         (pack,) = received.packs
         content = [b"".join([chunk async for chunk in await opened(source, pack, index)]) for index in (False, True)]
@@ -120,6 +120,37 @@ async def test_matching_checksums_do_not_hide_an_invalid_pack(objects: DiskObjec
 async def small_of(source: DiskObjects, content: bytes) -> tuple[PackRef, InlinePack]:
     async with await receive(source, pack_of(*history(1, content)), "other") as received:
         return received.packs[0], received.inline[0]
+
+
+async def medium(source: DiskObjects) -> tuple[PackRef, InlinePack]:
+    pack, holder = await large(source)
+    return pack, InlinePack(pack.sha256, *holder.content)
+
+
+async def test_a_medium_pack_is_staged_in_files_if_memory_is_half_full(objects: DiskObjects, source: DiskObjects) -> None:
+    first, second, tiny = await medium(source), await medium(source), await small(source)
+    objects._stage.small = SmallPacks(3 * first[0].size_bytes)
+    await objects.stage_inline([first, second, tiny, first])
+    packs = (first[0], second[0], tiny[0])
+    assert objects.inline(packs) == (first[1], tiny[1])
+    assert [objects._stage.has(pack) for pack in packs] == [False, True, False]
+
+
+async def test_a_medium_pack_that_is_staged_in_files_is_not_held_in_memory(objects: DiskObjects, source: DiskObjects) -> None:
+    """A change that was accepted with the files has no copy in the journal, so it must be applied from the synced files."""
+    pack, inline = await medium(source)
+    await objects.stage_downloaded(pack, Holder(inline.pack, inline.index).read)
+    await objects.stage_inline([(pack, inline)])
+    assert objects.inline([pack]) == ()
+    assert objects._stage.has(pack)
+
+
+async def test_a_medium_pack_is_not_verified_on_the_event_loop(objects: DiskObjects, source: DiskObjects) -> None:
+    pack, inline = await medium(source)
+    spoiled = replace(inline, pack=inline.pack[:-1])
+    assert objects.at_hand(moved(await created(objects), {}, packs=(pack,)), [spoiled]) is None
+    with pytest.raises(PackRefused):
+        await objects.stage_inline([(pack, spoiled)])
 
 
 def test_memory_is_bounded_and_pending_packs_are_never_dropped() -> None:
