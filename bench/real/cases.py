@@ -23,6 +23,7 @@ FLEET_COMMITS = 5
 FIRST_PUSH, FIRST_CLONE = "first push", "first clone"
 PUSH, FETCH, SSH, PROTECTED = "push of the next commit", "fetch after a push", "push over SSH", "push to a protected branch"
 CROWD, SHALLOW = f"{PUSHERS} pushers, a branch each", "clone --depth 1"
+CREATE = "create a repository"
 
 
 class Cases:
@@ -32,7 +33,7 @@ class Cases:
         self._git = history.git
         self._clones = {column: history.new_folder() for column in servers}
         self._main = history.base
-        self.meter = Meter()
+        self.meter = Meter({column: server.pids for column, server in servers.items()})
 
     def first(self) -> None:
         """Times the first push and clone: the history and its tags, without the commits that the other rows need."""
@@ -50,6 +51,13 @@ class Cases:
                     fetch = partial(self._git, self._clones[column], "fetch", "--quiet", next(server.http), "main:main")
                     self.meter.time(FETCH, column, fetch)
                 self.meter.settle(PUSH, column)
+
+    def create(self, count: int) -> None:
+        for first in range(0, count, BLOCK):
+            for column, server in self._in_turn():
+                for number in range(first, min(first + BLOCK, count)):
+                    self.meter.time(CREATE, column, partial(server.create, f"new-{number}"))
+                self.meter.settle(CREATE, column)
 
     def ssh(self, count: int) -> None:
         self._pushes(SSH, count, lambda server: next(server.ssh))

@@ -1,15 +1,16 @@
 """Times work, and splits the machine's processor time between clients and servers.
 
 Clients are this process and the programs that it waits for. All other CPU time counts for the server, including the broker and
-the kernel's writes, minus the machine's idle load. So nothing else may run.
+the kernel's writes, minus the machine's idle load. So nothing else may run. A node's own time includes its child
+processes, but not the broker.
 """
 
 import os
 import resource
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
 import psutil
@@ -27,15 +28,22 @@ class Cell:
     seconds: list[float] = field(default_factory=list)
     client_cpu_s: float = 0.0
     server_cpu_s: float = 0.0
+    busiest_cpu_s: float = 0.0
+    """The sum over all rounds of the time of the node that was busiest in that round."""
 
 
 class Meter:
-    def __init__(self) -> None:
+    def __init__(self, nodes: Mapping[str, Sequence[int]]) -> None:
+        """``nodes`` has the process IDs of each column's nodes."""
+        self._nodes = nodes
+        self._round_began: dict[tuple[str, str], list[float]] = {}
         self.cells: dict[str, dict[str, Cell]] = defaultdict(lambda: defaultdict(Cell))
         """The measurements, by row and column."""
         self._idle_cores = min(_cores_used(IDLE_S / 2), _cores_used(IDLE_S / 2))
 
     def time(self, row: str, column: str, work: Callable[[], object]) -> None:
+        if (row, column) not in self._round_began:
+            self._round_began[row, column] = [_tree_s(pid) for pid in self._nodes[column]]
         with self._counting(self.cells[row][column]) as cell:
             began = time.perf_counter()
             work()
@@ -43,9 +51,12 @@ class Meter:
             time.sleep(QUIET_S)
 
     def settle(self, row: str, column: str) -> None:
-        """Waits for a server's background work, so that it counts as this server's CPU time and delays no other server."""
-        with self._counting(self.cells[row][column]):
+        """Ends a round. Waits for the server's background work, so that it counts as this server's CPU time and delays no
+        other server."""
+        with self._counting(self.cells[row][column]) as cell:
             self.wait_idle()
+        before = zip(self._nodes[column], self._round_began.pop((row, column)), strict=True)
+        cell.busiest_cpu_s += max((_tree_s(pid) - seconds for pid, seconds in before), default=0.0)
 
     def wait_idle(self) -> None:
         give_up_at = time.monotonic() + SETTLE_S_MAX
@@ -72,6 +83,15 @@ def _machine_s() -> float:
     """Returns the machine's busy CPU time, plus a constant. It is derived from idle time, which the kernel measures exactly."""
     times = psutil.cpu_times()
     return time.monotonic() * (os.cpu_count() or 1) - float(times.idle + times.iowait + times.steal)
+
+
+def _tree_s(pid: int) -> float:
+    """Returns the CPU time of a process and its descendants, running or ended."""
+    root, seconds = psutil.Process(pid), 0.0
+    for process in (root, *root.children(recursive=True)):
+        with suppress(psutil.NoSuchProcess):
+            seconds += sum(process.cpu_times()[:4])
+    return seconds
 
 
 def _clients_s() -> float:

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from itertools import cycle
 from pathlib import Path
@@ -14,10 +14,13 @@ from node.command.client import request
 from node.command.local import processes
 from node.command.local.home import SSH_ABOVE
 from tests.support.cluster.backend import PASSWORD, Backend
+from tests.support.cluster.distance import apart
 from tests.support.cluster.gitea import Gitea
 from tests.support.cluster.lab import Lab, lab
 from tests.support.cluster.stock_git import git
 from tests.support.waiting import wait
+
+FAR_ROUND_TRIP_S, FAR_BITS_PER_S = 0.08, 100_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,17 +30,25 @@ class Server:
     ssh: Iterator[str]
     protect: Callable[[], object]
     """Forbids force pushes to ``main``."""
+    create: Callable[[str], object]
+    """Creates another repository with this name."""
     pids: Sequence[int] = ()
     """The process IDs of its nodes."""
 
 
 def of_backend(backend: Backend, *, password: bool) -> Server:
-    """Returns the column for ``git http-backend``. It has no SSH server, so it uses HTTP in the SSH row."""
+    """Returns the column for ``git http-backend``. It has no SSH server, so it uses HTTP in the SSH row. It has no API
+    either, so ``git init`` creates its repositories."""
     name = "bench/password" if password else "bench/plain"
     url = backend.create(name)
     url = _with_password(url.replace(backend.url, backend.password_url), PASSWORD) if password else url
     bare = backend.root / f"{name}.git"
-    return Server(cycle([url]), cycle([url]), lambda: git(backend.root, bare, "config", "receive.denyNonFastForwards", "true"))
+    return Server(
+        cycle([url]),
+        cycle([url]),
+        lambda: git(backend.root, bare, "config", "receive.denyNonFastForwards", "true"),
+        lambda suffix: backend.create(f"{name}-{suffix}"),
+    )
 
 
 def of_gitea(gitea: Gitea, public_key: str) -> Server:
@@ -52,13 +63,18 @@ def of_gitea(gitea: Gitea, public_key: str) -> Server:
         cycle([_with_password(f"{gitea.url}/bench/real.git", gitea.token)]),
         cycle([f"ssh://git@127.0.0.1:{gitea.ssh_port}/bench/real.git"]),
         lambda: post("/repos/bench/real/branch_protections", {"rule_name": "main", "enable_push": True}),
+        lambda name: post("/user/repos", {"name": name, "private": True}),
     )
 
 
 @contextmanager
-def cluster(broker: str, public_key: str, checkout: Path | None = None) -> Iterator[Callable[[int], Server]]:
+def cluster(broker: str, public_key: str, checkout: Path | None = None, *, far: bool) -> Iterator[Callable[[int], Server]]:
     """Runs three nodes, from ``checkout`` if given. Yields a function that builds the column for clients that use N nodes."""
-    with patch.dict(os.environ, {"PYTHONPATH": str(checkout)} if checkout else {}), lab(broker, access="tokens") as made:
+    with ExitStack() as stack:
+        stack.enter_context(patch.dict(os.environ, {"PYTHONPATH": str(checkout)} if checkout else {}))
+        made = stack.enter_context(lab(broker, access="tokens"))
+        if far:
+            stack.enter_context(apart(made, FAR_BITS_PER_S)).round_trip_s = FAR_ROUND_TRIP_S
         os.environ.pop("PYTHONPATH", None)
         url, record = made.node(1).url, {"kind": "user", "keys": {"desk": {"key": public_key}}}
         assert request(url, "PATCH", "/access", body={"bench": record}).ok
@@ -70,8 +86,10 @@ def cluster(broker: str, public_key: str, checkout: Path | None = None) -> Itera
 def _of_cluster(made: Lab, token: str, count: int) -> Server:
     name, nodes, headers = f"bench/through-{count}", made.nodes[:count], {"Authorization": f"Bearer {token}"}
 
+    urls = cycle(node.url for node in nodes)
+
     def call(method: str, path: str, body: dict[str, object]) -> None:
-        answer = request(nodes[0].url, method, path, body=body, headers=headers, unknown=True)
+        answer = request(next(urls), method, path, body=body, headers=headers, unknown=True)
         assert answer.ok, answer
 
     call("POST", "/repos", {"repo_id": name})
@@ -79,6 +97,7 @@ def _of_cluster(made: Lab, token: str, count: int) -> Server:
         cycle([_with_password(f"{node.url}/{name}.git", token) for node in nodes]),
         cycle([f"ssh://git@127.0.0.1:{node.port + SSH_ABOVE}/{name}.git" for node in nodes]),
         lambda: call("PATCH", "/access", {name: {"protect": {"refs/heads/main": {"force": []}}}}),
+        lambda suffix: call("POST", "/repos", {"repo_id": f"{name}-{suffix}"}),
         [process.pid for node in made.nodes if (process := processes.running(node))],
     )
 

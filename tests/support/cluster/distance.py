@@ -1,6 +1,6 @@
 """Adds latency between the nodes of a local cluster: each reaches the others through a relay that delays every byte.
 
-The broker is located next to node 1. Bandwidth is not limited.
+The broker is located next to node 1. A bandwidth limit applies to each relay and direction separately.
 """
 
 import asyncio
@@ -18,8 +18,10 @@ _ADDRESS = re.compile(r'^((amqp_)?url = ".*127\.0\.0\.1:)(\d+)', re.MULTILINE)
 class Distance:
     """Runs the relays in a separate thread, until ``close`` is called."""
 
-    def __init__(self) -> None:
-        self._line = Direction()
+    def __init__(self, bits_per_s: int | None = None) -> None:
+        self._bits_per_s = bits_per_s
+        self._delay_s = 0.0
+        self._directions: list[Direction] = []
         self._relays: list[Relay] = []
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
         self._loop = self._runner.get_loop()
@@ -29,15 +31,19 @@ class Distance:
     @property
     def round_trip_s(self) -> float:
         """The simulated round-trip time. It may be changed at any time."""
-        return 2 * self._line.delay_s
+        return 2 * self._delay_s
 
     @round_trip_s.setter
     def round_trip_s(self, seconds: float) -> None:
-        self._line.delay_s = seconds / 2
+        self._delay_s = seconds / 2
+        for direction in self._directions:
+            direction.delay_s = self._delay_s
 
     def to(self, port: int) -> int:
         """Returns a new port that forwards to ``port`` with the delay."""
-        self._relays.append(Relay(lambda: ("127.0.0.1", port), self._line, self._line))
+        there, back = (Direction(delay_s=self._delay_s, bits_per_s=self._bits_per_s) for _ in range(2))
+        self._directions += there, back
+        self._relays.append(Relay(lambda: ("127.0.0.1", port), there, back))
         return asyncio.run_coroutine_threadsafe(self._relays[-1].listen(), self._loop).result()
 
     def close(self) -> None:
@@ -49,9 +55,9 @@ class Distance:
 
 
 @contextmanager
-def apart(cluster: Lab) -> Iterator[Distance]:
+def apart(cluster: Lab, bits_per_s: int | None = None) -> Iterator[Distance]:
     """Restarts the nodes one at a time, so that they connect through relays."""
-    with closing(Distance()) as distance:
+    with closing(Distance(bits_per_s)) as distance:
         for number, node in enumerate(cluster.nodes, start=1):
             text = node.config.read_text()
             for start, broker, port in _ADDRESS.findall(text):
