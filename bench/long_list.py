@@ -1,6 +1,7 @@
 """``python -m bench.long_list PART``: operates a cluster with a long list of repositories while clients push.
 
-rejoin     one of four nodes is drained, and another loses its disk and rejoins. Reports each node's peak memory
+rejoin     one of four nodes loses its disk and rejoins, and another is drained. Every node must stay below 250 MiB. Names
+           without content have the three remaining nodes as their first voters, so the drain does not move them
 upgrade    a cluster of 0.3.0 is upgraded, and all nodes are killed while the list moves to disk. Every name, former name
            and trashed repository must then resolve as before. ``--release`` is a checkout of 0.3.0 with its own ``.venv``
 """
@@ -14,62 +15,107 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import ExitStack
-from itertools import cycle
+from functools import partial
+from itertools import count, cycle
+from multiprocessing import get_context
 from pathlib import Path
 
-from bench.placement import PATIENCE_S, create, node_mib, paced, push, settle, voters_of
+from bench.placement import PATIENCE_S, create, node_mib, paced, settle
 from node.command.client import acting_with, get, request
 from node.command.cluster import nodes
 from node.command.credential_store import CredentialStore
-from node.command.drill.push import ZERO, Pushed, commit
+from node.command.drill.push import ZERO, Fate, Pushed, commit
 from node.command.local import processes
 from node.command.local.home import Home
 from node.config import Config
+from node.placement.voter_choice import Candidate, place
+from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import VoterSet
 from tests.support.cluster.harness import free_port_range
-from tests.support.cluster.idle_repositories import SEED, list_idlers, seed
-from tests.support.cluster.lab import Lab, lab, machine
+from tests.support.cluster.idle_repositories import Idlers, keys_of, list_idlers, name_of, seed
+from tests.support.cluster.lab import Lab, keeping_logs, lab, machine
 from tests.support.waiting import wait
 
 BUILDING, BUILT = "building the list index", "list index built"
+PEAK_MIB_MAX = 250
+STEADY, LOST, DRAINED = 1, 2, 4
+PER_CHANGE = 40
+"""With this many entries in each change, a snapshot of a long list is shorter than its history, as it is in a real cluster."""
+REPOSITORIES = {"rejoin": 2000, "upgrade": 150}
 
 
 def rejoin(options: argparse.Namespace) -> dict[str, object]:
-    with lab(nodes=4) as cluster:
-        seed(cluster)
-        voters = voters_of(cluster, SEED)
-        (drained,) = {1, 2, 3, 4} - set(voters)  # the idle entries name the other nodes, and have no copies to move
-        steady, lost = voters[:2]
-        names = create(cluster, options.repositories)
-        for name in names:
-            push(cluster, steady, name)
-        _add_names(cluster, options.names, sys.executable)
-        figures: dict[str, object] = {"names": options.names, "with_content": len(names)}
-        pushed: list[tuple[str, Pushed]] = []
+    with lab(nodes=4) as cluster, keeping_logs(cluster):
+        _tell("adding names and repositories")
+        everyone, models = [NodeId(node.id) for node in cluster.nodes], dict[VoterSet, str]()
+        for name in (f"bench/model-{number}" for number in count()):
+            if (voters := _placed(name, everyone)) not in models:
+                models[voters] = cluster.create(name)
+            if len(models) == len(everyone):
+                break
+        _while_stopped(cluster, sys.executable, partial(_add_repositories, options.names, options.repositories, models))
+        settle(cluster)
+        names, pushed = [name_of(number) for number in range(min(20, options.repositories))], list[tuple[str, Pushed]]()
+        figures: dict[str, object] = {"names": options.names, "with_content": options.repositories}
+        peaks = [node_mib(cluster, LOST)]
 
         def lose_disk() -> None:
-            cluster.kill(lost)
-            shutil.rmtree(cluster.node(lost).data)
-            cluster.start(lost)
-            wait(lambda: _logged(cluster, lost, "all repositories restored"), PATIENCE_S, "the node has rejoined", 1.0)
+            cluster.kill(LOST)
+            shutil.rmtree(cluster.node(LOST).data)
+            cluster.start(LOST)
+            wait(lambda: _logged(cluster, LOST, "all repositories restored"), PATIENCE_S, "the node has rejoined", 1.0)
 
         def drain() -> None:
-            nodes.update(cluster.node(steady).url, cluster.node(drained).id, {"draining": True})
+            nodes.update(cluster.node(STEADY).url, cluster.node(DRAINED).id, {"draining": True})
             settle(cluster)
 
-        for step in (drain, lose_disk):  # with four active nodes, the rebalancer would move most idle entries
-            began_at, turns = time.monotonic(), cycle(names[:20])
+        for step in (lose_disk, drain):
+            _tell(step.__name__)
+            began_at, turns = time.monotonic(), cycle(names)
             with ThreadPoolExecutor(1) as pool:
                 running = pool.submit(step)
                 while not running.done():
-                    pushed.append((name := next(turns), _try_push(cluster, steady, name)))
+                    pushed.append((name := next(turns), _try_push(cluster, STEADY, name)))
                 running.result()
             figures[f"{step.__name__}_s"] = round(time.monotonic() - began_at, 1)
-            sys.stderr.write(f"{figures}\n")
-        missing = sum(cluster.lost(lost, name, (each for to, each in pushed if to == name)) for name in names[:20])
-        peaks = [node_mib(cluster, number) for number in (1, 2, 3, 4)]
-        return figures | {"pushes": Counter(each.fate.value for _, each in pushed), "lost": missing, "peak_mib": peaks}
+        missing = sum(cluster.lost(LOST, name, (each for to, each in pushed if to == name)) for name in names)
+        copies = [len(list(node.data.glob("team-*/*.git"))) for node in cluster.nodes]
+        peaks += [node_mib(cluster, number) for number in (1, 2, 3, 4)]
+        fates = Counter(each.fate.value for _, each in pushed)
+        figures |= {"pushes": fates, "lost": missing, "copies": copies, "peak_mib": peaks[1:]}
+        figures["by_snapshot"] = _logged(cluster, LOST, "taking a snapshot")
+        assert copies == [options.repositories] * 3 + [0], figures
+        assert fates[Fate.ACKNOWLEDGED.value] > len(pushed) / 2, figures
+        assert not missing, figures
+        assert max(peaks) < PEAK_MIB_MAX, (peaks, figures)
+        return figures
+
+
+def _placed(name: str, everyone: list[NodeId]) -> VoterSet:
+    return VoterSet.of(place(name, map(Candidate, everyone), 3))
+
+
+def _add_repositories(names: int, repositories: int, models: dict[VoterSet, str], files: list[Path], file: Path) -> None:
+    """Writes one node's share. ``models`` has a repository for each set of voters, whose entry the new entries copy."""
+    configs, config = [Config.from_file(each) for each in files], Config.from_file(file)
+    keys, everyone = keys_of(configs), [each.me for each in configs]
+    placed = [_placed(name_of(number), everyone) for number in range(repositories)]
+    staying = VoterSet.of(node for number, node in enumerate(everyone, 1) if number != DRAINED)
+
+    def like(number: int) -> str:
+        return models[placed[number] if number < repositories else staying]
+
+    asyncio.run(list_idlers(config, range(max(names, repositories)), like=like, per_change=PER_CHANGE, keys=keys))
+    for voters in (each for each in models if config.me in each.nodes):
+        numbers = [number for number, each in enumerate(placed) if each == voters]
+        asyncio.run(Idlers(voters, keys).add(config.data_dir, config.me, config.cluster, numbers))
+
+
+def _add_names(names: int, _: list[Path], file: Path) -> None:
+    asyncio.run(list_idlers(Config.from_file(file), range(names)))
 
 
 def upgrade(options: argparse.Namespace) -> dict[str, object]:
@@ -80,14 +126,21 @@ def upgrade(options: argparse.Namespace) -> dict[str, object]:
         _gitquorum(old, home, "up", "--nodes", "3", "--broker", "direct", "--base-port", str(free_port_range(3)))
         stack.enter_context(acting_with(CredentialStore(home)))
         cluster = Lab(home, home.load())
+        stack.enter_context(keeping_logs(cluster))
         seed(cluster)
         names, url = create(cluster, max(options.repositories, 3)), cluster.node(1).url
         for name in names[1::3]:
             assert request(url, "POST", f"/repos/{name}/rename", body={"to": f"{name}-renamed"}).ok
         for name in names[2::3]:
             assert request(url, "DELETE", f"/repos/{name}").ok
-        _add_names(cluster, options.names, old)
-        before, pushed = _answers(cluster, 1, names), list[Pushed]()
+        _tell("adding names")
+        _while_stopped(cluster, old, partial(_add_names, options.names))
+        renamed = [f"{name}-renamed" for name in names[1::3]]
+        before, pushed = _answers(cluster, 1, names + renamed), list[Pushed]()
+        assert len(before["ids"]) > options.names + len(names)
+        assert len(before["trash"]) == len(names[2::3])
+        assert before["names"][1 : len(names) : 3] == before["names"][len(names) :] == [(200, name) for name in renamed]
+        _tell("upgrading")
         for number in (1, 2, 3):
             processes.stop([cluster.node(number)], PATIENCE_S)
             pushed.append(paced(cluster, number % 3 + 1, names[0]))
@@ -100,12 +153,13 @@ def upgrade(options: argparse.Namespace) -> dict[str, object]:
                 pushed.append(_try_push(cluster, 1, names[0]))
             interrupted = killing.result()
         assert interrupted, "no node was killed while it built its index: use more --names"
+        _tell("starting the killed nodes, and comparing their answers")
         for number in (1, 2, 3):
             cluster.start(number)
         cluster.wait_well(PATIENCE_S)
         for number in (1, 2, 3):
             wait(lambda at=number: _logged(cluster, at, BUILT), PATIENCE_S, "the list is on disk", 0.5)  # type: ignore[misc]
-            assert _answers(cluster, number, names) == before, f"node-{number} answers differently"
+            assert _answers(cluster, number, names + renamed) == before, f"node-{number} answers differently"
             assert not cluster.lost(number, names[0], pushed)
         figures = {"ids": len(before["ids"]), "in_trash": len(before["trash"]), "killed_while_building": interrupted}
         return figures | {"pushes": Counter(each.fate.value for each in pushed)}
@@ -132,13 +186,16 @@ def _answers(cluster: Lab, number: int, names: list[str]) -> dict[str, list[obje
     return found | {"names": [(each.status, each.body.get("repo_id")) for each in answers]}
 
 
-def _add_names(cluster: Lab, count: int, python: str) -> None:
-    """Adds idle entries to the journals, then starts the nodes with ``python``. A last creation certifies the new history."""
+def _while_stopped(cluster: Lab, python: str, write: Callable[[list[Path], Path], None]) -> None:
+    """Stops the nodes, calls ``write`` with all configuration files and each node's own, and starts the nodes with ``python``.
+    A last creation gives the new history a certificate and a digest of its value."""
     for node in cluster.nodes:
         assert request(node.url, "GET", "/-/trash").ok
     processes.stop(cluster.nodes, PATIENCE_S)
-    for node in cluster.nodes:
-        asyncio.run(list_idlers(Config.from_file(node.config), range(count)))
+    files = [node.config for node in cluster.nodes]
+    with ProcessPoolExecutor(2, get_context("spawn")) as pool:
+        list(pool.map(partial(write, files), files))
+    _tell("starting the nodes")
     for node in cluster.nodes:
         processes.start(node, [python, *processes.node_command(node)[1:]])
     cluster.wait_well(PATIENCE_S)
@@ -155,6 +212,10 @@ def _try_push(cluster: Lab, number: int, name: str) -> Pushed:
         client.close()
 
 
+def _tell(step: str) -> None:
+    sys.stderr.write(f"{time.strftime('%T')} {step}\n")
+
+
 def _logged(cluster: Lab, number: int, event: str) -> bool:
     return f'"{event}"' in cluster.node(number).log.read_text(errors="replace")
 
@@ -169,9 +230,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("part", choices=parts)
     parser.add_argument("--names", type=int, default=100_000)
-    parser.add_argument("--repositories", type=int, default=2000, help="how many repositories really exist")
+    parser.add_argument("--repositories", type=int, help=f"how many repositories have content; default: {REPOSITORIES}")
     parser.add_argument("--release", type=Path)
     options = parser.parse_args()
+    options.repositories = options.repositories or REPOSITORIES[options.part]
     if options.part == "upgrade" and options.release is None:
         parser.error("upgrade needs --release")
     sys.stdout.write(json.dumps({**parts[options.part](options), **machine()}) + "\n")

@@ -39,6 +39,8 @@ class Kind(StrEnum):
     """Repositories in the trash, by ``Listing.until_ms`` with leading zeros."""
     PENDING = "p"
     """Repositories with an unfinished transition, by their id."""
+    FIRST_VOTERS = "v"
+    """Every repository, by its first voters, which are joined by commas."""
     OUTPOSTS = "o"
     """Repositories that have outposts, by their id."""
 
@@ -109,7 +111,7 @@ def terms_of(key: str, entry: Entry) -> list[str]:
     if (listing := entry.listing) is None:
         return terms
     name = listing.name.lower() or key
-    terms.append(Kind.ID + key)
+    terms += [Kind.ID + key, Kind.FIRST_VOTERS + ",".join(listing.nodes) + " " + key]
     if listing.state == "live":
         terms.append(Kind.NAME + (key if name == key else f"{name} {key}"))
     elif listing.state == "trash":

@@ -1,8 +1,9 @@
 """Queries all other nodes for their acceptor records of the given repositories, since any node may now be a voter (P14)."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from dataclasses import replace
 
 import structlog
 
@@ -18,6 +19,9 @@ from node.protocol.recovery.incarnations import merged, newest
 from node.protocol.recovery.rejoin import ANSWER_S, Restore
 from node.protocol.recovery.rejoin_repository import Wait, decide
 from node.replica.parts import ClusterView
+
+NAMED_LEVEL, NAMED_MAX = 3, 1024
+"""From this cluster level on, one query may name this many repositories. Older releases answer for ``RECORDS_PAGE``."""
 
 log = structlog.get_logger()
 
@@ -52,16 +56,35 @@ async def survey(
 
     asking = {asyncio.create_task(query(node)) for node in cluster.nodes.others if first_voters}
     try:
-        while asking and any(isinstance(decide(me, *each, pages), Wait) for each in first_voters.items()):
+        while asking and any(isinstance(verdict, Wait) for _, verdict in _verdicts(me, first_voters, pages)):
             done, asking = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
             await asyncio.gather(*done)
     finally:
         await cancel_all(asking)
     accept_loss = sources is not None and sources <= pages.keys()
-    verdicts = {each: decide(me, each, first, pages, accept_loss=accept_loss) for each, first in first_voters.items()}
+    verdicts = dict(_verdicts(me, first_voters, pages, accept_loss=accept_loss))
     if any(isinstance(verdict, Restore) for verdict in verdicts.values()):
         await _remember(config, journal, cluster.peers, pages)
     return verdicts
+
+
+def _verdicts(
+    me: NodeId, first_voters: Mapping[RepoId, VoterSet], pages: Mapping[NodeId, AcceptorPage], *, accept_loss: bool = False
+) -> Iterator[tuple[RepoId, Restore | Wait]]:
+    """Yields what ``decide`` returns for each repository. Repositories of which no node has a record get the same verdict if
+    they have the same first voters and the same nodes have answered for them, so such a verdict is computed only once."""
+    records = {node: {each.repository: each for each in page.records} for node, page in pages.items()}
+    unanswered = {node: set(page.unrestored or ()) for node, page in pages.items()}
+    shared: dict[tuple[VoterSet, tuple[NodeId, ...]], Restore | Wait] = {}
+    for repository, first in first_voters.items():
+        answered = tuple(node for node in pages if repository not in unanswered[node])
+        held = {node: (records[node][repository],) for node in answered if repository in records[node]}
+        if held or (verdict := shared.get((first, answered))) is None:
+            own = {node: replace(pages[node], records=held.get(node, ()), unrestored=()) for node in answered}
+            verdict = decide(me, repository, first, own, accept_loss=accept_loss)
+            if not held:
+                shared[first, answered] = verdict
+        yield repository, replace(verdict, repository=repository) if isinstance(verdict, Restore) else verdict
 
 
 async def _remember(config: Config, journal: Journal, peers: Peers, pages: Mapping[NodeId, AcceptorPage]) -> None:

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import structlog
 
+from node.membership.record_survey import NAMED_MAX
 from node.peers.fencing import UNRESTORED
 from node.ports.errors import StorageError
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrolment, HeldRecord, Status
@@ -65,7 +66,7 @@ class RejoinSource:
 
     async def _filled(self, page: AcceptorPage, message: AcceptorRecords) -> AcceptorPage:
         if message.repositories:
-            intact = [each for each in message.repositories[:RECORDS_PAGE] if not self._fence.unrestored(each)]
+            intact = [each for each in message.repositories[:NAMED_MAX] if not self._fence.unrestored(each)]
             found = await self._epochs.records_of(intact, self._cluster.nodes.founders)
             unanswered = tuple(each for each in message.repositories if each not in found)
             return replace(page, records=tuple(filter(None, found.values())), unrestored=unanswered)

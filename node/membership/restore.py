@@ -10,6 +10,7 @@ from contextlib import aclosing
 
 import structlog
 
+from node.access.records import REGISTER
 from node.ports.errors import DiskFailed, JournalDamaged, NodeError, StorageError, WrongKind
 from node.ports.journal import Loaded
 from node.protocol.consensus.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
@@ -178,14 +179,17 @@ class Restoring:
         for step, (verdict, _) in zip(steps, await asyncio.gather(*writes), strict=True):
             if verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
                 raise StorageError(f"version {step.change.position.version} was not written: {verdict.value}")
-            self._register = self._register.applied(step.change)
+            if self._repository != REGISTER.key:
+                self._register = self._register.applied(step.change)
+        if self._repository == REGISTER.key:  # the journal leaves a long list of repositories on disk (N7)
+            self._register = (await self._storage.journal.load(self._repository, self._first_voters)).register
 
     async def _skip(self, holders: tuple[NodeId, ...]) -> None:
         """Skips ahead by copying a peer's snapshot (K9)."""
         here = self._register
         snapshot = await staged_snapshot(
             self._env.signer,
-            self._storage.store,
+            self._storage,
             self._cluster.peers,
             self._packs,
             here,

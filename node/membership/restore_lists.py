@@ -5,7 +5,7 @@ listed as ``joining`` has never been a voter, and has nothing to restore.
 """
 
 import asyncio
-from itertools import chain
+from itertools import chain, islice
 
 from node.access.records import REGISTER
 from node.catalog.nodes import decode_nodes
@@ -18,12 +18,12 @@ from node.peers.nodes import Nodes
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
 from node.protocol.model.change import Change
-from node.protocol.model.ids import NodeId, RefName, RepoId
+from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.register import Register
 from node.protocol.recovery.rejoin import RESEND_S, TRIES_MAX, Restore
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 
-KEYS_PAGE = 1024
+KEYS_PAGE = 10_000
 NODES_TAG = cluster_tag("nodes")
 
 
@@ -46,7 +46,7 @@ async def restore_lists(
         elif not (
             problem := await Restoring(env, storage, cluster, activity, verdict, founders, lossy=sources is not None).restore()
         ):
-            await storage.journal.epochs.set_unrestored(await _to_restore(env.config, storage, cluster.nodes, verdict))
+            await _record_unrestored(env.config, storage, cluster.nodes, verdict)
             return ""
         await asyncio.sleep(RESEND_S)
     return f"{REGISTER}: {problem}"
@@ -58,18 +58,20 @@ async def may_be_complete(journal: Journal, nodes: Nodes) -> bool:
     return COMPLETE_TAG in loaded.register.refs or COMPLETE_TAG in _tags(loaded.record.in_doubt)
 
 
-async def _to_restore(config: Config, storage: Storage, nodes: Nodes, restored: Restore) -> set[RepoId]:
-    register = (await storage.journal.load(REGISTER.key, nodes.founders)).register
-    accepted = restored.accepted
+async def _record_unrestored(config: Config, storage: Storage, nodes: Nodes, restored: Restore) -> None:
+    """Writes a page at a time. If the node crashes in between, the rejoin mark is still set, and the rejoin starts over."""
+    journal, accepted = storage.journal, restored.accepted
+    register = (await journal.load(REGISTER.key, nodes.founders)).register
     in_doubt = _tags(accepted.change if accepted and accepted.base == register.position else None)
+    await journal.epochs.set_unrestored(())
     if NODES_TAG not in in_doubt and await _is_joining(config, storage.store, nodes, register):
-        return set()
-    tags, after = chain(register.refs, in_doubt), ""
-    found = await offloaded(register.refs, lambda: set(filter(None, map(key_of, tags))))
-    while page := await storage.journal.integrity.keys(after, KEYS_PAGE):
-        found.update(page)
+        return
+    listed, after = filter(None, map(key_of, chain(register.refs, in_doubt))), ""
+    while keys := await offloaded(register.refs, lambda: set(islice(listed, KEYS_PAGE))):
+        await journal.epochs.add_unrestored(keys - {REGISTER.key})
+    while page := await journal.integrity.keys(after, KEYS_PAGE):
+        await journal.epochs.add_unrestored(set(page) - {REGISTER.key})
         after = page[-1]
-    return found - {REGISTER.key}
 
 
 async def _is_joining(config: Config, store: ObjectStore, nodes: Nodes, register: Register) -> bool:

@@ -2,19 +2,20 @@
 
 The node is already a member meanwhile. The fence prevents each repository from being loaded until it is restored. Requested
 repositories come first, and the others follow in batches. The journal records which ones remain, so a restart resumes the work.
+Most of a batch usually needs no work, because other nodes store it, and is marked as restored in one write.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 import structlog
 
 from node.catalog.references import reference_in
 from node.common.tasks import Tasks
 from node.membership.pack_check import report_missing_packs
-from node.membership.record_survey import survey
+from node.membership.record_survey import NAMED_LEVEL, NAMED_MAX, survey
 from node.membership.restore import Restoring
-from node.ports.errors import JournalDamaged, NodeError
+from node.ports.errors import JournalDamaged, NodeError, StorageError
 from node.protocol.messages import Moved
 from node.protocol.model.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
@@ -79,9 +80,10 @@ class Restorer:
     async def _run(self) -> None:
         pause_s, count = PAUSE_S, len(self.left)
         while True:
-            ids = sorted(self.left)
-            for start in range(0, len(ids), RECORDS_PAGE):
-                await self._restore_batch(ids[start : start + RECORDS_PAGE])
+            after = ""
+            while page := self._page(after):
+                await self._restore_batch(page)
+                after = page[-1]
             if len(self.left) < count and not self._storage.fence.refusal:
                 pause_s, count = PAUSE_S, len(self.left)
                 self._storage.fence.lift()  # lets maintenance handle the restored doubts, skipped history and large files
@@ -97,24 +99,63 @@ class Restorer:
         except NodeError as error:
             log.debug("restored repositories are left to the scrub", error=str(error))
 
+    def _page(self, after: str) -> Sequence[RepoId]:
+        limit = NAMED_MAX if self._storage.journal.levels.current.active >= NAMED_LEVEL else RECORDS_PAGE
+        try:
+            return self._epochs.unrestored_page(after, limit)
+        except StorageError:
+            return ()  # the journal has failed, which /health reports
+
     async def _restore_batch(self, repositories: Sequence[RepoId]) -> None:
         slots = asyncio.Semaphore(RESTORES_MAX)
         try:
-            if not self._cluster.catalog.complete:  # the catalog may still reflect the rolled-back disk
-                await self._cluster.catalog.refresh()
-            first = {each: await self._cluster.catalog.first_voters(each) for each in repositories if each in self.left}
+            first = await self._first_voters(repositories)
             listed = {each: voters for each, voters in first.items() if voters is not None}
-            for unlisted in first.keys() - listed.keys():
-                await self._drop_unlisted(unlisted)
+            rows = await self._epochs.records_of(repositories, self._cluster.nodes.founders)
+            absent = {each for each, row in rows.items() if row is None}
+            unlisted = first.keys() - listed.keys()
+            for repository in unlisted - absent:
+                if repository in self.left:
+                    await self._drop_unlisted(repository)
+            await self._mark_all(unlisted & absent)
             verdicts = await survey(
                 self._env.config, self._storage.journal, self._cluster, self._epochs.epoch.incarnation, listed, self.sources
             )
+            done = {each for each, verdict in verdicts.items() if each in absent and self._needs_no_write(verdict)}
+            await self._mark_all(done)
         except Exception as error:
             self._failed(repositories[0], error)
             return
         async with asyncio.TaskGroup() as group:
             for repository, verdict in verdicts.items():
-                group.create_task(self._restore_once(repository, listed[repository], verdict, slots))
+                if repository not in done:
+                    group.create_task(self._restore_once(repository, listed[repository], verdict, slots))
+
+    async def _first_voters(self, repositories: Sequence[RepoId]) -> dict[RepoId, VoterSet | None]:
+        """Like ``Catalog.first_voters``, but one query to a majority confirms all keys that have no listing."""
+        catalog = self._cluster.catalog
+        if not catalog.complete or not all(map(catalog.get, repositories)):  # it may still reflect the rolled-back disk
+            await catalog.refresh()
+        unlisted = None if catalog.complete else catalog.founders
+        return {each: listing.voters if (listing := catalog.get(each)) else unlisted for each in repositories}
+
+    def _needs_no_write(self, verdict: Restore | Wait) -> bool:
+        """Whether restoring would write nothing to a journal that has no row for the repository."""
+        if isinstance(verdict, Wait) or verdict.voters.number:
+            return False
+        blank = verdict.committed == ORIGIN and verdict.promised == NO_BALLOT and verdict.accepted is None
+        return blank or self._env.config.me not in verdict.voters.nodes
+
+    async def _mark_all(self, repositories: Collection[RepoId]) -> None:
+        """Marks the repositories as restored, except for those that a request is restoring at this moment."""
+        if free := [each for each in repositories if each not in self._active]:
+            self._active |= dict.fromkeys(free, marked := asyncio.Event())
+            try:
+                await self._epochs.mark_restored(*free)
+            finally:
+                for each in free:
+                    del self._active[each]
+                marked.set()
 
     async def _drop_unlisted(self, repository: RepoId) -> None:
         """Drops an unlisted key, usually a name rather than an ID. A local copy can only come from history that is now lost."""

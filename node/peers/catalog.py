@@ -152,6 +152,17 @@ class Catalog:
             await asyncio.sleep(0)
         return found
 
+    async def by_first_voters(self, wanted: Callable[[VoterSet], bool]) -> AsyncIterator[tuple[VoterSet, list[RepoId]]]:
+        """Yields pages of the repositories whose first voters are ``wanted``. Other repositories are not read."""
+        text = ""
+        while found := self.index.page(Kind.FIRST_VOTERS, text, 1):
+            text, after = found[0][0], ""
+            if wanted(voters := VoterSet.of(map(NodeId, text.split(",")))):
+                while page := self.index.having(Kind.FIRST_VOTERS, text, after, PAGE):
+                    yield voters, page
+                    after = page[-1]
+            await asyncio.sleep(0)
+
     async def expired(self, now_ms: int) -> AsyncIterator[RepoId]:
         """Yields the repositories whose time in the trash has ended, oldest first."""
         after = ""

@@ -83,7 +83,15 @@ class Epochs(Protocol):
         """Records the repositories to restore. It is allowed only at level 2, while the rejoin mark is set."""
         ...
 
-    async def mark_restored(self, repository: RepoId) -> None: ...
+    async def add_unrestored(self, repositories: Collection[RepoId]) -> None:
+        """Continues ``set_unrestored`` with another page."""
+        ...
+
+    def unrestored_page(self, after: str, limit: int) -> Sequence[RepoId]:
+        """Returns the first of ``unrestored`` that sort after ``after``."""
+        ...
+
+    async def mark_restored(self, *repositories: RepoId) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)

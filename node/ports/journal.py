@@ -10,6 +10,7 @@ from node.ports.epochs import Epochs
 from node.ports.errors import JournalDamaged
 from node.ports.integrity import JournalIntegrity
 from node.ports.levels import LevelStore
+from node.ports.list_index import IncomingList
 from node.protocol.consensus.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind, VoterReport
 from node.protocol.consensus.set_aside import SetAside
@@ -268,6 +269,14 @@ class Journal(Protocol):
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:
         """All rows after ``after``, sorted by key."""
+        ...
+
+    async def without_history(self, repositories: Sequence[RepoId]) -> Sequence[RepoId]:
+        """Those of ``repositories`` that have neither a committed change nor a tombstone on this node."""
+        ...
+
+    async def receive_list(self) -> IncomingList | None:
+        """Returns a place on disk for the long list of repositories in a snapshot, or ``None`` if the journal has no disk."""
         ...
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:

@@ -1,10 +1,11 @@
-"""The file that indexes a long list of repositories (N7). Everything in it can be built again from ``gitquorum/access``."""
+"""The files that keep a long list of repositories out of memory (N7). None of them has the only copy of anything."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from node.catalog.index import Changes
-from node.protocol.model.ids import Oid, Position
+from node.protocol.model.ids import Oid, Position, RefName
+from node.protocol.model.refs import Ref, RefTable
 
 
 class IndexFile(Protocol):
@@ -42,3 +43,13 @@ class IndexFolder(Protocol):
         """Returns a new, empty file, and deletes all others. A deleted file that is still open remains readable."""
 
     async def close(self) -> None: ...
+
+
+class IncomingList(Protocol):
+    """The list's tags in a snapshot that is being received."""
+
+    async def add(self, tags: Sequence[tuple[RefName, Oid, Oid | None]]) -> None:
+        """Raises ``ValueError`` for an invalid or repeated tag, and ``ListUnreadable``."""
+
+    def with_rest(self, resident: Mapping[RefName, Ref]) -> RefTable:
+        """Returns the snapshot's refs, given those outside the list."""

@@ -17,7 +17,6 @@ import structlog
 from node.common.tasks import Tasks, cancel_all
 from node.peers.peers import Peers
 from node.ports.errors import Busy, NodeError, PackRefused, StorageError, TransportError
-from node.ports.objects import ObjectStore
 from node.ports.system import Signer
 from node.protocol.consensus.set_aside import SetAside
 from node.protocol.messages import History, HistoryPage, Query
@@ -27,7 +26,7 @@ from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused, Step, deciders, steps
 from node.replica.applier import Applier
 from node.replica.journal_writer import JournalWriter
-from node.replica.parts import ClusterView, Environment
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.snapshots import NoSnapshot, staged_snapshot
 from node.replica.transfer.packs import Packs
 
@@ -104,7 +103,7 @@ class CatchingUp:
     def __init__(
         self,
         env: Environment,
-        store: ObjectStore,
+        storage: Storage,
         cluster: ClusterView,
         replica: Learner,
         writer: JournalWriter,
@@ -112,7 +111,7 @@ class CatchingUp:
         applier: Applier,
         tasks: Tasks,
     ) -> None:
-        self._env, self._store, self._cluster = env, store, cluster
+        self._env, self._storage, self._cluster = env, storage, cluster
         self._replica = replica
         self._writer = writer
         self._packs = packs
@@ -177,7 +176,7 @@ class CatchingUp:
                 here = replica.register
                 await self._writer.skip_to(
                     await staged_snapshot(
-                        self._env.signer, self._store, self._cluster.peers, self._packs, here, holders, self._known_committed
+                        self._env.signer, self._storage, self._cluster.peers, self._packs, here, holders, self._known_committed
                     )
                 )
         except HistoryRefused as error:

@@ -139,7 +139,7 @@ class ReplicaHost:
         self._writer = JournalWriter(env, storage, activity.transactions, self, self._messaging, self._applier, self._tasks)
         self._commits = Commits(env, storage, cluster, activity, self, self._applier, self._answers, self._tasks)
         self._staging = Staging(storage.store, activity.files, self.packs, self.feed, self._tasks)
-        self._catching_up = CatchingUp(env, storage.store, cluster, self, self._writer, self.packs, self._applier, self._tasks)
+        self._catching_up = CatchingUp(env, storage, cluster, self, self._writer, self.packs, self._applier, self._tasks)
         self.suspect(cluster.peers.suspected)
         self.feed(Tick())
 

@@ -4,24 +4,30 @@ Packs may be replaced meanwhile. The next attempt then gets the newer list, and 
 """
 
 import asyncio
-from collections.abc import Collection, Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Collection, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
 
 import structlog
 
+from node.access.records import REGISTER
+from node.catalog.repositories import ENTRY_PREFIX, belongs_on_disk
 from node.peers.peers import Peers
 from node.ports.errors import NodeError, PackRefused, TransportError
+from node.ports.journal import Journal
+from node.ports.list_index import IncomingList
 from node.ports.objects import ObjectStore
 from node.ports.system import Signer
 from node.protocol.messages import SnapshotPage, SnapshotWanted
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.ids import NodeId, Position
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused
 from node.protocol.recovery.snapshot import Snapshot, proved
+from node.replica.parts import Storage
 from node.replica.transfer.packs import Packs
 
 PAGE_TIMEOUT_S = 5.0
@@ -37,7 +43,7 @@ class NoSnapshot(NodeError):
 
 async def staged_snapshot(
     signer: Signer,
-    store: ObjectStore,
+    storage: Storage,
     peers: Peers,
     packs: Packs,
     here: Register,
@@ -54,9 +60,9 @@ async def staged_snapshot(
     failures: list[str] = []
     for holder in holders:
         try:
-            pages = await snapshot_pages(peers, here, holder)
-            snapshot = await _proved(signer, here, pages, known_committed)
-            await _stage(store, packs, here, snapshot, pages, (holder, *holders), lossy)
+            pages, incoming = await _received(storage.journal, peers, here, holder)
+            snapshot = await _proved(signer, here, pages, known_committed, incoming)
+            await _stage(storage.store, packs, here, snapshot, pages, (holder, *holders), lossy)
         except (NoSnapshot, HistoryRefused, TransportError, PackRefused) as error:
             failures.append(f"{holder}: {error}")
         else:
@@ -66,26 +72,54 @@ async def staged_snapshot(
     raise NoSnapshot("; ".join(failures) or "no reachable peer")
 
 
-async def snapshot_pages(peers: Peers, here: Register, holder: NodeId) -> list[SnapshotPage]:
+async def snapshot_pages(peers: Peers, here: Register, holder: NodeId) -> AsyncGenerator[SnapshotPage, None]:
     """Fetch a snapshot's pages from ``holder``, without verifying them. Raises ``NoSnapshot`` or ``TransportError``."""
-    pages: list[SnapshotPage] = []
     question = SnapshotWanted(here.repository, here.position.version)
-    while len(pages) < PAGES_MAX:
-        pages.append(page := await peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S))
+    for following in range(1, PAGES_MAX + 1):
+        page = await peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S)
         if not page.version:
             raise NoSnapshot("the peer has no snapshot to offer")
+        yield page
         if not page.more:
-            return pages
-        question = replace(question, version=page.version, page=len(pages))
+            return
+        question = replace(question, version=page.version, page=following)
     raise NoSnapshot(f"the peer's snapshot has more than {PAGES_MAX} pages")
 
 
-async def _proved(signer: Signer, here: Register, pages: Sequence[SnapshotPage], known: Collection[Position]) -> Snapshot:
+async def _received(
+    journal: Journal, peers: Peers, here: Register, holder: NodeId
+) -> tuple[list[SnapshotPage], IncomingList | None]:
+    """Fetches all pages. The tags of a long list of repositories are taken out of the pages, and written to disk (N7)."""
+    pages: list[SnapshotPage] = []
+    incoming, refs, stripped = None, 0, 0
+    async with aclosing(snapshot_pages(peers, here, holder)) as arriving:
+        async for page in arriving:
+            pages.append(page)
+            refs += len(page.refs)
+            if incoming is None and here.repository == REGISTER.key and belongs_on_disk(journal.levels.current.active, refs):
+                incoming = await journal.receive_list()
+            while incoming is not None and stripped < len(pages):
+                pages[stripped] = await _without_list(pages[stripped], incoming)
+                stripped += 1
+    return pages, incoming
+
+
+async def _without_list(page: SnapshotPage, incoming: IncomingList) -> SnapshotPage:
+    try:
+        await incoming.add([row for row in page.refs if row[0].startswith(ENTRY_PREFIX)])
+    except ValueError as error:
+        raise HistoryRefused(f"a snapshot has a bad ref: {error}") from error
+    return replace(page, refs=tuple(row for row in page.refs if not row[0].startswith(ENTRY_PREFIX)))
+
+
+async def _proved(
+    signer: Signer, here: Register, pages: Sequence[SnapshotPage], known: Collection[Position], incoming: IncomingList | None
+) -> Snapshot:
     def flaw(voters: VoterSet, certificate: Certificate) -> str | None:
         return certificate.flaw(voters, signer.verify_history)
 
-    work = partial(proved, here.repository, pages, flaw, frozenset(known))
-    snapshot = await asyncio.to_thread(work) if len(pages) > 1 and (pages[1].refs or pages[1].files) else work()
+    work = partial(proved, here.repository, pages, flaw, frozenset(known), incoming.with_rest if incoming else RefTable)
+    snapshot = await asyncio.to_thread(work) if any(page.refs or page.files for page in pages[1:]) else work()
     if snapshot.register.position.version <= here.position.version:
         raise NoSnapshot("the peer has no newer version")
     if here.position.version and not snapshot.register.voters.may_follow(here.voters):

@@ -20,7 +20,7 @@ from node.protocol.model.ids import Digest, Oid, Position
 from node.storage.journal.errors import is_full, primary_code
 
 FOLDER = ".list"
-FORMAT = 1
+FORMAT = 2
 """Increase this number whenever the tables or ``catalog/index.py``'s terms change. A file of another format is built again."""
 OPEN_MAX = 2
 """The file in use and its predecessor stay open."""

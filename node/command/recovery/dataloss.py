@@ -214,8 +214,8 @@ def _read(node: ClusterNode) -> tuple[dict[str, Holding], str]:
     with copied(node.data) as db:
         record = read_member_record(db)
         forgot = "" if record.state is MemberState.MEMBER else f"it has lost its earlier data: {record.reason or 'it is new'}"
-        if left := unrestored.read(db):
-            forgot = forgot or f"it has not restored {len(left):,} of its repositories"
+        if left := unrestored.count(db):
+            forgot = forgot or f"it has not restored {left:,} of its repositories"
         after = ""
         while page := keys(db, after, PAGE):
             after = page[-1]

@@ -14,7 +14,7 @@ and then fetches the changes that it missed. A replica that cannot be repaired y
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from weakref import WeakValueDictionary
 
 import structlog
@@ -270,7 +270,7 @@ class Repair:
         version, damaged = register.position.version, {finding.pack for finding in findings} - {None}
         for peer in sources(self._env.config, self._peers, register):
             with suppress(TransportError, NoSnapshot):
-                pages = await snapshot_pages(self._peers, register, peer)
+                pages = [replace(page, refs=()) async for page in snapshot_pages(self._peers, register, peer)]
                 listed = {each.pack for page in pages for each in page.listed}
                 if (pages[0].outline and pages[0].outline.deleted_at_version > version) or damaged - listed:
                     return True

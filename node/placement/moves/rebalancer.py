@@ -38,9 +38,9 @@ QUEUE_MAX = 4096
 """The maximum number of jobs that one pass queues. The next pass finds the rest."""
 PASS_S, IDLE_PASS_S = 1.0, 3600.0
 REST_SHARE = 20
+"""After a pass, the rebalancer pauses for the time that the pass spent on the event loop, multiplied by this factor."""
 UNPACED_S = 0.5
 """A pass that has found no work after this much time rests after every page, so that a long list does not slow clients."""
-"""After a pass, the rebalancer pauses for the time that the pass spent on the event loop, multiplied by this factor."""
 BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
 """While clients are writing, the pause after an optional move is the move's duration times this factor, up to this maximum."""
 STEP_IN_S, OPTIONAL_STEP_IN_S = 60.0, 600.0
@@ -78,7 +78,7 @@ class _View:
         self.version = nodes.version
         self.live = peers.others - peers.heartbeats.unanswering | {config.me}
         self.states = {node: record.state for node, record in nodes.current.nodes.items()}
-        self._replicas = nodes.replicas
+        self._replicas, self._copies = nodes.replicas, nodes.copies
         self._gone = Counter(map(nodes.region_of, nodes.current.having("gone")))
         self._home_of = cluster.catalog.home_of
 
@@ -86,6 +86,11 @@ class _View:
         """Returns how many voters the repository needs. A gone node lowers that number only if enough voters remain."""
         floor = COPIES_MIN if repository == REGISTER.key else self._replicas or COPIES_MIN
         return max(1, wanted, min(floor, wanted + self._gone[self._home_of(repository)]))
+
+    def are_at_risk(self, voters: VoterSet) -> bool:
+        """Whether these voters are too few, or one of them is leaving or has left."""
+        active = sum(self.states.get(node) == "active" for node in voters.nodes)
+        return active < max(len(voters.nodes), self._copies)
 
     def step(self, repository: RepoId, voters: VoterSet, wanted: tuple[NodeId, ...]) -> Step | None:
         if voters.listed > self.version:
@@ -172,7 +177,7 @@ class Rebalancer:
         restoring, comparing, compared = self._storage.fence.restoring, self._env.clock.now() >= self._compare_at, True
         if comparing:
             self._compare_at = self._env.clock.now() + RETRY_S_MAX
-        async for page in self._pages():
+        async for page in self._pages(view):
             began_at = self._env.clock.now()
             for held in page:
                 if held.voters is None:
@@ -203,14 +208,19 @@ class Rebalancer:
         await asyncio.sleep(max(PASS_S, REST_SHARE * busy_s))
         return 0.0 if restoring else tally.again_at
 
-    async def _pages(self) -> AsyncIterator[list[Held]]:
+    async def _pages(self, view: _View) -> AsyncIterator[list[Held]]:
         """Yields this node's copies and its missing read replicas. Also yields listed repositories that name this node as a
-        first voter but do not exist here yet: they may still be created, so they too must be moved off a leaving node."""
+        first voter but do not exist here yet: they may still be created, so they too must be moved off a leaving node.
+
+        Only a cluster with several regions reads the whole list, because any repository may need a read replica here."""
         journal, catalog, me = self._storage.journal, self._cluster.catalog, self._env.config.me
-        after = ""
+        after, one_region = "", len(self._cluster.nodes.regions) == 1
+        if one_region:  # before the copies, so that a repository that is created meanwhile is not missed
+            async for first, ids in catalog.by_first_voters(lambda each: me in each.nodes and view.are_at_risk(each)):
+                yield [Held(repository, ORIGIN, first, False) for repository in await journal.without_history(ids)]
         while True:
             rows = {each.repository: each for each in await journal.held(after, PAGE)}
-            listed = catalog.ids(after, PAGE)
+            listed = [] if one_region else catalog.ids(after, PAGE)
             last = min((max(keys) for keys in (rows, listed) if len(keys) == PAGE), default=None)
             page = [each for each in rows.values() if each.position.version]
             for repository in listed:

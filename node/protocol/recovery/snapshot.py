@@ -10,7 +10,7 @@ from itertools import islice
 
 from node.protocol.messages import HistoryEntry, Outline, SnapshotPage
 from node.protocol.model.certificate import Certificate
-from node.protocol.model.ids import Position, RepoId
+from node.protocol.model.ids import Position, RefName, RepoId
 from node.protocol.model.lfs import FileTable
 from node.protocol.model.names import check_stored_ref
 from node.protocol.model.quorum import VoterSet
@@ -75,8 +75,10 @@ def proved(
     pages: Sequence[SnapshotPage],
     flaw: Callable[[VoterSet, Certificate], str | None],
     known_committed: Collection[Position] = (),
+    table: Callable[[dict[RefName, Ref]], RefTable] = RefTable,
 ) -> Snapshot:
     """Assemble and verify a snapshot. As in ``catch_up.steps``, a known committed position can replace a certificate.
+    ``table`` builds the table of refs, and adds any refs that the caller has taken out of the pages.
 
     Raises:
         HistoryRefused: the snapshot cannot be verified.
@@ -93,7 +95,7 @@ def proved(
         if reason := "it belongs to another change" if foreign else flaw(change.voters_before(outline.voters), certificate):
             raise HistoryRefused(f"the certificate of version {position.version} is invalid: {reason}")
     try:
-        refs = RefTable({check_stored_ref(name): Ref(oid, peeled) for page in pages for name, oid, peeled in page.refs})
+        refs = table({check_stored_ref(name): Ref(oid, peeled) for page in pages for name, oid, peeled in page.refs})
     except ValueError as error:
         raise HistoryRefused(f"a snapshot has a bad ref: {error}") from error
     packs = Table({each.pack.name: each for page in pages for each in page.listed})

@@ -105,12 +105,13 @@ class QuotaService:
             return await self._count_here(name)
         if "/" in name:
             return await self._sum([each] if (each := catalog.lists.holder(name)) else [], exact=exact)
-        ids, after = set(await catalog.having(Kind.TRASH_OWNER, name)), prefix
+        total, after = 0, prefix
         while page := {key: each for key, each in catalog.names(after, PAGE) if key.startswith(prefix)}:
-            ids.update(page.values())
-            after = max(page)
-            await asyncio.sleep(0)
-        return await self._sum(sorted(ids), exact=exact)
+            total, after = total + await self._sum(sorted(page.values()), exact=exact), max(page)
+        after = ""
+        while trash := catalog.index.having(Kind.TRASH_OWNER, name, after, PAGE):
+            total, after = total + await self._sum(trash, exact=exact), trash[-1]
+        return total
 
     async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
         """Sums the repositories' sizes. If a repository has outposts, its largest reported size is used."""

@@ -18,6 +18,7 @@ import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
@@ -51,13 +52,15 @@ from node.storage.journal.startup.clean_shutdown import is_sealed, seal
 from node.storage.journal.startup.file_check import abandon, after_close
 from node.storage.journal.startup.members import check_members
 from node.storage.journal.startup.recovery import check_access, open_checked
-from node.storage.journal.tables import departures, skipped
+from node.storage.journal.tables import departures, skipped, unrestored
 from node.storage.journal.tables.epochs import SqliteEpochs
 from node.storage.journal.tables.followed import SqliteFollowed
 from node.storage.journal.tables.named_files import count_removals
+from node.storage.journal.tables.received_list import ReceivedList
 from node.storage.journal.tables.rows import RegisterRow
 from node.storage.journal.tables.stored_list import StoredList, Totals, write_totals
 from node.storage.journal.tables.tree import SqliteTree
+from node.storage.journal.tables.unrestored import Unrestored
 from node.storage.journal.tables.values import read_refs
 from node.storage.journal.writes import ACCEPTED_MAX, OpWrite, Remembered, keep_notes, set_aside, trim_transactions
 from node.storage.lock import DataDirectoryLock
@@ -89,7 +92,8 @@ class SqliteJournal:
     ) -> None:
         self._identity = identity
         self._lock = lock
-        self.epochs = SqliteEpochs(identity.journal, connection)
+        left = Unrestored(unrestored.count(connection), lambda *query: self._list.read(*query), self.fail)
+        self.epochs = SqliteEpochs(identity.journal, connection, left)
         self.levels = SqliteLevels(connection)
         self.files_removed = count_removals(connection)
         self._sequence = reads.sequence(connection)
@@ -240,6 +244,7 @@ class SqliteJournal:
         later: bool = False,
     ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
         request = OpWrite(op, at_ms, certificate, tuple(packs))
+        received = ReceivedList.of(op) if type(op) is SnapshotOp else None
 
         def work(db: sqlite3.Connection) -> tuple[WriteVerdict, AcceptorRecord]:
             self._grown = self._grown or isinstance(op, CommitOp | SnapshotOp)
@@ -251,6 +256,8 @@ class SqliteJournal:
                 raise
             if answer[0] is WriteVerdict.DONE:
                 self.epochs.count(db)
+                if received is not None:
+                    write_totals(db, received.totals)
             return answer
 
         try:
@@ -260,7 +267,17 @@ class SqliteJournal:
             written.set_exception(error)
         if later:
             self._queued[op.repository] = written
+        if received is not None:
+            written.add_done_callback(partial(self._list_stored, received))
         return written
+
+    async def receive_list(self) -> ReceivedList:
+        return await asyncio.to_thread(ReceivedList, self._file.parent)
+
+    def _list_stored(self, received: ReceivedList, written: "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]") -> None:
+        """Runs before the replica learns that its snapshot is written, so no later change has been written yet."""
+        if not (written.cancelled() or written.exception()) and written.result()[0] is WriteVerdict.DONE:
+            received.stored_as = self._list.now
 
     async def depart(self, repository: RepoId, moved: Moved) -> bool:
         def work(db: sqlite3.Connection) -> bool:
@@ -368,6 +385,9 @@ class SqliteJournal:
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:
         return await self._query_history(lambda db: reads.held(db, after, limit))
+
+    async def without_history(self, repositories: Sequence[RepoId]) -> Sequence[RepoId]:
+        return await self._query_history(lambda db: reads.without_history(db, repositories))
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:
         return await self._query(lambda db: reads.inline_pack(db, pack.sha256))

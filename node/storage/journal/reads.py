@@ -5,7 +5,7 @@ They run on a few threads of their own (``ReadPool``), so neither the event loop
 
 import asyncio
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
@@ -26,7 +26,17 @@ from node.storage.journal.errors import storage_error
 from node.storage.journal.schema import connect_reader
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.departures import SEQUENCE, departure
-from node.storage.journal.tables.rows import HistoryRow, RegisterRow, pack_sum, read_row, record_of, transaction_sum, use_sum
+from node.storage.journal.tables.rows import (
+    AMONG,
+    HistoryRow,
+    RegisterRow,
+    among,
+    pack_sum,
+    read_row,
+    record_of,
+    transaction_sum,
+    use_sum,
+)
 from node.storage.journal.tables.skipped import skipped
 from node.storage.journal.tables.values import read_files, read_locks, read_packs, read_refs
 
@@ -198,6 +208,12 @@ def changed(db: sqlite3.Connection, since: int, limit: int, *, departures: bool 
 
 def held(db: sqlite3.Connection, after: str, limit: int) -> list[Held]:
     return [_held(*row) for row in db.execute(_READ_HELD, (after, limit))]
+
+
+def without_history(db: sqlite3.Connection, repositories: Sequence[RepoId]) -> list[RepoId]:
+    query = f"SELECT repository FROM registers WHERE repository {AMONG} AND (version > 0 OR voters IS NOT NULL)"
+    known = {repository for (repository,) in db.execute(query, among(repositories))}
+    return [each for each in repositories if each not in known]
 
 
 def _held(repository: RepoId, version: int, digest: Digest, voters: str | None, present: int) -> Held:

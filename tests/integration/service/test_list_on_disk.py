@@ -1,5 +1,6 @@
 """A running cluster moves its list of repositories to disk (N7). One node keeps its list in memory, and must agree (K6)."""
 
+import shutil
 import subprocess
 
 from node.access.records import REGISTER
@@ -20,7 +21,7 @@ def is_on_disk(box):
     return refs.resident is not refs
 
 
-async def test_names_resolve_as_before_after_the_move_a_restart_and_a_repair(tmp_path, monkeypatch):
+async def test_names_resolve_as_before_after_the_move_a_restart_a_repair_and_a_rejoin(tmp_path, monkeypatch):
     cluster = InProcessCluster(disks=tmp_path, trash_days=7)
     box, folder = cluster[A], tmp_path / A / "gitquorum/access.git"
 
@@ -67,4 +68,17 @@ async def test_names_resolve_as_before_after_the_move_a_restart_and_a_repair(tmp
         await until(lambda: box.runtime.integrity.state().repaired)
         await until(lambda: box.runtime.cluster.catalog.names("", 1) == [("acme/last", "acme/later")])
         assert set(causes) == {Cause.DAMAGED}
+        await check("acme/last", "acme/new")
+
+        await box.release().stop()
+        shutil.rmtree(tmp_path / A)
+        monkeypatch.setattr("node.protocol.recovery.snapshot.FAR", 0)
+        monkeypatch.setattr("node.protocol.recovery.snapshot.REFS_PER_PAGE", 3)
+        open_disk()
+        received, receive = [], box.journal.receive_list
+        monkeypatch.setattr(box.journal, "receive_list", lambda: received.append(1) or receive())
+        box.store = DiskObjects(tmp_path / A, GitLimits(free_bytes_min=0))
+        await box.start()
+        await until(lambda: box.journal.identity.incarnation > 1 and not box.journal.epochs.unrestored and is_on_disk(box), 30)
+        assert received
         await check("acme/last", "acme/new")

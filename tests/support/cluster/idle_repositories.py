@@ -2,41 +2,46 @@
 
 All data is written by the journal's own functions, but without votes and without an fsync per change. The store creates the
 first repository's folder, and the other folders are copies. The changes depend only on the repository's number, so they match
-on all nodes. Signatures are zeros, since no node has to learn these changes from a peer.
+on all nodes. Signatures are zeros, unless the caller gives the nodes' keys so that a peer can learn the changes.
 """
 
 import asyncio
 import json
 import os
-import shutil
 import sqlite3
 import subprocess
-from collections.abc import Sequence
-from contextlib import AsyncExitStack
-from functools import partial
+import zlib
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, closing
+from dataclasses import replace
+from functools import partial, reduce
 from hashlib import sha256
 from itertools import islice
+from operator import xor
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from node.access.records import REGISTER
-from node.catalog.repositories import entry_tag, key_of
+from node.catalog.index import terms_of
+from node.catalog.repositories import ENTRY_PREFIX, Entry, Listing, entry_tag, key_of
 from node.command.client import request
 from node.command.drill.push import ZERO, commit
 from node.config import Config
+from node.crypto.keys import Keyring, public_text, read_private
 from node.protocol.consensus.acceptor import AcceptOp, CommitOp, PromiseOp
 from node.protocol.messages import InlinePack
-from node.protocol.model.certificate import Certificate, SignedVote
+from node.protocol.model.certificate import Certificate, SignedVote, StatementKind
 from node.protocol.model.change import UPDATES_PER_REQUEST_MAX, Change, ChangeKind, PackRef, RefUpdate, Request
-from node.protocol.model.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
+from node.protocol.model.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RepoId, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import DEFAULT_HEAD, Register
+from node.protocol.model.table import MODULUS, entry_hash
 from node.storage.git.locations import STAGE
 from node.storage.git.packs.pack_files import Sources
 from node.storage.git.repositories import Repositories
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.tables.rows import read_row, row_sum, write_row
-from node.storage.journal.tables.stored_list import Row, Totals, write_totals
+from node.storage.journal.tables.stored_list import Totals, write_totals
 from node.storage.list_index import FOLDER
 from tests.support.cluster.lab import Lab
 from tests.support.in_process import insides
@@ -46,6 +51,8 @@ BULK_PAGE = 50_000
 OWNERS = 50
 SEED = "bench/seed"
 AT_MS = 1_800_000_000_000
+
+Keys = Mapping[NodeId, Keyring]
 
 
 def name_of(number: int) -> str:
@@ -58,61 +65,91 @@ def seed(cluster: Lab) -> None:
     assert all(request(node.url, "GET", "/-/trash").ok for node in cluster.nodes)
 
 
-async def list_idlers(config: Config, numbers: range) -> None:
-    """Adds the idle repositories to the repository list. All share ``SEED``'s blob, like real entries with equal voters."""
+def keys_of(configs: Sequence[Config]) -> Keys:
+    private = {each.me: read_private(each.private_key) for each in configs}
+    return {node: Keyring(node, key, {node: [public_text(key)]}) for node, key in private.items()}
+
+
+async def list_idlers(
+    config: Config,
+    numbers: range,
+    *,
+    like: Callable[[int], str] = lambda _: SEED,
+    per_change: int = UPDATES_PER_REQUEST_MAX,
+    keys: Keys | None = None,
+) -> None:
+    """Adds the idle repositories to the repository list. Each shares the blob of the repository that ``like`` names, as real
+    entries with equal voters do. The changes have certificates if ``keys`` are given."""
     journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
     try:
         register = (await journal.load(REGISTER.key, config.voters)).register
-        blob, position = register.refs[entry_tag(SEED)].oid, register.position
-        for first in range(0, len(numbers), UPDATES_PER_REQUEST_MAX):
-            batch = numbers[first : first + UPDATES_PER_REQUEST_MAX]
-            updates = tuple(RefUpdate(entry_tag(name_of(number)), ZERO_OID, blob) for number in batch)
-            asked = Request(TxnId(f"20270115-e{batch[0]:019}"), "bench", config.voters.nodes[0], AT_MS, updates)
+        blobs, position = {name: register.refs[entry_tag(name)].oid for name in set(map(like, numbers))}, register.position
+        for first in range(0, len(numbers), per_change):
+            batch = numbers[first : first + per_change]
+            updates = tuple(RefUpdate(entry_tag(name_of(number)), ZERO_OID, blobs[like(number)]) for number in batch)
+            asked = Request(TxnId(f"20270115-e{batch[0]:019}"), "bench", register.voters.nodes[0], AT_MS, updates)
             change = Change(REGISTER.key, position, ChangeKind.UPDATE, (asked,))
-            await journal.write(CommitOp(REGISTER.key, change), at_ms=AT_MS)
+            certificate = _certificate(change, register.voters, keys) if keys else None
+            writing = journal.write(CommitOp(REGISTER.key, change), at_ms=AT_MS, certificate=certificate)
+            if first % UPDATES_PER_REQUEST_MAX < per_change or batch[-1] == numbers[-1]:
+                await writing
             position = change.position
+        assert (await journal.load(REGISTER.key, config.voters)).register.position == position
     finally:
         await journal.close()
 
 
 async def list_idlers_in_bulk(configs: Sequence[Config], numbers: range) -> None:
     """Like ``list_idlers`` for all nodes, but ten times as fast. It writes only the rows of the refs, so the history lacks the
-    entries, and no node could catch up or rejoin. The indexes of the list are deleted, because they lack the entries too."""
+    entries, and no node could catch up or rejoin. If a node has an index of the list, the entries are added to that too."""
     async with AsyncExitStack() as stack:
         journals = [SqliteJournal.open(each.data_dir, node=each.me, cluster=each.cluster) for each in configs]
-        for journal, config in zip(journals, configs, strict=True):
+        for journal in journals:
             stack.push_async_callback(journal.close)
-            shutil.rmtree(config.data_dir / FOLDER, ignore_errors=True)
+        paths = (path for each in configs for path in (each.data_dir / FOLDER).glob("*.sqlite"))
+        indexes = [stack.enter_context(closing(sqlite3.connect(path, check_same_thread=False))) for path in paths]
         refs = (await journals[0].load(REGISTER.key, configs[0].voters)).register.refs
-        blob, listed = refs[entry_tag(SEED)].oid, ((tag, ref.oid) for tag, ref in refs.items() if key_of(tag))
-        totals = Totals().counting(_row(*each) for each in listed)
+        listed = ((tag, ref.oid) for tag, ref in refs.items() if key_of(tag))
+        totals = Totals().counting((tag, oid, None, row_sum("refs", REGISTER.key, tag, oid, None)) for tag, oid in listed)
+        blob, value = refs[entry_tag(SEED)].oid, str(refs[entry_tag(SEED)])
+        prefixes = [term.removesuffix(SEED) for term in terms_of(SEED, Entry(Listing(configs[0].voters.nodes)))]
         in_order = (number for owner in range(OWNERS) for number in numbers[owner::OWNERS])
-        while rows := [_row(entry_tag(name_of(number)), blob) for number in islice(in_order, BULK_PAGE)]:
-            before, totals = totals, totals.counting(rows)
-            add = partial(_add_rows, rows, before.checksum ^ totals.checksum, totals)
-            await asyncio.gather(*(insides.within(journal, add) for journal in journals))
+        writing: asyncio.Future[list[None]] | None = None
+        while names := list(map(name_of, islice(in_order, BULK_PAGE))):  # a page is computed while the last one is written
+            sums = {(tag := ENTRY_PREFIX + name): row_sum("refs", REGISTER.key, tag, blob, None) for name in names}
+            checksum, total = reduce(xor, sums.values()), sum(entry_hash(tag, value) for tag in sums)
+            totals = Totals(totals.rows + len(sums), totals.checksum ^ checksum, (totals.total + total) % MODULUS)
+            terms = [prefix + name for prefix in prefixes for name in names]
+            add_rows = partial(_add_rows, json.dumps(sums), blob, checksum, totals)
+            add_terms = partial(_add_terms, json.dumps(terms), sum(map(zlib.crc32, map(str.encode, terms))))
+            if writing is not None:
+                await writing
+            rows = (insides.within(journal, add_rows) for journal in journals)
+            writing = asyncio.gather(*rows, *(asyncio.to_thread(add_terms, index) for index in indexes))
+            await asyncio.sleep(0)
+        if writing is not None:
+            await writing
 
 
-def _row(tag: RefName, blob: Oid) -> Row:
-    return tag, blob, None, row_sum("refs", REGISTER.key, tag, blob, None)
-
-
-def _add_rows(rows: Sequence[Row], checksum: int, totals: Totals, db: sqlite3.Connection) -> None:
-    columns = f"'{REGISTER.key}', key, ?, NULL, value"
-    db.execute(
-        f"INSERT INTO refs SELECT {columns} FROM json_each(?)", (rows[0][1], json.dumps({row[0]: row[3] for row in rows}))
-    )
+def _add_rows(sums: str, blob: Oid, checksum: int, totals: Totals, db: sqlite3.Connection) -> None:
+    db.execute("INSERT INTO refs SELECT ?, key, ?, NULL, value FROM json_each(?)", (REGISTER.key, blob, sums))
     register, _ = read_row(db, REGISTER.key)
     assert register is not None
     write_row(db, register._replace(refs_sum=register.refs_sum ^ checksum))
     write_totals(db, totals)
 
 
+def _add_terms(terms: str, checksum: int, db: sqlite3.Connection) -> None:
+    with db:
+        db.execute("INSERT INTO terms SELECT value FROM json_each(?)", (terms,))
+        db.execute("UPDATE state SET terms_sum = terms_sum + ?", (checksum,))
+
+
 class Idlers:
     """Creates idle repositories, which all have the same commit."""
 
-    def __init__(self, voters: VoterSet) -> None:
-        self._voters = voters
+    def __init__(self, voters: VoterSet, keys: Keys | None = None) -> None:
+        self._voters, self._keys = voters, keys
         tip, pack = commit(ZERO, "idle\n")
         with TemporaryDirectory() as folder:
             Path(folder, "one.pack").write_bytes(pack)
@@ -124,7 +161,7 @@ class Idlers:
         self._files: dict[str, tuple[int, bytes | None]] = {}
         """The mode and content of each path in the first repository. Folders have no content."""
 
-    async def add(self, data_dir: Path, node: NodeId, cluster: str, numbers: range, *, folders: bool = True) -> None:
+    async def add(self, data_dir: Path, node: NodeId, cluster: str, numbers: Sequence[int], *, folders: bool = True) -> None:
         journal = SqliteJournal.open(data_dir, node=node, cluster=cluster)
         try:
             for first in range(0, len(numbers), AT_ONCE):
@@ -149,16 +186,11 @@ class Idlers:
         key, ballot = create.repository, Ballot(1, self._voters.nodes[0], 0)
         writes = [
             journal.write(PromiseOp(key, ballot), at_ms=AT_MS),
-            journal.write(CommitOp(key, create), at_ms=AT_MS, certificate=self._certificate(create, ballot)),
+            journal.write(CommitOp(key, create), at_ms=AT_MS, certificate=_certificate(create, self._voters, self._keys)),
             journal.write(AcceptOp(key, ballot, push.base, push), at_ms=AT_MS, packs=(self._inline,)),
-            journal.write(CommitOp(key, push), at_ms=AT_MS, certificate=self._certificate(push, ballot)),
+            journal.write(CommitOp(key, push), at_ms=AT_MS, certificate=_certificate(push, self._voters, self._keys)),
         ]
         return writes  # type: ignore[return-value]
-
-    def _certificate(self, change: Change, ballot: Ballot) -> Certificate:
-        voters = self._voters
-        votes = tuple(SignedVote(node, 1, bytes(64)) for node in voters.nodes)
-        return Certificate(change.repository, voters.digest, voters.majority, change.position, ballot, votes, votes[0])
 
     def _place(self, data_dir: Path, create: Change, push: Change) -> None:
         folder = f"{data_dir}/{create.name}.git"
@@ -174,6 +206,18 @@ class Idlers:
             for path in (Path(folder), *sorted(Path(folder).rglob("*"))):
                 content = path.read_bytes() if path.is_file() else None
                 self._files[str(path).removeprefix(folder)] = path.stat().st_mode & 0o777, content
+
+
+def _certificate(change: Change, voters: VoterSet, keys: Keys | None) -> Certificate:
+    def signed(node: NodeId, kind: StatementKind) -> SignedVote:
+        return SignedVote(node, 1, keys[node].sign(blank.statement(kind, 1).encode()) if keys else bytes(64))
+
+    ballot = Ballot(voters.first_round + 1, owner := voters.nodes[0], 0)
+    blank = Certificate(
+        change.repository, voters.digest, voters.majority, change.position, ballot, (), SignedVote(owner, 1, b"")
+    )
+    votes = tuple(signed(node, StatementKind.YES_CHANGE) for node in voters.nodes)
+    return replace(blank, votes=votes, decision=signed(owner, StatementKind.DECISION))
 
 
 def _digest(content: bytes) -> Digest:

@@ -6,6 +6,7 @@ The cluster uses a temporary folder and free loopback ports. Leaving the ``with`
 
 import json
 import os
+import shutil
 import signal
 import statistics
 import sys
@@ -146,6 +147,19 @@ def lab(
                 if (process := processes.running(node)) is not None:
                     process.send_signal(signal.SIGCONT)
             down(home, output, purge=True)
+
+
+@contextmanager
+def keeping_logs(cluster: Lab) -> Iterator[None]:
+    """Copies the nodes' logs to a new temporary folder if the block fails."""
+    try:
+        yield
+    except BaseException:
+        folder = tempfile.mkdtemp(prefix="gitquorum-logs-")
+        for node in cluster.nodes:
+            shutil.copy(node.log, f"{folder}/{node.id}.log")
+        sys.stderr.write(f"the logs are in {folder}\n")
+        raise
 
 
 def spread(values: Sequence[float]) -> dict[str, float]:

@@ -101,9 +101,16 @@ class MemoryEpochs:
         self.unrestored.clear()
         self.unrestored.update(repositories)
 
-    async def mark_restored(self, repository: RepoId) -> None:
+    async def add_unrestored(self, repositories: Collection[RepoId]) -> None:
         await self._turn()
-        self.unrestored.discard(repository)
+        self.unrestored.update(repositories)
+
+    def unrestored_page(self, after: str, limit: int) -> Sequence[RepoId]:
+        return sorted(each for each in self.unrestored if each > after)[:limit]
+
+    async def mark_restored(self, *repositories: RepoId) -> None:
+        await self._turn()
+        self.unrestored.difference_update(repositories)
 
     async def records_of(self, repositories: Sequence[RepoId], members: VoterSet) -> Mapping[RepoId, HeldRecord | None]:
         held = {record.repository: record for record in (await self.records("", sys.maxsize, members))[0]}

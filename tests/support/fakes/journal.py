@@ -326,6 +326,13 @@ class MemoryJournal:
         self._read_history()
         return [self._held(name) for name in sorted(self._rows) if name > after][:limit]
 
+    async def without_history(self, repositories: Sequence[RepoId]) -> Sequence[RepoId]:
+        self._read_history()
+        return [name for name in repositories if name not in self._rows or self._held(name).voters is None]
+
+    async def receive_list(self) -> None:
+        return None
+
     def _held(self, name: RepoId) -> Held:
         row = self._rows[name]
         return Held(

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from node.access.records import REGISTER
+from node.peers.catalog import Catalog
 from node.placement.moves.plan import next_step
 from node.placement.moves.rebalancer import AT_ONCE
 from node.protocol.consensus.outcome import OutcomeKind
@@ -119,8 +120,9 @@ async def test_a_nearly_full_node_accepts_copies_for_a_drain_but_not_for_rebalan
 
 
 @simulated
-async def test_a_drain_also_moves_a_listed_repository_whose_creation_failed():
+async def test_a_drain_also_moves_a_listed_repository_whose_creation_failed(monkeypatch):
     async with Placed() as cluster:
+        monkeypatch.delattr(Catalog, "ids")  # the rebalancer must find the entry without reading the whole list
         name = RepositoryName("acme", "unborn")
         cluster.lose(lambda _, to, message: isinstance(message, Claim) and message.repository == name.key)
         assert (await cluster.create(A, name)).kind is OutcomeKind.ABORTED

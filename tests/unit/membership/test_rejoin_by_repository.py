@@ -2,13 +2,16 @@
 
 from itertools import count
 
+import msgspec
 import pytest
 
+from node.catalog.repositories import Entry, Listing, entry_tag
 from node.ports.errors import NotAMember, RejoinRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import AcceptorRecords, Ping
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
+from tests.support.fakes.epochs import MemoryEpochs
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, number, simulated
 from tests.support.waiting import until
 
@@ -110,6 +113,22 @@ async def test_a_requested_repository_is_restored_first():
         await lose_disk(cluster[B])
         assert await main_on(cluster[B], NAME) == 1
         assert cluster[B].journal.epochs.unrestored == {other.key}
+
+
+@simulated
+async def test_names_without_a_repository_are_restored_in_bulk(monkeypatch):
+    async with InProcessCluster((A, B, C, D), replicas=3) as cluster:
+        name, box = await created_on(cluster, A, B, C), cluster[B]
+        entries = {f"bob/id-{n}": Entry(Listing((A, B, C) if n % 2 else (A, C, D))) for n in range(100)}
+        entries |= {f"bob/former-{n}": Entry(leads_to=name.key) for n in range(100)}
+        tags = {entry_tag(key): msgspec.json.encode(entry) for key, entry in entries.items()}
+        await cluster[A].service.names._writer.change("operator", lambda _: tags)
+        marks, mark = [], MemoryEpochs.mark_restored
+        monkeypatch.setattr(MemoryEpochs, "mark_restored", lambda own, *keys: marks.append(len(keys)) or mark(own, *keys))
+        await lose_disk(box)
+        await until(lambda: not box.journal.epochs.unrestored, 2, 0.05)
+        assert sorted(marks) == [1, 100, 100]
+        assert await main_on(box, name) == 1
 
 
 @pytest.mark.parametrize("old_copy", [False, True])

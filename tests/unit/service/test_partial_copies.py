@@ -126,7 +126,8 @@ async def test_a_hook_follows_a_repository_through_renames_and_the_trash():
 
 @pytest.mark.slow
 @simulated
-async def test_an_owners_quota_covers_remote_repositories_transfers_and_the_trash():
+async def test_an_owners_quota_covers_remote_repositories_transfers_and_the_trash(monkeypatch):
+    monkeypatch.setattr("node.service.write.quotas.PAGE", 1)
     async with Placed() as cluster:
         names = [f"bob/r{number}" for number in range(4)]
         await cluster.make(*names, "ada/web")

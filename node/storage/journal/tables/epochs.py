@@ -29,7 +29,7 @@ from node.protocol.recovery.incarnations import FIRST, Incarnations, merged
 from node.storage.journal.codec import epoch_from_text, epoch_to_text, read_voters
 from node.storage.journal.tables import unrestored
 from node.storage.journal.tables.departures import departure
-from node.storage.journal.tables.rows import RegisterRow, read_row, record_of, row_sum
+from node.storage.journal.tables.rows import AMONG, RegisterRow, among, read_row, record_of, row_sum
 
 Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 Run = Callable[[Callable[[sqlite3.Connection], Any]], Coroutine[Any, Any, Any]]
@@ -87,7 +87,7 @@ def count_start(db: sqlite3.Connection) -> None:
         db.execute("INSERT OR IGNORE INTO life VALUES (1, 0, '', 0, 0, '', '[]', '', 0, 0, 0)")
         db.execute("UPDATE life SET state = ?, founders = '[]', reason = ?, since_ms = ?, tried = 0", row)
     if unrestored.is_damaged(db):
-        mark_lost(db, "its list of unrestored repositories is damaged", time.time_ns() // 1_000_000)
+        mark_lost(db, unrestored.DAMAGED, time.time_ns() // 1_000_000)
         unrestored.replace(db, ())
     db.execute("UPDATE life SET boot = boot + 1, nonce = ?, began = writes", (secrets.token_hex(8),))
     _seal(db)
@@ -137,7 +137,7 @@ def _seal(db: sqlite3.Connection) -> None:
 class SqliteEpochs:
     """Implements ``ports.Epochs``. Its fields cache the rows, and are updated only after the rows are durable."""
 
-    def __init__(self, journal: str, db: sqlite3.Connection) -> None:
+    def __init__(self, journal: str, db: sqlite3.Connection, left: unrestored.Unrestored) -> None:
         self._journal = journal
         self.epoch = read_epoch(db, journal)
         self.member_record = read_member_record(db)
@@ -146,7 +146,7 @@ class SqliteEpochs:
         rows = db.execute("SELECT node, life, sum FROM seen").fetchall()
         whole = [(node, epoch) for node, epoch, kept in rows if row_sum("seen", node, epoch) == kept]
         self.seen: Mapping[NodeId, JournalEpoch] = {NodeId(node): epoch_from_text(epoch) for node, epoch in whole}
-        self.unrestored = unrestored.read(db)
+        self.unrestored = left
         self._written = False  # the open transaction counted a write; used by the writer thread only
         self.forgot = False  # the open transaction dropped history; used by the writer thread only
 
@@ -210,14 +210,23 @@ class SqliteEpochs:
         found: dict[RepoId, HeldRecord | None] = await self._run(lambda db: _read_named(db, repositories, members))
         return found
 
-    async def set_unrestored(self, repositories: Collection[RepoId]) -> None:
-        await self._submit(lambda db: unrestored.replace(db, repositories))
-        self.unrestored.clear()
-        self.unrestored.update(repositories)
+    def unrestored_page(self, after: str, limit: int) -> Sequence[RepoId]:
+        return self.unrestored.page(after, limit)
 
-    async def mark_restored(self, repository: RepoId) -> None:
-        await self._submit(lambda db: unrestored.remove(db, repository))
-        self.unrestored.discard(repository)
+    async def set_unrestored(self, repositories: Collection[RepoId]) -> None:
+        self.unrestored.rows = await self._submit(lambda db: unrestored.replace(db, repositories))
+
+    async def add_unrestored(self, repositories: Collection[RepoId]) -> None:
+        added = await self._submit(lambda db: unrestored.add(db, repositories))
+        self.unrestored.rows += added
+
+    async def mark_restored(self, *repositories: RepoId) -> None:
+        def recount(removing: "asyncio.Future[int]") -> None:
+            self.unrestored.rows -= 0 if removing.exception() else removing.result()
+
+        removing = self._submit(lambda db: unrestored.remove(db, repositories))
+        removing.add_done_callback(recount)
+        await asyncio.shield(removing)  # the rows are removed even if the caller is cancelled
 
     def count(self, db: sqlite3.Connection) -> None:
         """Called in the transaction that writes an acceptor record."""
@@ -278,9 +287,10 @@ def read_records(db: sqlite3.Connection, after: str, limit: int, members: VoterS
 def _read_named(db: sqlite3.Connection, repositories: Sequence[RepoId], members: VoterSet) -> dict[RepoId, HeldRecord | None]:
     found: dict[RepoId, HeldRecord | None] = {}
     size_bytes = 0
+    stored = {key for (key,) in db.execute(f"SELECT repository FROM registers WHERE repository {AMONG}", among(repositories))}
     for repository in repositories:
         with suppress(JournalDamaged):  # the scrub repairs it
-            row, text = read_row(db, repository)
+            row, text = read_row(db, repository) if repository in stored else (None, None)
             if not size_bytes or size_bytes + len(text or "") <= RECORDS_PAGE_BYTES_MAX:
                 size_bytes += len(text or "")
                 found[repository] = None if row is None else _held(row, text, members)

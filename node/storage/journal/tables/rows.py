@@ -15,6 +15,7 @@ mistaken for one that was never written.
 """
 
 import sqlite3
+from collections.abc import Iterable
 from hashlib import blake2b
 from typing import NamedTuple
 
@@ -125,6 +126,14 @@ class HistoryRow(NamedTuple):
         if history_sum(self.repository, self.version, self.digest, self.change, self.committed_at_ms) != self.sum:
             detail = "a committed change is corrupt"
             raise JournalDamaged(RepoId(self.repository), DamagedPart.HISTORY, detail, self.version)
+
+
+AMONG = "IN (SELECT value FROM json_each(?))"
+
+
+def among(repositories: Iterable[RepoId]) -> tuple[str]:
+    """Returns the parameter for ``AMONG``, which lets one statement handle many repositories."""
+    return (msgspec.json.encode(list(repositories)).decode(),)
 
 
 def row_sum(table: str, *columns: object) -> int:

@@ -17,7 +17,7 @@ import sqlite3
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from threading import Lock
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from node.access.records import REGISTER
 from node.catalog.repositories import ENTRY_PREFIX, belongs_on_disk
@@ -41,6 +41,10 @@ _END = ENTRY_PREFIX[:-1] + "0"
 """The first name after all tags of the list."""
 _OUTSIDE = ("<", ENTRY_PREFIX), (">=", _END)
 _ROWS = "SELECT name, oid, peeled, sum FROM refs WHERE repository = ? AND name"
+_NEIGHBOURS = " UNION ALL ".join(
+    f"SELECT * FROM (SELECT name, oid, peeled, sum FROM refs WHERE repository = ?1 AND name {side} LIMIT 1)"
+    for side in ("> ?2 ORDER BY name", "< ?2 ORDER BY name DESC")
+)
 
 
 class Totals(NamedTuple):
@@ -77,8 +81,10 @@ class Moment:
         row = next(iter(self._list.query(f"{_ROWS} = ?", name)), None)
         for moment in self._onward():
             if name in moment.overwritten:
-                row = moment.overwritten[name]
-                break
+                return (row := moment.overwritten[name]) and self._list.verified(row)
+        if row is None:  # a search that a damaged name has misled ends next to that name
+            for neighbour in self._list.query(_NEIGHBOURS, name):
+                self._list.verified(neighbour)
         return row and self._list.verified(row)
 
     def page(self, folder: str, after: str) -> tuple[dict[RefName, Ref], str | None]:
@@ -116,11 +122,15 @@ class StoredList:
 
     # ------------------------------------------------------------ lookups
 
+    def read(self, statement: str, *parameters: object) -> list[Any]:
+        """Runs a short query on any table of the journal. Raises ``sqlite3.Error``."""
+        with self._lock:
+            return self._reader.execute(statement, parameters).fetchall()
+
     def query(self, statement: str, *parameters: object) -> list[Row]:
         """Raises ``ListUnreadable``."""
         try:
-            with self._lock:
-                return self._reader.execute(statement, (REGISTER.key, *parameters)).fetchall()
+            return self.read(statement, REGISTER.key, *parameters)
         except UnicodeEncodeError:
             return []  # no stored ref has such a name
         except sqlite3.Error as error:
@@ -143,9 +153,7 @@ class StoredList:
     ) -> StoredRefs | None:
         """Loads the refs without the list, or returns ``None`` if the list belongs in memory. ``moment`` must not be newer than
         the snapshot that ``db`` sees. ``computed`` receives totals that should be stored. Raises ``JournalDamaged``."""
-        if not _has_table(db):
-            return None
-        if not (db.execute("SELECT 1 FROM list_totals").fetchone() or belongs_on_disk(active_level(db), _count(db))):
+        if not _is_on_disk(db):
             return None
         below, above = (db.execute(f"{_ROWS} {side} ?", (REGISTER.key, name)).fetchall() for side, name in _OUTSIDE)
         wanted = row.refs_sum
@@ -169,7 +177,8 @@ class StoredList:
         if not isinstance(op, CommitOp | SnapshotOp):
             yield
         elif isinstance(op, SnapshotOp):
-            self._save_differences(db, op.register.refs)
+            if _is_on_disk(db):  # otherwise no value reads the rows, and a new node would save the whole list
+                self._save_differences(db, op.register.refs)
             yield  # the totals no longer add up, so the next load computes them
         elif op.change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
             self.dropping(db, op.repository)
@@ -183,7 +192,7 @@ class StoredList:
 
     def dropping(self, db: sqlite3.Connection, repository: RepoId) -> None:
         """Saves every row before all of the repository's rows are deleted. They stay in memory while an older value exists."""
-        if repository == REGISTER.key:
+        if repository == REGISTER.key and _is_on_disk(db):
             self._save((row[0], row) for row in _all(db))
 
     def committed(self) -> None:
@@ -224,6 +233,12 @@ def _update_totals(db: sqlite3.Connection, before: Collection[Row | None], after
 def _read_totals(db: sqlite3.Connection) -> Totals | None:
     row = db.execute("SELECT count, checksum, total, sum FROM list_totals").fetchone()
     return Totals(row[0], row[1], int(row[2], 16)) if row and row_sum("list_totals", *row[:3]) == row[3] else None
+
+
+def _is_on_disk(db: sqlite3.Connection) -> bool:
+    if not _has_table(db):
+        return False
+    return bool(db.execute("SELECT 1 FROM list_totals").fetchone()) or belongs_on_disk(active_level(db), _count(db))
 
 
 def _has_table(db: sqlite3.Connection) -> bool:

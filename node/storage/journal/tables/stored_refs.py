@@ -17,6 +17,8 @@ from node.protocol.model.refs import Ref, RefTable
 from node.protocol.model.table import MODULUS, Table, entry_hash
 
 REMEMBERED_MAX = 20_000
+PAUSED_MAX = 32
+"""How many peers can read a snapshot of one version at the same time, each at the cost of one pass over the rows."""
 
 
 class Rows(Protocol):
@@ -45,13 +47,17 @@ class StoredRefs(RefTable):
         self._remembered: dict[RefName, Ref | None] = {}
         """The values that ``changed`` has read. A change that has passed the vote can thus be committed without any read."""
         self._paused: dict[int, Iterator[tuple[RefName, Ref]]] = {}
-        """The iterator that the last call of ``part`` left, by its position."""
+        """The iterators that calls of ``part`` have left, by their position."""
         self.count, self.sum, self.branches = resident.count + count, (resident.sum + total) % MODULUS, resident.branches
         self.folders = _Folders(resident, rows, differing)
 
     @property
     def resident(self) -> RefTable:
         return self._resident
+
+    @property
+    def rows(self) -> Rows:
+        return self._rows
 
     def get(self, key: RefName, default: Any = None) -> Any:
         if not key.startswith(ENTRY_PREFIX):
@@ -85,10 +91,13 @@ class StoredRefs(RefTable):
         return listed | self._resident.keys_changed_since(earlier._resident)
 
     def part(self, start: int, end: int) -> list[tuple[RefName, Ref]]:
-        """Continues where the last call stopped, if possible, so that reading all parts in order reads each row once."""
+        """Continues where an earlier call stopped, if possible, so that reading all parts in order reads each row once."""
         rest = self._paused.pop(start, None) or islice(iter(self.items()), start, None)
         found = list(islice(rest, end - start))
-        self._paused = {end: rest} if len(found) == end - start else {}
+        if len(found) == end - start:
+            if len(self._paused) >= PAUSED_MAX:
+                self._paused.clear()
+            self._paused[end] = rest
         return found
 
     def items(self) -> ItemsView[RefName, Ref]:

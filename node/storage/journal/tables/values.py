@@ -4,7 +4,7 @@ Writes touch only the rows that change. They return the register's row with its 
 """
 
 import sqlite3
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from node.ports.errors import DamagedPart, JournalDamaged
@@ -59,10 +59,15 @@ class _Rows:
                 total ^= own
         return total
 
-    def replace(self, db: sqlite3.Connection, repository: str, rows: Mapping[Any, Columns]) -> int:
+    def replace(self, db: sqlite3.Connection, repository: str, rows: Iterable[tuple[Any, Columns]]) -> int:
         """Replaces all of the repository's rows without reading the old ones. Returns the new checksum."""
         db.execute(self._drop_all, (repository,))
-        return self.change(db, repository, 0, rows)
+        total = 0
+        for name, columns in rows:
+            own = row_sum(self._table, repository, name, *columns)
+            db.execute(self._store, (repository, name, *columns, own))
+            total ^= own
+        return total
 
 
 _REFS = _Rows("refs", "oid, peeled")
@@ -111,7 +116,7 @@ def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, seque
     repository = row.repository
     if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
         for table in (_REFS, _PACKS, _FILES, _LOCKS):
-            table.replace(db, repository, {})
+            table.replace(db, repository, ())
         row = row._replace(sequence=sequence, refs_sum=0, packs_sum=0, files_sum=0, locks_sum=0, dropped=0)
         if change.voters is None:
             return row._replace(present=0, floor=row.version, marked=0)
@@ -171,10 +176,12 @@ def store_value(db: sqlite3.Connection, row: RegisterRow, value: Register) -> Re
         voters=voters_to_text(value.voters, VoterExtras(value.labeled, chosen_format=value.chosen_format)) if created else None,
         floor=value.deleted_at_version,
         marked=value.marked,
-        refs_sum=_REFS.replace(db, row.repository, {name: (ref.oid, ref.peeled) for name, ref in value.refs.items()}),
-        packs_sum=_PACKS.replace(db, row.repository, {name: _columns(it.pack, it.version) for name, it in value.packs.items()}),
-        files_sum=_FILES.replace(db, row.repository, {name: _file_columns(each) for name, each in value.files.items()}),
-        locks_sum=_LOCKS.replace(db, row.repository, {path: _lock_columns(lock) for path, lock in value.locks.items()}),
+        refs_sum=_REFS.replace(db, row.repository, ((name, (ref.oid, ref.peeled)) for name, ref in value.refs.items())),
+        packs_sum=_PACKS.replace(
+            db, row.repository, ((name, _columns(it.pack, it.version)) for name, it in value.packs.items())
+        ),
+        files_sum=_FILES.replace(db, row.repository, ((name, _file_columns(each)) for name, each in value.files.items())),
+        locks_sum=_LOCKS.replace(db, row.repository, ((path, _lock_columns(lock)) for path, lock in value.locks.items())),
         dropped=value.dropped,
     )
 

@@ -4,6 +4,7 @@ import asyncio
 import random
 import shutil
 import sqlite3
+import weakref
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 from hashlib import sha1
@@ -99,13 +100,21 @@ class Node:
         pick = self.chance.choice
         outposts = pick([(), (), (Outpost("eu", "a/y"),)])
         state, name = pick(["live", "live", "trash", "erased"]), pick(["", "", pick(NAMES).upper()])
-        listing = Listing(MEMBERS.nodes, name, state, pending=pick([True, False]), until_ms=pick([5, 40]), outposts=outposts)
+        voters = MEMBERS.nodes[: pick([1, 2, 3])]
+        listing = Listing(voters, name, state, pending=pick([True, False]), until_ms=pick([5, 40]), outposts=outposts)
         return msgspec.json.encode(Entry(pick([listing, listing, None]), pick(["", pick(NAMES)])))
 
     async def write(self, tags):
         change = self.random_change(tags)
         self.register = self.register.applied(change)
         await self.journal.write(commit(change), at_ms=1)
+
+    async def receive(self, change):
+        """Stores the model as a snapshot whose list has arrived in a temporary file, and keeps using the snapshot's value."""
+        incoming, refs = await self.journal.receive_list(), self.model.refs
+        await incoming.add([(tag, ref.oid, ref.peeled) for tag, ref in refs.items() if tag not in RIGHTS])
+        self.register = replace(self.model, refs=incoming.with_rest({tag: refs[tag] for tag in RIGHTS if tag in refs}))
+        await self.journal.write(SnapshotOp(KEY, change, self.register), at_ms=1)
 
     async def follow(self):
         followed = await self.follower.follow(self.register, continuous=True)
@@ -126,6 +135,8 @@ class Node:
         assert [key async for key in catalog.walk(Kind.TRASH, after)] == [key for key in trash if key > after]
         assert [key async for key in catalog.walk(Kind.PENDING)] == [key for key, each in listings.items() if each.pending]
         assert [key async for key in catalog.walk(Kind.OUTPOSTS)] == [key for key, each in listings.items() if each.outposts]
+        pages = [page async for page in catalog.by_first_voters(lambda voters: len(voters.nodes) == 2)]
+        assert [key for _, page in pages for key in page] == [key for key, each in listings.items() if len(each.nodes) == 2]
         assert [key async for key in catalog.expired(39)] == [key for key, each in trash.items() if each.until_ms == 5]
         assert await catalog.having(Kind.TRASH_OWNER, "a") == [key for key, each in trash.items() if each.key.startswith("a/")]
         assert await catalog.having(Kind.ALIAS, "a/x") == sorted(key for key in entries if entries[key].leads_to == "a/x")
@@ -168,7 +179,7 @@ def check_refs(stored, model):
 async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
     async with node_with_stored_list(tmp_path, seed) as node:
         chance, kept = node.chance, []
-        for step in chance.sample(["write", "write", "late", "undone", "snapshot", "load", "restart", "lost index"] * 4, 32):
+        for step in chance.sample(["write", "received", "late", "undone", "snapshot", "load", "restart", "lost index"] * 4, 32):
             tags = chance.sample(TAGS, chance.choice([1, 2, 9]))
             if step == "write":
                 await node.write(tags)
@@ -186,6 +197,9 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
                 node.random_change(chance.sample(TAGS, 5))
                 await node.journal.write(SnapshotOp(KEY, node.random_change(tags), node.model), at_ms=1)
                 await node.load()
+            elif step == "received":
+                node.random_change(chance.sample(TAGS, 5))
+                await node.receive(node.random_change(tags))
             elif step == "load":
                 await node.load()
             else:
@@ -212,6 +226,36 @@ async def test_the_list_stays_in_memory_until_level_3_is_active(tmp_path):
             await node.journal.levels.raise_to(levels)
             await node.load()
             assert (node.register.refs.resident is not node.register.refs) == (levels == FINAL)
+
+
+async def test_a_new_node_keeps_no_tag_of_a_received_list_in_memory(tmp_path, monkeypatch):
+    node = Node(tmp_path)
+    await node.start()
+    try:
+        await node.journal.levels.raise_to(FINAL)
+        node.model = node.model.applied(create(repository=KEY))
+        before = node.journal._list.now
+        monkeypatch.delattr("node.storage.journal.tables.stored_list._all")
+        await node.receive(node.random_change(TAGS))
+        assert not before.overwritten
+        received = weakref.ref(node.register.refs.rows)
+        await node.write(TAGS[:1])
+        check_refs(node.register, node.model)
+        await until(lambda: received() is None)
+        await node.load()
+        check_refs(node.register, node.model)
+        with pytest.raises(ValueError, match="a tag occurs twice"):
+            await (await node.journal.receive_list()).add([(TAGS[0], oid(1), None)] * 2)
+    finally:
+        await node.stop()
+
+
+async def test_an_entry_whose_name_is_damaged_is_not_reported_as_absent(tmp_path):
+    async with node_with_stored_list(tmp_path) as node:
+        tag = next(tag for tag in node.model.refs if tag not in RIGHTS)
+        await insides.damage(node.journal, "UPDATE refs SET name = name || '!' WHERE name = ?", tag)
+        with pytest.raises(ListUnreadable, match="the table of refs is corrupt"):
+            node.register.refs.get(tag)
 
 
 async def test_a_start_reads_neither_all_refs_nor_all_entries(tmp_path, monkeypatch):

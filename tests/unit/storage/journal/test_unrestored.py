@@ -33,6 +33,19 @@ async def test_the_list_survives_a_restart_and_a_damaged_list_makes_the_node_rej
         assert journal.epochs.member_record.state is MemberState.REJOINING
 
 
+async def test_a_damaged_row_never_makes_a_repository_count_as_restored(tmp_path):
+    async with opened(tmp_path) as journal:
+        epochs = journal.epochs
+        await epochs.set_unrestored({"a/1", "a/2"})
+        await epochs.add_unrestored({"a/2", "a/3", "a/4", "a/5"})
+        await epochs.mark_restored("a/1", "a/3", "a/unknown")
+        assert (len(epochs.unrestored), epochs.unrestored_page("a/2", 1)) == (3, ["a/4"])
+        assert [each in epochs.unrestored for each in ("a/1", "a/2", "a/3", "a/4")] == [False, True, False, True]
+        sql(tmp_path, "UPDATE unrestored SET repository = 'a/6' WHERE repository = 'a/5'")
+        assert "a/5" in epochs.unrestored
+        assert "its list of unrestored repositories is damaged" in journal.failed
+
+
 async def test_a_source_reports_tombstones_and_never_reports_a_damaged_record_as_absent(tmp_path):
     moved = Moved(Position(7, digest_of("7")), VoterSet(("node-2",), 1))
     async with opened(tmp_path) as journal:
