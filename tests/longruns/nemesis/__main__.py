@@ -15,7 +15,7 @@ from pathlib import Path
 from tests.longruns.nemesis.checks.linearizability import Verdict, check
 from tests.longruns.nemesis.checks.repository_model import RepositoryModel, calls_of
 from tests.longruns.nemesis.faults import KINDS
-from tests.longruns.nemesis.faulty_cluster import missing
+from tests.longruns.nemesis.faulty_cluster import is_renamed, missing
 from tests.longruns.nemesis.history import History, read
 from tests.longruns.nemesis.run import RunOptions, Summary, explained, new_folder, run, write
 
@@ -25,7 +25,12 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=10.0, help="of faults; starting and judging come on top (10)")
     parser.add_argument("--seed", type=int, default=None, help="which faults strike, and what clients want (from the clock)")
     parser.add_argument("--faults", default="all", help=f"all, or some of: {', '.join(kind.name for kind in KINDS)}")
-    parser.add_argument("--placement", action="store_true", help="five nodes, three copies, and the faults add, drain, remove")
+    parser.add_argument("--placement", action="store_true", help="five nodes, three copies, renames, and changing members")
+    parser.add_argument(
+        "--long-list",
+        action=argparse.BooleanOptionalAction,
+        help="add 5,100 idle names, so that the list of repositories is on disk (the default with --placement)",
+    )
     parser.add_argument("--regions", action="store_true", help="three more nodes behind 80 ms, and cuts of their region")
     parser.add_argument("--outposts", action="store_true", help="--regions, and two repositories with an outpost there")
     parser.add_argument("--pace", type=float, default=1.0, help="multiplies the clients' pauses, to need less processor (1)")
@@ -38,6 +43,8 @@ def main() -> int:
     parser.add_argument("--judge", type=Path, metavar="HISTORY", help="run nothing: is this history.jsonl linearizable?")
     parser.add_argument("--keep", action="store_true", help="keep the data also of a good run")
     options = parser.parse_args()
+    if options.long_list and not options.placement:
+        parser.error("--long-list needs --placement")
     if options.judge is not None:
         return judge(options.judge)
     if why := missing():
@@ -54,6 +61,7 @@ def main() -> int:
         options.git_users,
         ssh_users=options.ssh_users,
         placement=options.placement,
+        long_list=options.placement and options.long_list is not False,
         regions=options.regions or options.outposts,
         outposts=options.outposts,
         pace=options.pace,
@@ -78,9 +86,10 @@ def main() -> int:
 
 
 def judge(file: Path) -> int:
-    """Checks the recorded history of an earlier run for linearizability."""
+    """Checks the recorded history of an earlier run for linearizability. Renamed repositories are left out, because they can
+    be checked only with the nodes' histories."""
     history = History()
-    history.operations += read(file)
+    history.operations += (each for each in read(file) if not is_renamed(each.repository))
     bad = 0
     for name, operations in sorted(history.by_repository().items()):
         finding = check(RepositoryModel(), calls_of(operations))

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import count
-from typing import Any
+from typing import Any, Self
 
 import aiohttp
 
@@ -34,6 +34,7 @@ class ParsedResponse:
     version: int | None = None
     transaction: str | None = None
     value: Value = None
+    renamed: str = ""
 
 
 @dataclass
@@ -61,6 +62,8 @@ class Recorder:
         told: ParsedResponse,
         via: str,
         updates: Iterable[Update] = (),
+        to: str = "",
+        sent_bytes: int = 0,
     ) -> Operation:
         operation = Operation(
             number=next(self._numbers),
@@ -77,6 +80,9 @@ class Recorder:
             transaction=told.transaction,
             reason=told.reason[:300],
             via=via,
+            to=to,
+            renamed=told.renamed,
+            sent_bytes=sent_bytes,
         )
         self.history.add(operation)
         return operation
@@ -97,6 +103,12 @@ class Client:
         # Otherwise aiohttp silently retries a DELETE whose connection broke, and a refused retry would look like "never sent".
         self._session._retry_connection = False
 
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
     async def close(self) -> None:
         await self._session.close()
 
@@ -107,6 +119,10 @@ class Client:
 
     async def delete(self, node: int, repository: str) -> Operation:
         return await self._do(Kind.DELETE, repository, node, "DELETE", f"/repos/{repository}", _of_rest)
+
+    async def rename(self, node: int, repository: str, to: str) -> Operation:
+        path = f"/repos/{repository}/rename"
+        return await self._do(Kind.RENAME, repository, node, "POST", path, _of_rename, to=to, json={"to": to})
 
     async def push(self, node: int, repository: str, updates: tuple[Update, ...], pack: bytes) -> Operation:
         """Pushes ``updates`` atomically. If no pack is given, all updates must be deletions."""
@@ -146,6 +162,7 @@ class Client:
         *,
         via: str = "rest",
         updates: tuple[Update, ...] = (),
+        to: str = "",
         **request: Any,
     ) -> Operation:
         start = self._recorder.now()
@@ -162,7 +179,9 @@ class Client:
         except (AssertionError, ValueError, KeyError) as error:
             told = ParsedResponse(Outcome.UNKNOWN, f"not understood: {error!r}")
             self._recorder.odd.append(f"node-{node} {method} {path}: {error!r}")
-        return self._recorder.add(self.name, kind, repository, node, start, told, via, updates)
+        return self._recorder.add(
+            self.name, kind, repository, node, start, told, via, updates, to, len(request.get("data", b""))
+        )
 
 
 def _refused(status: int, data: bytes) -> ParsedResponse:
@@ -187,6 +206,12 @@ def _of_rest(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResp
     if status == 202:
         return ParsedResponse(Outcome.UNKNOWN, "202", transaction=json.loads(data)["transaction_id"])
     return _refused(status, data)
+
+
+def _of_rename(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResponse:
+    if status == 200:
+        return ParsedResponse(Outcome.COMMITTED, renamed=json.loads(data)["id"])
+    return ParsedResponse(Outcome.UNKNOWN, f"202 {data[:250]!r}") if status == 202 else _refused(status, data)
 
 
 def _of_push(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResponse:

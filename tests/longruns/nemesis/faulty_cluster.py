@@ -55,6 +55,9 @@ HOME, FAR, FAR_NODES = "us", "eu", 3
 NUMBERS_MAX = 60
 """The maximum number of nodes in one run, including removed ones. Each node reserves a dozen ports."""
 RECENT = 10
+RENAMED_OWNERS = ("renamed", "transferred")
+"""The owners of the repositories that are renamed (``renames.py``)."""
+DELEGATED = re.compile(r"^gitquorum_requests_delegated_total\S* (\S+)$", re.MULTILINE)
 WIPES_MAX = 100
 READY_TIMEOUT_S = 180.0
 BROKER_TIMEOUT_S = 180.0
@@ -143,6 +146,8 @@ class FaultyCluster:
         self.listed = self.placed or self.regions
         self._founders = len(self.members)
         self.draining = 0
+        self.delegated: dict[tuple[int, int], int] = {}
+        """How many requests each process has handed to another node, by node and process ID, when it was last asked."""
         self.urls: dict[int, str] = {}
         self.ssh_urls: dict[int, str] = {}
         self.fault_groups = {group: asyncio.Lock() for group in ("nodes", "wires", "members")}
@@ -425,6 +430,20 @@ class FaultyCluster:
         _, health = await self.get(number, "/health")
         return int(health["incarnation"]) if health else 0
 
+    async def count_delegated(self) -> None:
+        """Updates ``delegated``. A killed node takes its latest counts with it, so their sum is a lower bound."""
+
+        async def count(node: Node, session: aiohttp.ClientSession) -> None:
+            process, url = node.process, f"http://127.0.0.1:{node.place.metrics_port}/metrics"
+            with suppress(aiohttp.ClientError, TimeoutError, OSError):
+                async with session.get(url, raise_for_status=True) as answer:
+                    found = DELEGATED.findall(await answer.text())
+                if process is not None and process is node.process and node.alive:
+                    self.delegated[node.number, process.pid] = round(sum(map(float, found)))
+
+        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=1)) as session:
+            await asyncio.gather(*(count(self.nodes[number], session) for number in self.members if self.nodes[number].alive))
+
     async def without_broker(self, patience_s: float) -> list[int]:
         """Waits until every node uses the broker (pushes can succeed without it). Returns the nodes that time out."""
         give_up_at = time.monotonic() + patience_s
@@ -450,7 +469,8 @@ class FaultyCluster:
         found = {each["repo_id"]: each["version"] for each in (page or {}).get("repositories", ())}
         if not self.listed:
             return found
-        recent = sorted(found, key=lambda name: int(re.sub(r"\D", "", name) or 0))[-RECENT:]
+        fixed = (name for name in found if not is_renamed(name))
+        recent = sorted(fixed, key=lambda name: int(re.sub(r"\D", "", name) or 0))[-RECENT:]
         places = [(await self.get(number, f"/repos/{name}/voters"))[1] or {} for name in recent]
         return {each["id"]: each["version"] for each in places if f"node-{number}" in each.get("voters", ())}
 
@@ -581,6 +601,10 @@ class FaultyCluster:
 
 def _serves(status: int, body: Any) -> bool:
     return status == 200 or (status == 503 and body["type"].endswith("access-unknown"))
+
+
+def is_renamed(name: str) -> bool:
+    return name.partition("/")[0] in RENAMED_OWNERS
 
 
 def number_of(name: str) -> int:

@@ -29,6 +29,7 @@ class Kind(Enum):
     """An atomic compare-and-swap of one or more refs, by stock git or as a raw request."""
     CREATE = "create"
     DELETE = "delete"
+    RENAME = "rename"
     READ = "read"
     """A linearizable read of the whole ref table."""
     LOCAL_READ = "local-read"
@@ -80,9 +81,16 @@ class Operation:
     reason: str = ""
     via: str = "rest"
     """``git``, ``raw`` or ``rest``."""
+    to: str = ""
+    """The new name that a rename asks for."""
+    renamed: str = ""
+    """The ID of the repository that an acknowledged rename has renamed."""
+    sent_bytes: int = 0
+    """The size of a raw request's body."""
 
     @property
     def writes(self) -> bool:
+        """Whether the operation writes a repository's value. A rename writes only the list of repositories."""
         return self.kind in (Kind.PUSH, Kind.CREATE, Kind.DELETE)
 
     @property
@@ -90,7 +98,7 @@ class Operation:
         return self.writes and self.outcome in (Outcome.COMMITTED, Outcome.UNKNOWN)
 
     def __str__(self) -> str:
-        what = " ".join(f"{each.ref} {short(each.old)}→{short(each.new)}" for each in self.updates)
+        what = " ".join(f"{each.ref} {short(each.old)}→{short(each.new)}" for each in self.updates) or self.to
         if self.kind in (Kind.READ, Kind.LOCAL_READ) and self.outcome is Outcome.COMMITTED:
             what = shown(self.value)
         at = f" v{self.version}" if self.version is not None else ""

@@ -40,9 +40,9 @@ class Tally:
         return [kind.name for kind in kinds if not self.fired[kind.name]]
 
 
-def chosen(names: Sequence[str], cluster: FaultyCluster) -> tuple[list[Kind], list[str]]:
+def chosen(names: Sequence[str], cluster: FaultyCluster, more: Sequence[Kind] = ()) -> tuple[list[Kind], list[str]]:
     """Returns the requested kinds that are possible on this machine, and the reasons why the others are not."""
-    known = (*KINDS, *MEMBER_KINDS * cluster.placed, *REGION_KINDS * cluster.regions)
+    known = (*KINDS, *MEMBER_KINDS * cluster.placed, *REGION_KINDS * cluster.regions, *more)
     wanted = [kind for kind in known if "all" in names or kind.name in names]
     unknown = set(names) - {"all"} - {kind.name for kind in known}
     if unknown:

@@ -8,6 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field
+from math import inf
 from pathlib import Path
 from typing import Any
 
@@ -15,13 +16,17 @@ from node.protocol.model.object_format import ObjectFormat
 from tests.longruns.nemesis.checks import replicas
 from tests.longruns.nemesis.checks.chains import Fault, Violation, check_chains, check_histories
 from tests.longruns.nemesis.checks.linearizability import CONFIGURATIONS_MAX, Finding, Verdict, check
+from tests.longruns.nemesis.checks.names import FamilyFindings, check_family
 from tests.longruns.nemesis.checks.repository_model import RepositoryModel, calls_of
 from tests.longruns.nemesis.clients import Client, Recorder
-from tests.longruns.nemesis.faulty_cluster import FAR, FaultyCluster
-from tests.longruns.nemesis.history import History, Kind, Operation, Outcome
+from tests.longruns.nemesis.faulty_cluster import FAR, FaultyCluster, is_renamed
+from tests.longruns.nemesis.git_client import GitClient
+from tests.longruns.nemesis.history import History, Kind, Outcome
+from tests.longruns.nemesis.long_list import BUILT, lengthen_list
 from tests.longruns.nemesis.members import unfinished_moves
 from tests.longruns.nemesis.plan import Tally, chosen, strike
-from tests.longruns.nemesis.workload import GitUser, Person, Repositories, sweep, write_branches
+from tests.longruns.nemesis.renames import Family, Renames
+from tests.longruns.nemesis.workload import KIB, GitUser, Person, Repositories, sweep, write_branches
 from tests.support.regions.commits import SHA256_SUFFIX, format_of
 from tests.support.regions.ledger import Ledger
 
@@ -43,6 +48,9 @@ MAINTENANCE = {
 FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "900"}
 """Settings for slow-paced runs, in which nearly every push would otherwise rebuild a bitmap on every replica."""
 OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), f"outposts/cut-off{SHA256_SUFFIX}": ("cut-off", "keep-both")}
+SIZES = {"64 to 512 KiB": (64 * KIB, 512 * KIB), "512 KiB to 1 MiB": (512 * KIB, 1024 * KIB), "over 1 MiB": (1024 * KIB, inf)}
+ALL_SIZES_WRITES = 2000
+"""After this many acknowledged writes, a push of each of ``SIZES`` must have been acknowledged."""
 Say = Callable[[str], None]
 
 
@@ -58,6 +66,8 @@ class Summary:
     acknowledged_over_ssh: int = 0
     pushes_by_format: dict[str, int] = field(default_factory=dict)
     """The number of acknowledged pushes in each object format."""
+    pushes_by_size: dict[str, int] = field(default_factory=dict)
+    """The number of acknowledged pushes for each of ``SIZES``."""
     aborted: int = 0
     rejected: int = 0
     unknown: int = 0
@@ -73,6 +83,15 @@ class Summary:
     """For each repository with an outpost, its pushes by outcome."""
     repositories: int = 0
     handovers: int = 0
+    renames: dict[str, int] = field(default_factory=dict)
+    """The number of renames by outcome, without those that kept the name."""
+    names_passed: int = 0
+    """How many acknowledged renames took a name that had last resolved to another repository."""
+    pushes_to_renamed: int = 0
+    """How many acknowledged pushes used a name of a repository that is renamed."""
+    delegated: int = 0
+    """A lower bound on the number of requests that a node handed to another node."""
+    list_indexes_built: int = 0
     write_availability: float = 0.0
     """The share of acknowledged writes among all writes that reached a node and were not rejected."""
     read_availability: float = 0.0
@@ -113,6 +132,7 @@ class RunOptions:
     ssh_users: int = 0
     """The number of SSH clients. If there are any, the cluster requires tokens."""
     placement: bool = False
+    long_list: bool = False
     regions: bool = False
     outposts: bool = False
     pace: float = 1.0
@@ -128,11 +148,12 @@ async def run(options: RunOptions, say: Say) -> Summary:
     cluster = FaultyCluster(
         options.folder, closed=bool(options.ssh_users), placed=options.placement, regions=options.regions, settings=settings
     )
-    kinds, impossible = chosen(options.faults, cluster)
+    recorder = Recorder(History(options.folder / "history.jsonl"))
+    renames = Renames(cluster, recorder, options.seed)
+    kinds, impossible = chosen(options.faults, cluster, [renames.kind] * options.placement)
     summary = Summary(options.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
         say(f"not possible here: {each}")
-    recorder = Recorder(History(options.folder / "history.jsonl"))
     tally = Tally()
     repositories = Repositories()
     try:
@@ -140,16 +161,21 @@ async def run(options: RunOptions, say: Say) -> Summary:
         await cluster.open()
         recorder.authorization = cluster.authorization
         say(f"{len(cluster.members)} nodes and a broker run")
+        if options.long_list:
+            await lengthen_list(cluster)
+            say("the list of repositories is on disk")
         if cluster.regions:
             summary.bad += await unfinished_moves(cluster)
         ledgers = await _make_outposts(cluster) if options.outposts else []
         began = time.monotonic()
-        await _storm(options, cluster, kinds, repositories, ledgers, recorder, tally, say)
+        await _storm(options, cluster, kinds, repositories, renames, ledgers, recorder, tally, say)
         summary.seconds = round(time.monotonic() - began, 1)
         say("peace: everything is mended")
         await _log_tail(cluster, repositories, recorder)
-        names = [each.name for each in repositories.all]
-        unsettled = await unfinished_moves(cluster) if cluster.listed else []
+        await cluster.count_delegated()
+        final_names, unsettled = await renames.settle()
+        names = [*(each.name for each in repositories.all), *final_names.values()]
+        unsettled += await unfinished_moves(cluster) if cluster.listed else []
         for ledger in ledgers:
             await _judge_outpost(summary, cluster, ledger)
         unsettled += await replicas.settled(cluster, names)
@@ -159,7 +185,9 @@ async def run(options: RunOptions, say: Say) -> Summary:
         for number in cluster.members:
             if code := await cluster.stop(number):
                 summary.bad.append(f"node-{number} ended with {code} after SIGTERM")
+        families = [_check_family(each, recorder, seen) for each in renames.families]
         histories = recorder.history.by_repository()
+        histories |= {final_names[id_]: own for each in families for id_, own in each.operations.items()}
         needed = {
             name: replicas.acknowledged(histories.get(name, []), next(iter(each.values())).changes)
             for name, each in seen.replicas.items()
@@ -173,7 +201,9 @@ async def run(options: RunOptions, say: Say) -> Summary:
         await cluster.close()
     say("judging: histories")
     _count(summary, recorder, tally, kinds)
-    _judge(summary, options, recorder, seen, unsettled)
+    _judge(summary, options, recorder, seen, unsettled, families)
+    if options.placement:
+        _judge_renames(summary, cluster, recorder)
     if cluster.regions:
         _judge_regions(summary, cluster, recorder, seen)
     for number, node in cluster.nodes.items():
@@ -182,6 +212,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
                 summary.bad += [f"node-{number} logged: {line[:400]}"] if _is_ours(line) else []
     said = "".join(node.log() for node in cluster.nodes.values())
     summary.upkeep = {event: said.count(f'"{event}"') for event in MAINTENANCE}
+    summary.list_indexes_built = said.count(BUILT)
     due = [event for event, seconds in MAINTENANCE.items() if options.seconds >= seconds * max(1.0, options.pace)]
     summary.bad += [f"never: {event}" for event in due if not summary.upkeep[event]]
     return summary
@@ -208,6 +239,7 @@ async def _storm(
     cluster: FaultyCluster,
     kinds: Sequence[Any],
     repositories: Repositories,
+    renames: Renames,
     ledgers: Sequence[Ledger],
     recorder: Recorder,
     tally: Tally,
@@ -220,8 +252,13 @@ async def _storm(
         GitUser(number, options.seed, remotes, repositories, recorder, options.folder / f"git-{number}.git")
         for number, remotes in enumerate([urls] * options.git_users + [over_ssh] * options.ssh_users, start=1)
     ]
-    for user in users:
-        await asyncio.to_thread(user.client.open)
+    renamers_git = [
+        GitClient(f"git-{via}", remotes, recorder, options.folder / f"git-{via}.git")
+        for via, remotes, wanted in (("http", urls, options.git_users), ("ssh", over_ssh, options.ssh_users))
+        if wanted and options.placement
+    ]
+    for client in (*(user.client for user in users), *renamers_git):
+        await asyncio.to_thread(client.open)
     enough = asyncio.Event()
     until = time.monotonic() + options.seconds
     try:
@@ -230,6 +267,8 @@ async def _storm(
                 group.create_task(person.live(enough, options.pace))
             for user in users:
                 group.create_task(user.live(enough, options.pace))
+            if options.placement:
+                group.create_task(renames.live(enough, options.pace, renamers_git))
             writers = [group.create_task(write_branches(cluster, each, options.seed, enough, options.pace)) for each in ledgers]
             group.create_task(sweep(cluster, repositories, options.seed, enough, options.pace))
             progress = group.create_task(_progress(recorder, tally, say))
@@ -264,7 +303,7 @@ async def _progress(recorder: Recorder, tally: Tally, say: Say) -> None:
     while True:
         await asyncio.sleep(PROGRESS_S)
         outcomes = Counter(each.outcome.value for each in recorder.history.operations if each.writes)
-        reads = sum(not each.writes for each in recorder.history.operations)
+        reads = sum(each.kind in (Kind.READ, Kind.LOCAL_READ) for each in recorder.history.operations)
         told = ", ".join(f"{number} {outcome}" for outcome, number in sorted(outcomes.items()))
         say(f"{recorder.now():.0f} s: {reads} reads; writes: {told}; {sum(tally.fired.values())} faults")
 
@@ -301,6 +340,10 @@ def _count(summary: Summary, recorder: Recorder, tally: Tally, kinds: Sequence[A
     summary.acknowledged_over_ssh = sum(o.writes and o.via == "ssh" and o.outcome is Outcome.COMMITTED for o in operations)
     pushed = Counter(format_of(each.repository) for each in operations if each.updates and each.outcome is Outcome.COMMITTED)
     summary.pushes_by_format = {each.value: pushed[each] for each in ObjectFormat}
+    sizes = [each.sent_bytes for each in operations if each.updates and each.outcome is Outcome.COMMITTED]
+    summary.pushes_by_size = {name: sum(low < size <= high for size in sizes) for name, (low, high) in SIZES.items()}
+    if summary.acknowledged >= ALL_SIZES_WRITES:
+        summary.bad += [f"no push of {name} was acknowledged" for name, number in summary.pushes_by_size.items() if not number]
     summary.aborted = writes[Outcome.ABORTED]
     summary.rejected = writes[Outcome.REJECTED]
     summary.unknown = writes[Outcome.UNKNOWN]
@@ -324,15 +367,22 @@ def _count(summary: Summary, recorder: Recorder, tally: Tally, kinds: Sequence[A
 
 
 def _judge(
-    summary: Summary, options: RunOptions, recorder: Recorder, seen: replicas.FinalChecks, unsettled: Sequence[str]
+    summary: Summary,
+    options: RunOptions,
+    recorder: Recorder,
+    seen: replicas.FinalChecks,
+    unsettled: Sequence[str],
+    families: Sequence[FamilyFindings],
 ) -> None:
-    by_repository = recorder.history.by_repository()
-    summary.repositories = len(by_repository)
-    violations: list[Violation] = []
+    by_repository = {name: each for name, each in recorder.history.by_repository().items() if not is_renamed(name)}
+    summary.repositories = len(by_repository) + sum(len(each.operations) for each in families)
+    violations: list[Violation] = [violation for each in families for violation in each.violations]
+    findings: dict[str, Finding[Any]] = {name: finding for each in families for name, finding in each.names.items()}
     for name, operations in by_repository.items():
         histories = {number: each.changes for number, each in seen.replicas.get(name, {}).items()}
         violations += check_chains(operations, histories) if options.has_one_history(name) else check_histories(histories)
-        finding = check(RepositoryModel(), calls_of(operations), options.configurations_max)
+        findings[name] = check(RepositoryModel(), calls_of(operations), options.configurations_max)
+    for name, finding in findings.items():
         summary.configurations_most = max(summary.configurations_most, finding.configurations)
         summary.non_linearizable += finding.verdict is Verdict.NOT_LINEARIZABLE
         summary.undecided += finding.verdict is Verdict.UNDECIDED
@@ -353,6 +403,31 @@ def _judge(
         summary.bad.append("nothing was acknowledged, or nothing read: this run shows nothing")
 
 
+def _check_family(family: Family, recorder: Recorder, seen: replicas.FinalChecks) -> FamilyFindings:
+    held = {id_: seen.replicas.get(family.held[id_], {}) for id_ in family.ids}
+    histories = {id_: {number: replica.changes for number, replica in each.items()} for id_, each in held.items()}
+    return check_family([each for each in recorder.history.operations if each.repository in family.names], histories)
+
+
+def _judge_renames(summary: Summary, cluster: FaultyCluster, recorder: Recorder) -> None:
+    """Counts the renames and the delegated requests, and fails a run that lacks either."""
+    operations = recorder.history.operations
+    renames = [each for each in operations if each.kind is Kind.RENAME and each.to != each.repository]
+    summary.renames = dict(Counter(each.outcome.value for each in renames))
+    holders = {each.repository: each.repository for each in operations if each.kind is Kind.CREATE}
+    for each in (each for each in renames if each.outcome is Outcome.COMMITTED):
+        summary.names_passed += holders.get(each.to, each.renamed) != each.renamed
+        holders[each.to] = each.renamed
+    summary.pushes_to_renamed = sum(
+        each.kind is Kind.PUSH and each.outcome is Outcome.COMMITTED and is_renamed(each.repository) for each in operations
+    )
+    summary.delegated = sum(cluster.delegated.values())
+    if not summary.names_passed:
+        summary.bad.append("no rename passed a name to another repository")
+    if not summary.delegated:
+        summary.bad.append("no push was handed to another node")
+
+
 def _judge_regions(summary: Summary, cluster: FaultyCluster, recorder: Recorder, seen: replicas.FinalChecks) -> None:
     operations = recorder.history.operations
     summary.far_reads = sum(
@@ -370,7 +445,7 @@ async def _judge_outpost(summary: Summary, cluster: FaultyCluster, ledger: Ledge
         summary.bad.append(f"the outpost of {ledger.repository} has taken no push")
 
 
-def explained(finding: Finding[Operation]) -> str:
+def explained(finding: Finding[Any]) -> str:
     """Formats a finding for debugging."""
     if finding.stuck is None:
         return finding.verdict.value

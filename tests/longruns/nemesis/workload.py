@@ -7,9 +7,10 @@ that its history gets old enough to be compressed (K7).
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import count
 from pathlib import Path
 from random import Random
 
@@ -20,7 +21,6 @@ from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Updat
 from tests.support.regions.commits import SHA256_SUFFIX, Commits, format_of
 from tests.support.regions.git_session import GitSession
 from tests.support.regions.ledger import Ledger
-from tests.support.values.git import LARGE_BYTES, MEDIUM_BYTES
 
 REFS = ("refs/heads/main", "refs/heads/dev", "refs/tags/t", "refs/exps/ab/trial", "refs/meta/config")
 NAME_PREFIXES = ("r", ".r", "_r")
@@ -29,6 +29,9 @@ OPERATIONS_MAX = 400
 CHURN_OPERATIONS_MAX = 150
 OLD_OPERATIONS_MAX = 4000
 SWEEP_PAUSE_S = (0.5, 2.5)
+KIB = 1024
+LARGE_BYTES = {200: (1024 * KIB, 1536 * KIB), 90: (512 * KIB, 1024 * KIB), 40: (64 * KIB, 500 * KIB)}
+"""Every 200th, 90th and 40th push of a client has a blob in this range, so packs fall on both sides of the inline limits."""
 OLD_KEPT = 20
 PAUSE_S = (0.02, 0.15)
 """The pause between two operations of a client. ``pace`` multiplies this and the other pauses."""
@@ -106,6 +109,12 @@ class Repositories:
         return repository
 
 
+def blob_sizes(rng: Random) -> Iterator[int]:
+    """Yields the size of the blob for each push of a client."""
+    for number in count(rng.randrange(max(LARGE_BYTES))):
+        yield next((rng.randrange(*sizes) for every, sizes in LARGE_BYTES.items() if number % every == 0), 60)
+
+
 class Person:
     """An HTTP client that chooses random operations. Client 0 is the only user of the long-lived repository."""
 
@@ -114,6 +123,7 @@ class Person:
         self._visit = partial(repositories.visit, self._rng) if number else repositories.visit_old
         self._urls = urls
         self._commits = Commits(f"person-{number} of {seed}", self._rng)
+        self._sizes = blob_sizes(self._rng)
         self.client = Client(f"person-{number}", urls, recorder)
 
     async def live(self, until: asyncio.Event, pace: float = 1.0) -> None:
@@ -144,9 +154,7 @@ class Person:
         return await self._push(repository, node, {ref: repository.latest.get(ref, ZERO) for ref in chosen})
 
     async def _push(self, repository: Repository, node: int, olds: Mapping[str, str]) -> Operation:
-        draw = self._rng.random()
-        size = LARGE_BYTES if draw < 0.02 else MEDIUM_BYTES if draw < 0.05 else 60
-        commits = self._commits.on(list(olds.values()), size, format_of(repository.name))
+        commits = self._commits.on(list(olds.values()), next(self._sizes), format_of(repository.name))
         updates = tuple(Update(ref, old, commit.oid) for (ref, old), commit in zip(olds.items(), commits, strict=True))
         return await self.client.push(node, repository.name, updates, commits[-1].pack)
 

@@ -1,0 +1,135 @@
+"""Checks operations whose names pass between repositories (N4, N5). Repositories are identified by their IDs.
+
+1. A push belongs to the repository whose history contains it, and a read to the repository whose objects it shows.
+2. Each repository's history must be a linearization of the operations that belong to it.
+3. Each name is a register that holds an ID. A rename to the name writes the register, and every other use of the name reads
+   it. That register must be linearizable, so a request reaches only a repository that its name resolved to during the request.
+
+Names and refs are not linearizable together, and need not be: a push may commit just after its former name has passed on.
+"""
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from tests.longruns.nemesis.checks.chains import Change, Fault, Violation, check_chains
+from tests.longruns.nemesis.checks.linearizability import Call, Finding, check
+from tests.longruns.nemesis.history import Kind, Operation, Outcome
+
+
+@dataclass(frozen=True, slots=True)
+class Use:
+    """One operation's use of a name."""
+
+    operation: Operation
+    ids: tuple[str, ...]
+    """The ID that the name resolved to, or the IDs that a rename may have given the name to."""
+    takes: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.operation} ({'gives the name to' if self.takes else 'reached'} {' or '.join(self.ids)})"
+
+
+@dataclass(frozen=True)
+class NameModel:
+    """The sequential semantics of one name. The state is the ID that the name resolves to."""
+
+    initial: str | None
+
+    def step(self, state: str | None, action: Use) -> tuple[str | None, ...]:
+        if action.takes:
+            return action.ids
+        return (state,) if state in action.ids else ()
+
+    def reads(self, action: Use) -> bool:
+        return not action.takes
+
+
+@dataclass
+class FamilyFindings:
+    """The results for repositories that share their names."""
+
+    operations: dict[str, list[Operation]]
+    """The creations, pushes and reads of each ID."""
+    violations: list[Violation]
+    names: dict[str, Finding[Use]]
+
+
+def check_family(operations: Sequence[Operation], histories: Mapping[str, Mapping[int, Sequence[Change]]]) -> FamilyFindings:
+    """Checks all operations on a family's names, given each node's final history of each ID. An ID is also its repository's
+    first name. No two pushes may have the same updates, and no repository may be read while it has no refs."""
+    chains = {id_: max(each.values(), key=len, default=()) for id_, each in histories.items()}
+    belonging, violations = _attributed(operations, chains)
+    for id_, own in belonging.items():
+        violations += [*check_chains(own, histories[id_]), *_out_of_order(own, chains[id_])]
+    calls = _calls(operations, belonging)
+    names = {name: check(NameModel(name if name in chains else None), each) for name, each in calls.items()}
+    return FamilyFindings(belonging, violations, names)
+
+
+def _attributed(
+    operations: Sequence[Operation], chains: Mapping[str, Sequence[Change]]
+) -> tuple[dict[str, list[Operation]], list[Violation]]:
+    """Returns the operations of each ID, and reports those that belong to no repository or to several."""
+    pushed = {id_: {request.updates for change in chain for request in change.requests} for id_, chain in chains.items()}
+    values = {id_: {(update.ref, update.new) for updates in each for update in updates} for id_, each in pushed.items()}
+    belonging: dict[str, list[Operation]] = {id_: [] for id_ in chains}
+    violations = []
+    for each in operations:
+        answered = each.outcome is Outcome.COMMITTED
+        if each.kind is Kind.CREATE:
+            ids = [each.repository]
+        elif each.kind is Kind.PUSH:
+            ids = [id_ for id_ in chains if each.updates in pushed[id_]]
+            if len(ids) > 1:
+                violations.append(Violation(Fault.GHOST, f"in the histories of {' and '.join(ids)}: {each}"))
+            elif answered and not ids:
+                violations.append(Violation(Fault.LOST, f"in no history: {each}"))
+        elif each.kind is Kind.READ and answered:
+            ids = [id_ for id_ in chains if each.value and values[id_].issuperset(each.value)]
+            if not ids:
+                violations.append(Violation(Fault.WRONG_VALUE, f"no repository ever had these refs: {each}"))
+        else:
+            ids = []
+        for id_ in ids:
+            belonging[id_].append(each)
+    return belonging, violations
+
+
+def _out_of_order(operations: Sequence[Operation], chain: Sequence[Change]) -> Iterable[Violation]:
+    """Checks that no operation ended before another one began that precedes it in the history. Unlike ``check_chains``, it
+    includes unknown pushes. A search for some valid order would take too long, because these pushes never conflict."""
+    versions = {request.updates: change.version for change in chain for request in change.requests if request.updates}
+
+    def place(each: Operation) -> tuple[int, bool, float]:
+        return versions.get(each.updates) or each.version or 0, each.kind is Kind.READ, each.start
+
+    latest: Operation | None = None
+    for each in sorted((each for each in operations if each.kind is not Kind.CREATE), key=place):
+        if latest is not None and each.outcome is Outcome.COMMITTED and each.end < latest.start:
+            yield Violation(Fault.STALE, f"{latest} precedes {each} in the history, but began after its end")
+        if latest is None or each.start > latest.start:
+            latest = each
+
+
+def _calls(operations: Sequence[Operation], belonging: Mapping[str, Sequence[Operation]]) -> dict[str, list[Call[Use]]]:
+    """Returns the uses of each name. An unknown push that took effect has read its name at some time after its start. An
+    unknown rename may have renamed any repository of the family at any time after its start, or none."""
+    calls: dict[str, list[Call[Use]]] = {}
+    last_end = max((each.end for each in operations), default=0.0)
+
+    def add(name: str, end: float, use: Use) -> None:
+        calls.setdefault(name, []).append(Call(use.operation.start, end, use))
+
+    for id_, own in belonging.items():
+        for each in own:
+            if each.kind is not Kind.CREATE:
+                add(each.repository, each.end if each.outcome is Outcome.COMMITTED else last_end, Use(each, (id_,)))
+    for each in (each for each in operations if each.kind is Kind.RENAME):
+        if each.outcome is Outcome.COMMITTED:
+            add(each.repository, each.end, Use(each, (each.renamed,)))
+            if each.to != each.repository:
+                add(each.to, each.end, Use(each, (each.renamed,), takes=True))
+        elif each.outcome is Outcome.UNKNOWN and each.to != each.repository:
+            add(each.to, math.inf, Use(each, tuple(belonging), takes=True))
+    return calls

@@ -1,0 +1,58 @@
+"""Lengthens the list of repositories before a run, so that the nodes keep the list on disk (N7).
+
+The idle entries are former names of one repository. Entries of idle repositories would have voters, and handing thousands of
+them over at every change of the members would leave no time for anything else.
+"""
+
+import asyncio
+import time
+
+from node.access.records import REGISTER
+from node.catalog.repositories import IN_MEMORY_MAX
+from node.config import Config
+from node.protocol.model.ids import Position
+from node.storage.journal.journal import SqliteJournal
+from tests.longruns.nemesis.faulty_cluster import READY_TIMEOUT_S, FaultyCluster
+from tests.longruns.nemesis.members import unfinished_moves
+from tests.support.cluster.idle_repositories import SEED, list_idlers
+
+IDLE_NAMES = IN_MEMORY_MAX + 100
+BUILT = '"list index built"'
+QUIET_S = 2.0
+
+
+async def lengthen_list(cluster: FaultyCluster) -> None:
+    """Writes the entries into the journals of the stopped nodes, and returns when every node has built its index."""
+    await cluster.insist("POST", "/repos", {"repo_id": "idle/first"}, (201, 409))
+    for name in (SEED, "idle/last"):  # ``list_idlers`` copies the entry of ``SEED``, which is then a former name
+        await cluster.insist("POST", "/repos/idle/first/rename", {"to": name})
+    assert not (moving := await unfinished_moves(cluster)), moving
+    configs = [Config.from_file(cluster.nodes[number].place.config) for number in cluster.members]
+    give_up_at = time.monotonic() + READY_TIMEOUT_S
+    while not await _stopped_alike(cluster, configs):
+        assert time.monotonic() < give_up_at, "the nodes do not reach the same version of the list"
+        await cluster.restart(*cluster.members)
+    for config in configs:
+        await list_idlers(config, range(IDLE_NAMES))
+    await cluster.restart(*cluster.members)
+    await cluster.insist("POST", "/repos/idle/first/rename", {"to": "idle/first"})  # certifies the list's new history
+    while late := [number for number in cluster.members if BUILT not in cluster.nodes[number].log()]:
+        assert time.monotonic() < give_up_at, f"these nodes have not moved the list to disk: {late}"
+        await asyncio.sleep(0.5)
+
+
+async def _stopped_alike(cluster: FaultyCluster, configs: list[Config]) -> bool:
+    """Stops all nodes, and returns whether their journals have the same list. Otherwise the new entries would fork it."""
+    for number in cluster.members:
+        await cluster.get(number, "/-/trash")  # makes the node fetch the newest list
+    await asyncio.sleep(QUIET_S)
+    await asyncio.gather(*map(cluster.stop, cluster.members))
+    return len({await _position(config) for config in configs}) == 1
+
+
+async def _position(config: Config) -> Position:
+    journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
+    try:
+        return (await journal.load(REGISTER.key, config.voters)).register.position
+    finally:
+        await journal.close()

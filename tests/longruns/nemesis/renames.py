@@ -1,0 +1,262 @@
+"""The workload of renames: clients push and read through names that pass from one repository to another.
+
+A *family* is two repositories that share three names, so each rename either takes back a former name or takes the name that the
+other repository has given up. Each push creates a new ref with a root commit, or deletes such a ref. A creation would succeed
+in either repository, so a push that reaches the wrong one is acknowledged instead of being rejected. After the deletion, a
+duplicate of the creation would succeed too. ``checks/names.py`` judges the operations.
+"""
+
+import asyncio
+import time
+from dataclasses import dataclass, field
+from itertools import count
+from random import Random
+from typing import Any
+
+from tests.longruns.nemesis import faults
+from tests.longruns.nemesis.clients import Client, Recorder
+from tests.longruns.nemesis.faulty_cluster import RENAMED_OWNERS, FaultyCluster, number_of
+from tests.longruns.nemesis.git_client import GitClient
+from tests.longruns.nemesis.history import ZERO, Operation, Outcome, Update
+from tests.longruns.nemesis.workload import PAUSE_S, REFUSED_PAUSE_S, blob_sizes
+from tests.support.regions.commits import SHA256_SUFFIX, Commits, format_of
+
+RENAMERS = 2
+PUSHES_MAX = 600
+"""A family is retired after this many pushes, which keeps the refs of a repository on one page."""
+UNKNOWN_RENAMES_MAX = 6
+"""A family is also retired after this many unknown renames, because each one doubles the checker's search."""
+CROWD_PAUSE_S = (1.0, 2.5)
+CROWD_ROUNDS, CROWD_ROUNDS_MAX = 2, 10
+"""How many refs each member of a crowd creates and deletes, normally and while it waits for a node to be killed."""
+GIT_PAUSE_S = (0.2, 0.8)
+AGREEMENT_S = 120.0
+
+
+@dataclass
+class Family:
+    """What the clients know about a family. ``held`` may be out of date."""
+
+    ids: tuple[str, ...]
+    spare: str
+    """The name that no repository has at first."""
+    used: list[str] = field(init=False)
+    """The names that certainly resolve to a repository. The target of the latest acknowledged rename is last."""
+    held: dict[str, str] = field(init=False)
+    """The current name of each ID."""
+    pushes: int = 0
+    unknown_renames: int = 0
+
+    def __post_init__(self) -> None:
+        self.used, self.held = list(self.ids), {each: each for each in self.ids}
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return (*self.ids, self.spare)
+
+    @property
+    def retired(self) -> bool:
+        return self.pushes >= PUSHES_MAX or self.unknown_renames >= UNKNOWN_RENAMES_MAX
+
+    def learn(self, rename: Operation) -> None:
+        self.unknown_renames += rename.outcome is Outcome.UNKNOWN
+        if rename.outcome is Outcome.COMMITTED:
+            self.held[rename.renamed] = rename.to
+            self.used = [*(name for name in self.used if name != rename.to), rename.to]
+
+
+class Renames:
+    """Runs the clients of all families, one family at a time."""
+
+    def __init__(self, cluster: FaultyCluster, recorder: Recorder, seed: int) -> None:
+        self.families: list[Family] = []
+        self._cluster, self._recorder = cluster, recorder
+        self._rng = Random(f"{seed}/renames")
+        self._commits = Commits(f"renames of {seed}", self._rng)
+        self._sizes = blob_sizes(self._rng)
+        self._numbers = count(1)
+        self.kind = faults.Kind("kill-owner", "nodes", self._kill_owner)
+
+    async def live(self, until: asyncio.Event, pace: float, git_clients: list[GitClient]) -> None:
+        async with self._client("founder") as founder:
+            while not until.is_set() and (family := await self._found(founder, until)):
+                self.families.append(family)
+                async with asyncio.TaskGroup() as group:
+                    for number in range(RENAMERS):
+                        group.create_task(self._renamer(f"renamer-{number}", family, until, pace))
+                    group.create_task(self._git_user(git_clients, family, until, pace))
+                    group.create_task(self._crowds(family, until, pace))
+
+    async def _found(self, client: Client, until: asyncio.Event) -> Family | None:
+        """Creates a family, with a lasting ref in each repository, by which the checker can tell what a read has read."""
+        owner, other_owner = RENAMED_OWNERS
+        suffix = SHA256_SUFFIX * (len(self.families) % 2)
+        ids: list[str] = []
+        while len(ids) < 2 and not until.is_set():
+            name = f"{owner}/r{next(self._numbers)}{suffix}"
+            if await self._create(client, name, until):
+                while not until.is_set():
+                    if (await self._push(client, self._node(), name)).outcome is Outcome.COMMITTED:
+                        break
+                    await asyncio.sleep(REFUSED_PAUSE_S)
+                ids.append(name)
+        return None if until.is_set() else Family(tuple(ids), f"{other_owner}/r{next(self._numbers)}{suffix}")
+
+    async def _create(self, client: Client, name: str, until: asyncio.Event) -> bool:
+        """Gives up after an unknown outcome. That request could arrive after a rename, and create a second repository."""
+        while not until.is_set():
+            outcome = (await client.create(self._node(), name)).outcome
+            if outcome is Outcome.COMMITTED:
+                return True
+            await asyncio.sleep(REFUSED_PAUSE_S)
+            if outcome not in (Outcome.UNSENT, Outcome.ABORTED):
+                break
+        return False
+
+    async def _renamer(self, client_name: str, family: Family, until: asyncio.Event, pace: float) -> None:
+        async with self._client(client_name) as client:
+            while not (until.is_set() or family.retired):
+                if self._rng.random() < 0.15:
+                    await self._pass_names(client, family)
+                else:
+                    await self._use(client, self._node(), family, self._name(family))
+                await asyncio.sleep(pace * self._rng.uniform(*PAUSE_S))
+
+    async def _pass_names(self, client: Client, family: Family) -> None:
+        """Renames once or twice without a pause, and then uses the new name through every node, since some node may lag."""
+        for _ in range(self._rng.choice((1, 2, 2))):
+            free = [name for name in family.names if name not in family.held.values()]
+            to = self._rng.choice(free if self._rng.random() < 0.85 else family.names)  # the clients' view may be wrong
+            family.learn(done := await client.rename(self._node(), self._rng.choice(family.used), to))
+            if done.outcome is not Outcome.COMMITTED:
+                return
+        await asyncio.gather(*(self._use(client, node, family, to) for node in self._cluster.members))
+
+    async def _use(self, client: Client, node: int, family: Family, name: str) -> None:
+        if self._rng.random() < 0.4:
+            await self._push_and_delete(client, node, family, name, delete=False)
+        elif node in self._cluster.members:
+            await client.read(node, name, raw=self._rng.random() < 0.5)
+
+    async def _git_user(self, clients: list[GitClient], family: Family, until: asyncio.Event, pace: float) -> None:
+        while clients and not (until.is_set() or family.retired):
+            family.pushes += 1
+            await self._rng.choice(clients).push(self._node(), self._name(family), self._new_ref())
+            await asyncio.sleep(pace * self._rng.uniform(*GIT_PAUSE_S))
+
+    async def _crowds(self, family: Family, until: asyncio.Event, pace: float) -> None:
+        due_at = 0.0
+        while not (until.is_set() or family.retired):
+            if time.monotonic() >= due_at:
+                await self._crowd(family, self._name(family), CROWD_ROUNDS, asyncio.Event())
+                due_at = time.monotonic() + pace * self._rng.uniform(*CROWD_PAUSE_S)
+            await asyncio.sleep(0.2)
+
+    async def _crowd(self, family: Family, name: str, rounds: int, enough: asyncio.Event) -> None:
+        """Pushes to one name through all nodes at once, so that the nodes hand pushes to the owner of the round."""
+
+        async def push_through(node: int) -> None:
+            async with self._client(f"crowd-{node}") as client:
+                for _ in range(rounds):
+                    if not enough.is_set():
+                        await self._push_and_delete(client, node, family, name, delete=True)
+
+        await asyncio.gather(*map(push_through, self._cluster.members))
+        await self._cluster.count_delegated()
+
+    async def _kill_owner(self, scene: faults.Scene) -> int:
+        """Kills the node that coordinates the pushes of a crowd, while they are in flight."""
+        if not self.families or self.families[-1].pushes >= PUSHES_MAX:
+            return 0
+        family, cluster, enough = self.families[-1], self._cluster, asyncio.Event()
+        name = self._name(family)
+        async with asyncio.TaskGroup() as group:
+            crowd = group.create_task(self._crowd(family, name, CROWD_ROUNDS_MAX, enough))
+            await scene.hold(0.3, 1.0)
+            owner = await self._owner(name)
+            await cluster.count_delegated()
+            enough.set()
+            if crowd.done() or owner not in cluster.members:
+                return 0
+            await cluster.kill(owner)
+        await cluster.start(owner)
+        return 1
+
+    async def _owner(self, name: str) -> int:
+        """Returns the node whose ballot decided the repository's latest change, or 0 if that is unknown."""
+        node = self._node()
+        status, shown = await self._cluster.get(node, f"/repos/{name}/voters")
+        if status == 200:
+            status, shown = await self._cluster.get(node, f"/repos/{name}/history?since={shown['version'] - 1}")
+        ballots = [each["certificate"]["ballot"] for each in shown["changes"] if each["certificate"]] if status == 200 else []
+        return number_of(ballots[-1].split(".")[1]) if ballots else 0
+
+    async def _push_and_delete(self, client: Client, node: int, family: Family, name: str, *, delete: bool) -> None:
+        if node not in self._cluster.members:
+            return
+        family.pushes += 1
+        pushed = await self._push(client, node, name)
+        if delete and pushed.may_have_effect:
+            family.pushes += 1
+            (update,) = pushed.updates
+            through = node if pushed.outcome is Outcome.COMMITTED and node in self._cluster.members else self._node()
+            await client.push(through, name, (Update(update.ref, update.new, ZERO),), b"")
+
+    async def _push(self, client: Client, node: int, name: str) -> Operation:
+        (commit,) = self._commits.on([ZERO], next(self._sizes), format_of(name))
+        return await client.push(node, name, (Update(self._new_ref(), ZERO, commit.oid),), commit.pack)
+
+    def _client(self, name: str) -> Client:
+        return Client(name, self._cluster.urls, self._recorder)
+
+    def _new_ref(self) -> str:
+        return f"refs/heads/p{next(self._numbers)}"
+
+    def _node(self) -> int:
+        return self._rng.choice(self._cluster.members)
+
+    def _name(self, family: Family) -> str:
+        """Picks a current or former name, and prefers the name that was taken last."""
+        return self._rng.choice([*family.used, family.used[-1]])
+
+    # ------------------------------------------------------------ after the faults
+
+    async def settle(self) -> tuple[dict[str, str], list[str]]:
+        """Returns the final name of each ID, and describes the families about whose names the nodes disagree."""
+        final: dict[str, str] = {}
+        problems = []
+        give_up_at = time.monotonic() + AGREEMENT_S
+        async with self._client("last") as client:
+            for family in self.families:
+                while (problem := await self._unsettled(client, family)) and time.monotonic() < give_up_at:  # noqa: ASYNC110
+                    await asyncio.sleep(1.0)
+                problems += [problem] if problem else []
+                final |= family.held
+                for name in family.used:
+                    await asyncio.gather(*(client.read(node, name) for node in self._cluster.members))
+        return final, problems
+
+    async def _unsettled(self, client: Client, family: Family) -> str:
+        """Compares all nodes' answers for all names. Then renames each repository to its current name, which writes any pending
+        label now, and not while the histories are being compared."""
+        members = self._cluster.members
+        views = await asyncio.gather(*(self._view(node, family) for node in members))
+        held = dict(each for each in views[0].values() if isinstance(each, tuple))
+        complete = held.keys() == set(family.ids) and all(views[0].get(name) == (id_, name) for id_, name in held.items())
+        known = all(
+            isinstance(answer, tuple) or (answer == 404 and name not in family.used) for name, answer in views[0].items()
+        )
+        if not (complete and known) or any(view != views[0] for view in views):
+            return f"the nodes do not resolve the names alike: {dict(zip(members, views, strict=True))}"
+        for id_, name in held.items():
+            family.learn(done := await client.rename(self._node(), name, name))
+            if done.renamed != id_:
+                return f"the last rename of {id_} cannot be finished: {done} {done.reason}"
+        return ""
+
+    async def _view(self, node: int, family: Family) -> dict[str, tuple[str, str] | int]:
+        """Returns the ID and the current name that each name resolves to on this node, or else the status of the answer."""
+        answers: dict[str, tuple[int, Any]] = {
+            name: await self._cluster.get(node, f"/repos/{name}/voters") for name in family.names
+        }
+        return {name: (body["id"], body["repo_id"]) if status == 200 else status for name, (status, body) in answers.items()}
