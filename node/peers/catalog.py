@@ -198,7 +198,7 @@ class Catalog:
             RepositoryAbsent: the repository was deleted.
             ReadUnavailable: the name that the client used now resolves to another repository, or cannot be confirmed.
         """
-        if label > self.version:
+        if label > self.version or self._renamed_since(name):
             await self.refresh()
         asked, repository = name, self.lists.home_id(name.key)
         if isinstance(name, Resolved):
@@ -215,6 +215,14 @@ class Catalog:
         if repository != name.key and ((outpost := self.lists.outpost(name.key)) is None or outpost.state != "active"):
             raise ReadUnavailable(f"the outpost of {asked} in this region is being removed; try again")
         return max(self.version, label)  # after an accepted loss, the label may name a version that no node has
+
+    def _renamed_since(self, name: RepositoryName) -> bool:
+        """Whether a name that was resolved as current has become a former name. No label guards the name any longer, and a node
+        that is catching up may not know yet that another repository has taken it (N5)."""
+        if not isinstance(name, Resolved) or str(name).lower() != name.asked.key:
+            return False
+        listing = self.get(self.lists.home_id(name.key))
+        return listing is not None and listing.state == "live" and listing.key != name.asked.key
 
     def advance(self, lists: Lists, version: int, changed: Collection[RefName], index: Index | None = None) -> None:
         """Switches to a newer version. The cost depends only on ``changed``. A list on disk brings its own ``index``. If the

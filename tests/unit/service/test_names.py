@@ -205,6 +205,25 @@ async def test_a_node_with_a_stale_list_never_commits_a_push_to_the_wrong_reposi
 
 
 @simulated
+async def test_a_node_that_learns_of_a_rename_during_a_push_asks_whether_the_name_has_been_reused():
+    async with with_web() as (cluster, client):
+        hide_list(cluster, C)
+        stale, newest = Client(cluster, C), cluster[A].runtime.cluster.catalog
+        committed(await client.rename(WEB, SITE))
+        after_rename = newest.lists, newest.version
+        committed(await client.create(WEB))
+
+        async def catch_up_partly(*arguments, **options):
+            del stale.service.writes.submit
+            cluster[C].runtime.cluster.catalog.advance(*after_rename, ())
+            return await stale.service.writes.submit(*arguments, **options)
+
+        stale.service.writes.submit = catch_up_partly
+        assert (await stale.push(WEB, 2, 1)).kind is OutcomeKind.ABORTED
+        assert await client.main(SITE) == 1
+
+
+@simulated
 async def test_a_push_that_encounters_a_newer_label_is_checked_again_and_commits(monkeypatch):
     async with with_web() as (cluster, client):
         replica, reasons = await cluster[B].replica(parse(WEB)), []
