@@ -10,7 +10,7 @@ unreachable is tried last for the next 30 s. Nothing is pushed twice, and no fai
     frozen voter       SIGSTOP: it still accepts connections, but never answers
     frozen coordinator SIGSTOP for the node that takes the pushes
 
-Before the fault, N/10 additional attempts are made and not counted.
+Before the fault, N/10 additional attempts are made and not counted. The exit status is 1 if an acknowledged push is lost.
 
     .venv/bin/python -m bench.availability [--pushes 1000] [--broker direct] [--json]
 """
@@ -66,7 +66,7 @@ def main() -> int:
     result: dict[str, object] = {"broker": options.broker, "least": least, "cases": cases, **machine()}
     words = "; ".join(f"{case} {float(str(seen['availability'])) * 100:.2f} %" for case, seen in cases.items())
     tell(result, options.json, f"write availability over {options.pushes} pushes each: {words}")
-    return 0
+    return int(any(seen["lost"] for seen in cases.values()))
 
 
 def _case(cluster: Lab, case: str, pushes: int) -> dict[str, object]:
@@ -99,7 +99,7 @@ def _case(cluster: Lab, case: str, pushes: int) -> dict[str, object]:
         "attempts": len(counted),
         "acknowledged": len(good),
         "availability": round(len(good) / len(counted), 5),
-        "others": [_told(each) for each in counted if each not in good],
+        "others": [_told(each) for each in counted if each.fate is not Fate.ACKNOWLEDGED],
         "push_s": spread([each.took_s for each in good]),
         "lost": cluster.lost(hit, repository, made),
     }

@@ -10,17 +10,16 @@ import time
 from collections import defaultdict
 from pathlib import Path
 
-import psutil
 import urllib3
 
 from node.command.client import request
-from node.command.local import processes
 from tests.support.cluster.gitea import gitea
 from tests.support.cluster.harness import git
-from tests.support.cluster.lab import lab, machine, peak_mib, tell
+from tests.support.cluster.lab import lab, machine, tell
 from tests.support.github import file
 
 WARM_UP, FOLDERS, COMMITS = 3, 50, 1000
+STATUS = {"state": "success", "context": "ci/test", "target_url": "https://ci.example.org/42"}
 
 
 class Server:
@@ -42,8 +41,8 @@ class Server:
         git("-c", header, "push", f"{self.url}/bench/{source.name}.git", "main", cwd=source)
 
 
-def path_of(number, folders=FOLDERS):
-    return f"src/package{number % folders}/module{number}.py"
+def path_of(number):
+    return f"src/package{number % FOLDERS}/module{number}.py"
 
 
 def repository(path, commits):
@@ -69,31 +68,18 @@ def compare(servers, folder, rounds):
             assert len(server.call("list a folder", "GET", path.rpartition("/")[0])) == COMMITS // FOLDERS
             query = "per_page=30&limit=30&stat=false&files=false&verification=false"  # Gitea's cheapest form
             assert len(server.call("list 30 commits", "GET", f"/repos/bench/app/commits?{query}")) == 30
-            server.call("commit a file", "PUT", path, file(f"other = {number}\n" * 150, sha=sha))
+            made = server.call("commit a file", "PUT", path, file(f"other = {number}\n" * 150, sha=sha))
             time.sleep(0.3)  # wait for the work that the server does after responding
+            server.call("write a status", "POST", f"/repos/bench/app/statuses/{made['commit']['sha']}", STATUS)
+            time.sleep(0.1)
     return {what: [round(statistics.median(each.ms[what][WARM_UP:]), 1) for each in servers] for what in servers[0].ms if what}
-
-
-def large_tree(server, node, folder, count):
-    server.load(repository(folder / "large", [{path_of(n, 1000): str(n) for n in range(count)}]))
-    shown = server.call("tree", "GET", "/repos/bench/large/git/trees/main?recursive=1")
-    assert sum(each["type"] == "blob" for each in shown["tree"]) == count
-    server.call("", "PUT", "/repos/bench/large/contents/src/package1/new", file())
-    workers = [each.pid for each in psutil.Process(node).children() if "python" in each.name()]
-    return {
-        "files": count,
-        "ms": round(server.ms["tree"][0]),
-        "node_mib": peak_mib(node),
-        "worker_mib": max(map(peak_mib, workers)),
-    }
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--gitea", default="gitea", help="the program")
     parser.add_argument("--broker", default="direct")
-    parser.add_argument("--rounds", type=int, default=40)
-    parser.add_argument("--files", type=int, default=100_000, help="of the large tree")
+    parser.add_argument("--rounds", type=int, default=20)
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder, lab(options.broker, access="tokens") as cluster:
@@ -105,12 +91,8 @@ def main():
             theirs = Server(started.url, "/api/v1", started.token)
             version = theirs.call("", "GET", "/version")["version"]
             medians = compare([ours, theirs], Path(folder), options.rounds)
-        tree = large_tree(ours, processes.running(cluster.node(1)).pid, Path(folder), options.files)
     lines = [f"{what:16} {a:7} ms   Gitea {version} {b:7} ms   ratio {a / b:.2f}" for what, (a, b) in medians.items()]
-    lines.append(
-        "a tree of {files:,} files: {ms} ms; peak of the node {node_mib} MiB, of its worker {worker_mib} MiB".format(**tree)
-    )
-    tell({"median_ms": medians, "gitea": version, "tree": tree, **machine()}, options.json, "\n".join(lines))
+    tell({"median_ms": medians, "gitea": version, **machine()}, options.json, "\n".join(lines))
 
 
 if __name__ == "__main__":

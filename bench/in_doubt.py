@@ -39,8 +39,9 @@ def main() -> int:
     stop_at = time.monotonic() + options.minutes * 60
     chance = random.Random()
     with lab(options.broker) as cluster:
-        repository = cluster.create("bench/in-doubt")
-        for number in range(options.kills):
+        # Each kill has its own repository, so no other node owns a round to which the coordinator could hand the push.
+        repositories = [cluster.create(f"bench/in-doubt-{number}") for number in range(options.kills)]
+        for number, repository in enumerate(repositories):
             if time.monotonic() > stop_at:
                 break
             way = WAYS[number % len(WAYS)]

@@ -1,8 +1,8 @@
 """A minimal HTTP/1.1 client that sends ``POST`` requests to one peer over keep-alive connections.
 
-Every linearizable read makes such an exchange, and with aiohttp a REST read is more than 5 % slower (``bench/peer_client.py``).
-So this module implements only what a small exchange needs. Streams use aiohttp (``direct.py``). Responses are parsed by
-httptools (llhttp), which uvicorn uses too. Reference: RFC 9112.
+Every linearizable read makes such an exchange, and aiohttp needs noticeably more CPU time for it. So this module implements
+only what a small exchange needs. Streams use aiohttp (``direct.py``). Responses are parsed by httptools (llhttp), which uvicorn
+uses too. Reference: RFC 9112.
 
 A connection carries one exchange at a time. After an interrupted exchange it is never used again, whatever the reason: the rest
 of the old answer would be mistaken for the next answer.

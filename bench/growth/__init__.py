@@ -1,1 +1,1 @@
-"""Measures how costs grow with pushes, repositories and refs. Each file measures one curve of ``docs/performance.md``."""
+"""Measures how costs grow with idle repositories and with refs. Each curve is one table of ``docs/performance.md``."""

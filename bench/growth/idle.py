@@ -1,8 +1,8 @@
 """Measures node 1's start time and disk use per repository, as the number of idle repositories grows.
 
-The repositories are written into the stopped nodes (``idlers.py``). Only node 1 gets their folders. A first start lets the
+The repositories are written into the journals of the stopped nodes. Only node 1 gets their folders. A first start lets the
 nodes read each other's journals; a cluster that grew by pushes has done that long ago. Then node 1 is stopped and started, and
-killed and started again. A start ends when the node accepts writes. CPU time, bytes and memory are counted until it is quiet.
+killed and started again. A start ends when the node accepts writes. Memory is read once the node is quiet.
 """
 
 import asyncio
@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 
 import psutil
 
-from bench.growth.curve import Curve, Figure, Point, on_disk, say
+from bench.growth.curve import Curve, Point, say
 from node.command.local import processes
 from node.command.local.up import why_not_ready
 from node.config import Config
@@ -40,23 +40,13 @@ def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
         cluster.wait_well(TIMEOUT_S)
         _wait_quiet([process_of(cluster, number) for number in (1, 2, 3)])
         processes.stop(cluster.nodes[:1], TIMEOUT_S)
-        journal_kb = on_disk(configs[0].data_dir / ".journal")[1] / 1000 / size
-        clean = _start(cluster)
-        assert cluster.local(1, f"/repos/{name_of(size - 1)}").get("version") == 2, "node-1 does not have the last one"
+        journal_kb = sum(file.stat().st_size for file in (configs[0].data_dir / ".journal").iterdir()) / 1000 / size
+        start_s, process = ready_s(cluster), process_of(cluster, 1)
+        _wait_quiet([process])
+        memory_mb = process.memory_info().rss / 1e6
+        assert cluster.local(1, f"/repos/{name_of(size - 1)}").get("version") == 2, "node-1 lacks the last repository"
         cluster.kill(1)
-        files, _ = on_disk(configs[0].data_dir / f"{name_of(0)}.git")
-        yield {**clean, "killed_s": ready_s(cluster), "journal_kb": journal_kb, "files": files}
-
-
-def _start(cluster: Lab) -> Point:
-    start_s, process = ready_s(cluster), process_of(cluster, 1)
-    _wait_quiet([process])
-    return {
-        "start_s": start_s,
-        "processor_s": _processor_s([process]),
-        "read_mb": process.io_counters().read_chars / 1e6,
-        "memory_mb": process.memory_info().rss / 1e6,
-    }
+        yield {"start_s": start_s, "killed_s": ready_s(cluster), "memory_mb": memory_mb, "journal_kb": journal_kb}
 
 
 def ready_s(cluster: Lab) -> float:
@@ -85,16 +75,8 @@ def _processor_s(nodes: Sequence[psutil.Process]) -> float:
 
 
 CURVE = Curve(
-    "idle repositories",
-    (1000, 3000, 10_000),
-    (
-        Figure("start_s", "start, s", charted=True),
-        Figure("killed_s", "after kill -9, s"),
-        Figure("processor_s", "CPU, s", charted=True),
-        Figure("read_mb", "read, MB", charted=True),
-        Figure("memory_mb", "memory, MB", charted=True),
-        Figure("journal_kb", "journal, kB each", charted=True),
-        Figure("files", "files and folders, each", charted=True),
-    ),
+    "Idle repositories",
+    (1000, 10_000),
+    {"start_s": "Start, s", "killed_s": "After `kill -9`, s", "memory_mb": "Memory, MB", "journal_kb": "Journal, kB each"},
     measure,
 )

@@ -4,15 +4,20 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from http.client import HTTPConnection
+from statistics import median
 
 from api.git.pkt import FLUSH_PKT, pkt
-from bench.growth.curve import FAILURES_MAX, PUSH_TIMEOUT_S, Curve, Figure, Point, push_ms, say
+from bench.growth.curve import Curve, Point, say
 from node.command.drill.load import Lane
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, meaning
 from node.ports.objects import EMPTY_PACK
 from tests.support.cluster.lab import Lab
 
 TAGS_AT_ONCE = 1000
+TIMED_PUSHES = 100
+PUSH_TIMEOUT_S = 60.0
+FAILURES_MAX = 20
+"""The attempts allowed for one push of tags. On a busy machine a vote may arrive too late."""
 REST_S = 3.0
 """The pause in which the nodes write the new refs to disk."""
 
@@ -26,7 +31,16 @@ def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
             _tag(cluster, repository, tip, range(first, min(first + TAGS_AT_ONCE, size)))
         made = size
         time.sleep(REST_S)
-        yield {"push_ms": push_ms(cluster, repository)}
+        yield {"push_ms": _push_ms(cluster, repository, f"at-{size}")}
+
+
+def _push_ms(cluster: Lab, repository: str, branch: str) -> float:
+    """Returns the median time of sequential small pushes."""
+    with closing(cluster.client(1, repository, PUSH_TIMEOUT_S)) as client:
+        lane = Lane([client], branch)
+        pushed = [lane.once() for _ in range(TIMED_PUSHES)]
+    assert not (failed := [each for each in pushed if each.fate is not Fate.ACKNOWLEDGED]), failed[0]
+    return 1000 * median(each.took_s for each in pushed)
 
 
 def _tag(cluster: Lab, repository: str, tip: str, numbers: range) -> None:
@@ -55,4 +69,4 @@ def _push_tags(cluster: Lab, repository: str, tip: str, numbers: range) -> tuple
         return meaning(connection.getresponse().read())
 
 
-CURVE = Curve("refs", (100, 1000, 10_000, 100_000), (Figure("push_ms", "push, ms", charted=True),), measure)
+CURVE = Curve("Refs", (100, 10_000, 100_000), {"push_ms": "Push, ms"}, measure)

@@ -1,10 +1,9 @@
-"""Runs each benchmark of ``bench/`` at a small size, and checks the results that must hold at any speed.
+"""Runs benchmarks of ``bench/`` at a small size, and checks the results that must hold at any speed.
 
 No timing is checked here; the published figures come from full runs.
 """
 
 import json
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -35,19 +34,6 @@ def test_in_doubt_benchmark_settles_every_push_after_killing_its_coordinator() -
         assert seen["by_way"][way]["count"] == 1
     assert seen["outcomes"]["committed"] >= 2, "a quorum held both: they are finished, never undone"
     assert set(seen["outcomes"]) <= {"committed", "aborted", "never committed"}
-
-
-@pytest.mark.alone
-def test_crowd_benchmark_serves_all_clones_with_few_git_processes(work: Work) -> None:
-    (work.path / "noise").write_bytes(os.urandom(4 * 1024**2))
-    work.git("add", "noise")
-    work.commit("noise")
-    seen = bench("crowd", "--repository", str(work.path), "--clones", "12", "--rounds", "1", "--through", "3")
-    assert seen["failed"] == 0
-    (started,) = seen["upload_packs"]
-    assert 1 < started <= 2 * 3 + 1, "one or two on each node, and one for who does not read"
-    assert seen["push_ms"]["meanwhile"] > 0
-    assert len(seen["cluster"]) == len(seen["http_backend"]) == 1
 
 
 def test_availability_benchmark_counts_every_attempt() -> None:

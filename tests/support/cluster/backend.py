@@ -64,14 +64,6 @@ class Backend:
         git(self.root, self.root, "init", "--quiet", "--bare", "--initial-branch=main", f"{name}.git")
         return f"{self.url}/{name}.git"
 
-    def create_mirrored(self, name: str) -> str:
-        """Like ``create``, but adds a hook that mirrors each push to two more repositories in parallel before responding."""
-        pushes = "".join(f"git push --quiet {self.create(f'{name}-{copy}')} $refs &\n" for copy in ("second", "third"))
-        url, hook = self.create(name), self.root / f"{name}.git/hooks/post-receive"
-        hook.write_text(f'#!/bin/sh\nwhile read old new ref; do refs="$refs +$new:$ref"; done\n{pushes}wait\n')
-        hook.chmod(0o755)
-        return url
-
 
 @contextmanager
 def http_backend(root: Path, workers: int) -> Iterator[Backend]:

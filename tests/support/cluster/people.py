@@ -1,4 +1,4 @@
-"""Accounts on a real cluster, and histories that they push with stock git. Used by tests, screenshots and ``bench.pages``."""
+"""Accounts on a real cluster, and histories that they push with stock git. Used by tests, screenshots and benchmarks."""
 
 import random
 from collections.abc import Mapping

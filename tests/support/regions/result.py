@@ -12,10 +12,6 @@ class Result:
         if not holds:
             self.bad.append(otherwise)
 
-    def include(self, label: str, other: "Result") -> None:
-        self.figures |= {f"{label}, {name}": value for name, value in other.figures.items()}
-        self.bad += [f"{label}: {each}" for each in other.bad]
-
     def text(self, title: str) -> str:
         figures = [f"  {name:44} {value}" for name, value in self.figures.items()]
         return "\n".join([title, *figures, *([f"  BAD {each}" for each in self.bad] or ["  ok"])]) + "\n"
