@@ -160,9 +160,10 @@ class ObjectStore(Protocol):
         retained until the change is applied or discarded (O4)."""
         ...
 
-    async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
+    async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]], *, own: bool = False) -> None:
         """Checks small packs, and keeps them in a bounded cache until the journal stores them. A pack that is not tiny may be
-        staged like a large pack instead. Raises ``PackRefused``, ``Busy`` or ``StorageError``."""
+        staged like a large pack instead. Raises ``PackRefused``, ``Busy`` or ``StorageError``. ``own`` means that the
+        packs come from this node's quarantine, which computed their checksums from the same bytes in memory."""
         ...
 
     def inline(self, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:

@@ -401,7 +401,8 @@ class Pushes:
             if large and (stale := await self._writes.stale(name, request, atomic, watch)):
                 return stale
             await quarantine.promote()
-            await self._storage.store.stage_inline([(pack, small[pack.sha256]) for pack in request.packs if pack not in large])
+            inline = [(pack, small[pack.sha256]) for pack in request.packs if pack not in large]
+            await self._storage.store.stage_inline(inline, own=True)
             if large:
                 register = (await self._registry.get(name.key)).register
                 problem = await self._distributor.on_peers(register, large, push.request.progress)

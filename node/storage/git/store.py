@@ -137,8 +137,8 @@ class DiskObjects:
             pack for pack in unstaged if not name or pack.name in going or not self._repositories.locations.has_pack(name, pack)
         )
 
-    async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
-        await self._stage.add_small(list(packs))
+    async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]], *, own: bool = False) -> None:
+        await self._stage.add_small(list(packs), own=own)
 
     def inline(self, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
         return tuple([inline for pack in packs if (inline := self._stage.small.get(pack.sha256)) is not None])

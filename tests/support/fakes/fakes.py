@@ -474,7 +474,7 @@ class FakeObjects:
                 self.held.setdefault(pack.sha256, set()).add(change.position.digest)
         return absent
 
-    async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
+    async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]], *, own: bool = False) -> None:
         self.check("stage_inline")
         for pack, inline in packs:
             if sha256(inline.pack).hexdigest() != pack.sha256:

@@ -258,13 +258,13 @@ class DiskStage:
 
     # ------------------------------------------------------------ small packs
 
-    async def add_small(self, packs: list[tuple[PackRef, InlinePack]]) -> None:
+    async def add_small(self, packs: list[tuple[PackRef, InlinePack]], *, own: bool = False) -> None:
         """Raises ``PackRefused`` if a checksum is wrong, ``Busy`` if there is no room for a tiny pack, and ``StorageError`` if
-        a pack has to be stored in files and that fails."""
+        a pack has to be stored in files and that fails. ``ObjectStore.stage_inline`` describes ``own``."""
         if self.add_tiny(packs):
             return
         in_files = {pack.sha256 for pack, _ in packs if pack.sha256 in self._downloads}
-        in_files |= await self._threads.run(self._verify_and_find, packs)
+        in_files |= await self._threads.run(self._verify_and_find, packs, own)
         for pack, inline in packs:
             size = size_of(pack)
             stays = size <= TINY_PACK_BYTES_MAX or self.small.get(pack.sha256) is not None
@@ -273,9 +273,10 @@ class DiskStage:
             else:
                 await self.download(pack, partial(_read_inline, inline))
 
-    def _verify_and_find(self, packs: list[tuple[PackRef, InlinePack]]) -> set[Digest]:
-        """Verifies the packs, and returns those that are staged in files. Runs in a thread."""
-        _verify_all(packs)
+    def _verify_and_find(self, packs: list[tuple[PackRef, InlinePack]], own: bool) -> set[Digest]:
+        """Verifies packs from other nodes, and returns the packs that are staged in files. Runs in a thread."""
+        if not own:
+            _verify_all(packs)
         return {pack.sha256 for pack, _ in packs if self.has(pack)}
 
     def add_tiny(self, packs: list[tuple[PackRef, InlinePack]]) -> bool:
