@@ -116,7 +116,7 @@ class Renames:
     async def _renamer(self, client_name: str, family: Family, until: asyncio.Event, pace: float) -> None:
         async with self._client(client_name) as client:
             while not (until.is_set() or family.retired):
-                if self._rng.random() < 0.15:
+                if self._rng.random() < 0.25:
                     await self._pass_names(client, family)
                 else:
                     await self._use(client, self._node(), family, self._name(family))

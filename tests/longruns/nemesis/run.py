@@ -45,7 +45,7 @@ MAINTENANCE = {
     "old history compressed": 1800,  # one repository must first pass version 1,000
 }
 """For each maintenance event, the run length in seconds after which it must have been logged at the normal pace."""
-FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "900"}
+FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "700"}
 """Settings for slow-paced runs, in which nearly every push would otherwise rebuild a bitmap on every replica."""
 OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), f"outposts/cut-off{SHA256_SUFFIX}": ("cut-off", "keep-both")}
 SIZES = {"64 to 512 KiB": (64 * KIB, 512 * KIB), "512 KiB to 1 MiB": (512 * KIB, 1024 * KIB), "over 1 MiB": (1024 * KIB, inf)}
