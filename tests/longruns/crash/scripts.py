@@ -111,10 +111,14 @@ async def _created_and_pushed(script: Script, node: Subject) -> bool:
     return await node.create() and await _push(script, node)
 
 
-async def _created_with_a_medium_pack(script: Script, node: Subject) -> bool:
-    """Activates the highest level, and checks with a first push that a medium pack is then held in memory."""
+async def _created_at_the_highest_level(script: Script, node: Subject) -> bool:
     await node.journal.levels.raise_to(FINAL)
-    return await _created_and_pushed(script, node) and bool(node.store.inline([script.packs[0].ref]))
+    return await node.create()
+
+
+async def _push_inline(script: Script, node: Subject) -> bool:
+    """Like ``_push``, but succeeds only if the node has treated the pack as small (O1)."""
+    return await _push(script, node) and bool(node.store.inline(pack.ref for pack in script.packs))
 
 
 async def _upload(script: Script, node: Subject) -> bool:
@@ -319,7 +323,7 @@ def all_scripts() -> list[Script]:
     return [
         Script("create", ALONE, _create),
         Script("push-small", ALONE, _push, _created),
-        Script("push-medium", ALONE, _push, _created_with_a_medium_pack, size=MEDIUM_BYTES),
+        Script("push-medium", ALONE, _push_inline, _created_at_the_highest_level, size=MEDIUM_BYTES),
         Script("push-large", ALONE, _push, _created, size=LARGE_BYTES),
         Script("upload", ALONE, _upload, _created),
         Script("fork", ALONE, _fork, _created_and_pushed, size=LARGE_BYTES),
