@@ -259,7 +259,7 @@ class Runtime:
             bundles=BundleCache(env, store, nodes, registry, contents, read_repair),
             contents=contents,
             directory=directory,
-            sign_ins=SignIns(config, journal.levels, access, edits, directory, names.trash),
+            sign_ins=SignIns(config, journal.levels, access, edits, directory),
             inspector=Inspector(config, storage, cluster, registry, reads),
             writes=writes,
             pushes=pushes,

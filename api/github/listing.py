@@ -1,18 +1,21 @@
 """Selects the repositories to list, for both REST and GraphQL. Every filter is either applied or refused.
 
-A listing scans the repository names of one owner or of the whole cluster, and lets other tasks run between batches of names.
-Voters are queried only for the repositories up to the end of the requested page.
+A listing scans only the names on which the caller can have a right, and lets other tasks run between batches of names. Voters
+are queried only up to the end of the requested page. GitHub's pages are numbered, so a deep page also gets a cursor, with
+which the next request need not count the earlier pages again.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import aclosing, asynccontextmanager, suppress
+from typing import NamedTuple
 
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.rest.parameters import PAGE_MAX
+from node.access.reach import PUBLIC
 from node.access.records import REGISTER
-from node.access.rules import Right
+from node.access.rules import Right, right_to_record
 from node.hooks.github import number_of
 from node.ports.errors import HistorySkipped
 from node.protocol.model.change import Request
@@ -22,12 +25,30 @@ from node.protocol.model.register import Register
 
 COUNTED_MAX = 20_000
 """The maximum number of repositories to count beyond the requested page."""
+CURSOR_FROM = 1000
+"""A page that ends at this offset or later has a cursor. Voters are not queried about the pages before it."""
 SCAN_S = 20.0
 VISIBILITIES = ("public", "private", "internal")
 
 
-def filter_of(req: ApiRequest) -> Callable[[RepoId], bool]:
-    """Returns a predicate for the filters in a REST request's query string. Raises ``Problem`` for an unsupported filter."""
+class Filter(NamedTuple):
+    matches: Callable[[RepoId], bool]
+    """Takes a repository's name in lower case."""
+    related_to: str | None = None
+    """If set, only names that ``Reach.of`` returns for this holder can match."""
+
+
+class Selected(NamedTuple):
+    found: list[Register]
+    total: int
+    """The number of matches, which may include repositories on other pages that are still being created. Counting may stop
+    ``COUNTED_MAX`` matches after the page."""
+    cursor: str
+    """The offset of the next page and the last name before it, or an empty string."""
+
+
+def filter_of(req: ApiRequest) -> Filter:
+    """Returns the filters in a REST request's query string. Raises ``Problem`` for an unsupported filter."""
     kind, visibility = req.choice("type", "all", "owner", *VISIBILITIES), req.choice("visibility", "all", *VISIBILITIES)
     wanted, visibilities = set(req.query("affiliation").replace(",", " ").split()), {kind, visibility} & set(VISIBILITIES)
     only_own = kind == "owner" and "owner" not in req.parts
@@ -36,36 +57,54 @@ def filter_of(req: ApiRequest) -> Callable[[RepoId], bool]:
     if req.query("since") or req.query("before"):
         raise problem("invalid-request", "Cannot select repositories by time: omit since and before.")
 
-    def matches(repository: RepoId) -> bool:
-        settings, holder = req.snapshot.repository(repository), req.who.holder
+    def matches(name: RepoId) -> bool:
+        settings, holder = req.snapshot.named(name), req.who.holder
         is_visible = visibilities <= {"public" if settings.public else "private"}
         if not is_visible or not (wanted or only_own):
             return is_visible
-        owner, groups = req.snapshot.lists.name_of(repository).lower().partition("/")[0], req.snapshot.groups.get(holder, ())
+        owner, groups = name.partition("/")[0], req.snapshot.groups.get(holder, ())
         affiliated = {"owner": owner == holder or req.service.access.open, "collaborator": holder in settings.grants}
         affiliated["organization_member"] = any(group == owner or group in settings.grants for group in groups)
         return (affiliated["owner"] or not only_own) and (not wanted or any(affiliated[each] for each in wanted))
 
-    return matches
+    if visibilities - {"private"}:
+        return Filter(matches, PUBLIC)
+    return Filter(matches, req.who.holder if (wanted or only_own) and not req.service.access.open else None)
 
 
-async def select(req: ApiRequest, owner: str, matches: Callable[[RepoId], bool], window: slice) -> tuple[list[Register], int]:
-    """Returns one page of the matching repositories, sorted by name, and the total number of matches. The total may include
-    repositories on later pages that are still being created. Counting may stop ``COUNTED_MAX`` matches after the page."""
-    async with _turn(req):
-        ids, found, located = await _readable(req, owner, matches, window.stop + COUNTED_MAX), list[Register](), 0
-        while located < len(ids) and len(found) <= window.stop:
-            batch = ids[located : located + min(window.stop + 1 - len(found), PAGE_MAX)]
-            found += await req.service.directory.located(batch)
-            located += len(batch)
-    return found[window], len(found) + len(ids) - located
+async def select(req: ApiRequest, owner: str, wanted: Filter, window: slice, cursor: str) -> Selected:
+    """Returns one page of the matching repositories, sorted by name. Ignores a ``cursor`` that belongs to another page."""
+    offset, _, after = cursor.partition(":")
+    total, after = (window.start, after) if after and offset == str(window.start) else (0, "")
+    first = window.start if after or window.start >= CURSOR_FROM else 0  # only voters know whether a creation has finished
+    found, count = list[Register](), window.stop - first
+    async with _turn(req), aclosing(_readable(req, owner, wanted, after)) as pages:
+        async for page in pages:
+            waiting = page[max(first - total, 0) :]
+            total += len(page)
+            while waiting and (size := min(count + 1 - len(found), PAGE_MAX)):
+                batch, waiting = waiting[:size], waiting[size:]
+                found += (existing := await req.service.directory.located(batch))
+                total -= len(batch) - len(existing)
+            if total >= window.stop + COUNTED_MAX:
+                break
+    shown = found[window.start - first : count]
+    return Selected(shown, total, f"{window.stop}:{shown[-1].name.lower()}" if shown and window.stop >= CURSOR_FROM else "")
 
 
 async def name_of(req: ApiRequest, number: str) -> str:
-    """Returns the name of the readable repository with this numeric ID, or an empty string. The ID is a hash of a name."""
-    async with _turn(req):
-        found = await _readable(req, "", lambda each: str(number_of(each)) == number, 1)
-    return req.service.access.snapshot.lists.name_of(found[0]) if found else ""
+    """Returns the name of the readable repository with this numeric ID, or an empty string. The number is a hash of the
+    repository's ID, so the names must be scanned unless this node has shown the number recently."""
+    known = req.backend.numbers.get(number)
+    if known and req.snapshot.lists.complete and req.snapshot.lists.is_live(known) and req.may(Right.FETCH, known):
+        return req.snapshot.lists.name_of(known)
+    async with _turn(req), aclosing(_names(req, "", None, "")) as pages:
+        async for page in pages:
+            for _, each in page:
+                if str(number_of(each)) == number and req.may(Right.FETCH, each):
+                    req.backend.numbers[number] = each
+                    return req.snapshot.lists.name_of(each)
+    return ""
 
 
 @asynccontextmanager
@@ -77,15 +116,26 @@ async def _turn(req: ApiRequest) -> AsyncIterator[None]:
         raise problem("busy", f"The search for repositories took more than {SCAN_S:g} s. Name an owner, or retry.") from None
 
 
-async def _readable(req: ApiRequest, owner: str, matches: Callable[[RepoId], bool], enough: int) -> list[RepoId]:
-    """Returns the IDs of the matching repositories that the caller may read, sorted by name. Stops once there are enough."""
-    access, ids = req.service.access, list[RepoId]()
-    unlisted = REGISTER.key if access.open and access.snapshot.lists.enabled else None  # as in the native list
-    async for page in req.service.directory.ids(owner and f"{owner}/"):
-        ids += (each for each in page if each != unlisted and matches(each) and req.may(Right.FETCH, each))
-        if len(ids) >= enough:
-            break
-    return ids
+async def _readable(req: ApiRequest, owner: str, wanted: Filter, after: str) -> AsyncGenerator[list[RepoId], None]:
+    """Yields pages of the IDs of the matching repositories that the caller may read, sorted by name."""
+
+    def may_read(name: RepoId) -> bool:  # a check by name does not read the list
+        return right_to_record(req.snapshot, req.who, name) >= Right.FETCH
+
+    async with aclosing(_names(req, owner, wanted.related_to, after)) as pages:
+        async for page in pages:
+            yield [each for name, each in page if wanted.matches(name) and may_read(name)]
+
+
+async def _names(
+    req: ApiRequest, owner: str, related_to: str | None, after: str
+) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
+    access, directory = req.snapshot, req.service.directory
+    unlisted = REGISTER.key if req.service.access.open and access.lists.enabled else None  # as in the native list
+    reach = await (directory.reach(access, req.who) if related_to is None else directory.related(access, related_to))
+    async with aclosing(directory.names(owner and f"{owner}/", reach, after)) as pages:
+        async for page in pages:
+            yield [each for each in page if each[1] != unlisted]
 
 
 async def change_after(req: ApiRequest, name: RepositoryName, version: int) -> Request | None:

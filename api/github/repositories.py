@@ -80,8 +80,8 @@ async def public_organizations(req: ApiRequest) -> Response:
 async def index(req: ApiRequest) -> Response:
     await req.identify()
     paging, owner = req.paging(), req.parts.get("owner", "").lower()
-    found, total = await listing.select(req, owner, listing.filter_of(req), paging.window)
-    req.link(paging, total if total < paging.window.stop + listing.COUNTED_MAX else None)
+    found, total, cursor = await listing.select(req, owner, listing.filter_of(req), paging.window, req.query("after"))
+    req.link(paging, total if total < paging.window.stop + listing.COUNTED_MAX else None, cursor)
     return req.answer([summary(req, each) for each in found])
 
 
@@ -186,6 +186,7 @@ def summary(req: ApiRequest, register: Register) -> Json:
     """Describes a repository without its dates, which only its history records."""
     permissions = {name: req.may(right, register.repository) for name, right in PERMISSIONS.items()}
     name = req.full_name(register)
+    req.backend.numbers[str(github.number_of(register.repository))] = register.repository
     return github.repository(_config(req), register.repository, name, register.head, req.service.access.snapshot, 0) | {
         "url": f"{req.site_url}{PREFIX}/repos/{name}",
         "permissions": permissions,

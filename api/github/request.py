@@ -28,9 +28,11 @@ from node.access import rules
 from node.access.records import RepositoryRecord
 from node.access.rules import ANONYMOUS, Right
 from node.access.snapshot import Snapshot
+from node.common.bounded_dict import BoundedDict
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.offload import offloaded
 from node.config import Config
+from node.protocol.model.ids import RepoId
 from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
 from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
@@ -43,6 +45,7 @@ JSON = "application/json; charset=utf-8"
 NOT_OFFERED = "Not Found: gitquorum offers only a part of GitHub's API, and not this endpoint."
 EMPTY = "Git Repository is empty."
 BODY_BYTES_MAX = 8 * 1024**2
+NUMBERS_MAX = 10_000
 BODY_COPIES = 3
 """How many copies of a request body are in memory at once: the original, one in the worker's job, and one in the pack."""
 PAGES_MAX = 100_000
@@ -84,6 +87,8 @@ class Backend:
         self.turns = ConcurrencyLimiter("REST writes", at_once=64, at_once_each=1, waiting=512, wait_s=10.0, each="ref")
         self.lists = ConcurrencyLimiter("lists", at_once=4, at_once_each=2, waiting=512, wait_s=10.0, each="client")
         self.queries = ConcurrencyLimiter("GraphQL queries", at_once=8, at_once_each=2, waiting=512, wait_s=10.0, each="client")
+        self.numbers = BoundedDict[str, RepoId](NUMBERS_MAX)
+        """Maps the numeric IDs that this node has shown recently to their repositories."""
         self._budget = Budget(BODY_BYTES_MAX, waiting_max=128)
 
     @asynccontextmanager
@@ -228,17 +233,21 @@ class ApiRequest(PageRequest):
             raise problem(result.problem, result.detail)
         return result
 
-    def link(self, paging: Paging, total: int | None) -> None:
-        """Sets the ``Link`` header for paging. ``total`` is ``None`` if more items follow but their number is unknown."""
+    def link(self, paging: Paging, total: int | None, cursor: str = "") -> None:
+        """Sets the ``Link`` header for paging. ``total`` is ``None`` if more items follow but their number is unknown. Only the
+        link to the next page has the ``cursor``."""
         pages = {"prev": paging.page - 1, "first": 1} if paging.page > 1 else {}
         if total is None:
             pages["next"] = paging.page + 1
         elif total > paging.window.stop:
             pages |= {"next": paging.page + 1, "last": -(-total // paging.size)}
         url, query = self.site_url + quote(self.request.scope["path"]), dict(self.request.query_params)
-        if pages:
-            links = (f'<{url}?{urlencode({**query, "page": page})}>; rel="{rel}"' for rel, page in pages.items())
-            self.headers["link"] = ", ".join(links)
+        query.pop("after", None)
+        queries = {rel: {**query, "page": page} for rel, page in pages.items()}
+        if cursor and "next" in queries:
+            queries["next"]["after"] = cursor
+        if queries:
+            self.headers["link"] = ", ".join(f'<{url}?{urlencode(each)}>; rel="{rel}"' for rel, each in queries.items())
 
     def answer(self, content: object, status: int = 200, media_type: str = JSON) -> Response:
         """Builds the response. ``content`` is a worker's result, or a value to encode as JSON."""

@@ -38,6 +38,7 @@ def read_headers(register: Register | None, consistency: ReadConsistency) -> dic
     return headers
 
 
-def link_next(request: Request, **query: str | int) -> dict[str, str]:
-    """A Link header (RFC 8288). It is relative, so it is valid behind any proxy."""
-    return {"Link": f'<{request.url.path}?{urlencode(query)}>; rel="next"'}
+def link_next(request: Request, **query: str | int | None) -> dict[str, str]:
+    """A Link header (RFC 8288). It is relative, so it is valid behind any proxy. A value of ``None`` is left out."""
+    given = {name: value for name, value in query.items() if value is not None}
+    return {"Link": f'<{request.url.path}?{urlencode(given)}>; rel="next"'}

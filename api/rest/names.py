@@ -10,7 +10,7 @@ from api.rest.answers import answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
 from api.rest.outcomes import note, unconfirmed
-from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, Cursor, Limit, Name, only, read_cursor, write_cursor
+from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, Cursor, Limit, Name, Owner, only, read_cursor, write_cursor
 from api.rest.schemas.common import at
 from api.rest.schemas.names import Named, Trashed, TrashPage, TrashSettings
 from api.rest.schemas.outcomes import Unsettled
@@ -71,7 +71,7 @@ class NameRoutes:
                 endpoint,
                 methods=[method],
                 operation_id=operation,
-                dependencies=[Depends(only("cursor", "limit") if method == "GET" else only())],
+                dependencies=[Depends(only("cursor", "limit", "owner") if method == "GET" else only())],
                 openapi_extra=body,
                 responses=responses,
             )
@@ -83,9 +83,9 @@ class NameRoutes:
         outcome = await self._service.names.rename(name, new, by=by(request), keep_access=asked.keep_access)
         return self._answer(request, name, outcome)
 
-    async def trash(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
+    async def trash(self, request: Request, cursor: Cursor = None, limit: Limit = 100, owner: Owner = None) -> Response:
         """Deleted repositories of the owners that the caller administers."""
-        found = await self._service.names.trash(by(request), read_cursor(cursor), limit + 1)
+        found = await self._service.names.trash(by(request), read_cursor(cursor), limit + 1, (owner or "").lower())
         shown = [
             Trashed(id=key, repo_id=each.name, deleted_by=last.by, deleted_at=at(last.at_ms), expires_at=at(each.until_ms))
             for key, each in found[:limit]
@@ -93,7 +93,7 @@ class NameRoutes:
         ]
         following = write_cursor(shown[-1].id) if len(found) > limit else None
         page = TrashPage(days=self._service.access.snapshot.lists.trash_days, repositories=shown, next=following)
-        return answer(page, headers=link_next(request, cursor=following, limit=limit) if following else None)
+        return answer(page, headers=link_next(request, cursor=following, limit=limit, owner=owner) if following else None)
 
     async def configure(self, request: Request) -> Response:
         """Set how long the trash keeps repositories. It applies only to later deletions."""

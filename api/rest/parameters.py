@@ -74,6 +74,7 @@ Fresh = Annotated[Freshness, Depends(freshness)]
 Cursor = Annotated[
     str | None, Query(max_length=CURSOR_LENGTH_MAX, description="From ``next`` or the Link header of the page before.")
 ]
+Owner = Annotated[str | None, Query(pattern=NAME_PATTERN, description="Only the repositories of this owner, in any case.")]
 Limit = Annotated[int, Query(ge=1, le=PAGE_MAX, description="The maximum number of items.")]
 HistoryLimit = Annotated[int, Query(ge=1, le=HISTORY_PAGE_MAX, description="The maximum number of items.")]
 Since = Annotated[int, Query(ge=0, le=VERSION_MAX, description="Show changes after this version.")]

@@ -21,13 +21,13 @@ from api.rest.idempotency import Content, KeyMemory, check_outcome
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, create_body, documented
 from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import (
-    PAGE_MAX,
     Cursor,
     Fresh,
     HistoryLimit,
     KeyHeader,
     Limit,
     Name,
+    Owner,
     Since,
     key_of,
     only,
@@ -110,7 +110,6 @@ class RepositoryRoutes:
     def _add_routes(self) -> None:
         add, one = self.router.add_api_route, "/repos/{owner}/{repo}"
         nothing = [Depends(only())]
-        page = [Depends(only("cursor", "limit"))]
         versions = (VERSION_HEADER, DIGEST_HEADER, CONSISTENCY_HEADER)
         add(
             "/repos",
@@ -139,7 +138,7 @@ class RepositoryRoutes:
             self.index,
             methods=["GET"],
             operation_id="listRepositories",
-            dependencies=page,
+            dependencies=[Depends(only("cursor", "limit", "owner"))],
             responses=documented({200: RepositoryPage}, READ_PROBLEMS, headers={200: (CONSISTENCY_HEADER, "Link")}),
         )
         add(
@@ -310,22 +309,22 @@ class RepositoryRoutes:
         client = client_of(self._service.access, request.state.who, request.scope)
         return await self._service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
 
-    async def index(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
+    async def index(self, request: Request, cursor: Cursor = None, limit: Limit = 100, owner: Owner = None) -> Response:
         """List repositories, each from a local read on one of its voters. The version is 0 if no voter answers."""
         after = read_cursor(cursor)
         if after:
             _check_cursor_key(after)
         who = await visitor(self._service.access, by(request))
         async with self._listing:
-            found = await self._readable(who, after, limit + 1)
+            found = await self._readable(who, after, limit + 1, f"{owner.lower()}/" if owner else "")
         shown = [_listed(register) for register in found[:limit]]
         following = write_cursor(found[limit - 1].name.lower()) if len(found) > limit else None
         headers = read_headers(None, Consistency.LOCAL)
         if following is not None:
-            headers |= link_next(request, cursor=following, limit=limit)
+            headers |= link_next(request, cursor=following, limit=limit, owner=owner)
         return answer(RepositoryPage(repositories=shown, next=following), headers=headers)
 
-    async def _readable(self, who: Who, after: str, count: int) -> list[Register]:
+    async def _readable(self, who: Who, after: str, count: int, prefix: str = "") -> list[Register]:
         """Returns the next repositories that the caller may read. They are filtered before paging, because a page that ended at
         a hidden repository would reveal that repository's name in its cursor."""
 
@@ -335,14 +334,14 @@ class RepositoryRoutes:
                 return False  # clients of an open cluster expect only the repositories that they have created
             return right_of(access.snapshot, who, repository) >= Right.FETCH
 
-        found: list[Register] = []
-        size = count
+        directory, found = self._service.directory, list[Register]()
+        reach = await directory.reach(self._service.access.snapshot, who)
         while len(found) < count:
-            page = await self._service.directory.repositories(after, size, readable)
+            page = await directory.repositories(after, count, readable, reach, prefix)
             found += (register for register in page if readable(register.repository))
-            if len(page) < size:
+            if len(page) < count:
                 break
-            after, size = page[-1].name.lower(), PAGE_MAX
+            after = page[-1].name.lower()
         return found[:count]
 
     async def show(self, request: Request, name: Name, fresh: Fresh) -> Response:

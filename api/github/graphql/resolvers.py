@@ -18,6 +18,7 @@ from api.github.internal import call
 from api.github.repositories import owner_of, summary
 from api.github.request import EMPTY, ApiRequest
 from api.problems import problem
+from node.access.reach import PUBLIC
 from node.hooks.github import number_of
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName, check_owner
@@ -106,7 +107,7 @@ class Query:
         def repositories(first: int, after: str | None = None, privacy: str | None = None, **given: Any) -> Awaitable[Json]:
             if given.get("isFork") is not None:
                 raise problem("invalid-request", "Cannot select repositories by whether they are forks.")
-            return self._list(login.lower(), [f"is:{privacy.lower()}"] if privacy else [], _window(first, after))
+            return self._list(login.lower(), [f"is:{privacy.lower()}"] if privacy else [], first, after)
 
         shown, fields = owner_of(self._req, login), {"repositories": repositories, "team": partial(self._team, login)}
         return _renamed(shown, "__typename:type id:node_id login:login name:name url:html_url") | fields
@@ -124,18 +125,20 @@ class Query:
         if len(others) != 1 or not others[0].startswith("user:"):
             raise problem("invalid-request", f"Cannot search for {query}: use one user:NAME, and {' '.join(_QUALIFIERS)}.")
         owner = self._req.login if others[0] == "user:@me" else check_owner(others[0].removeprefix("user:"))
-        return await self._list(owner, words, _window(first, after))
+        return await self._list(owner, words, first, after)
 
-    async def _list(self, owner: str, qualifiers: list[str], window: slice) -> Json:
-        def matches(repository: RepoId) -> bool:
-            settings = self._req.snapshot.repository(repository)
+    async def _list(self, owner: str, qualifiers: list[str], first: int, after: str | None) -> Json:
+        def matches(name: RepoId) -> bool:
+            settings = self._req.snapshot.named(name)
             facts = "is:public" if settings.public else "is:private", "archived:true" if settings.archived else "archived:false"
             return all(word in facts for word in qualifiers if word.startswith(("is:", "archived:")))
 
         self.spend(PAGE_MAX)
-        found, total = await listing.select(self._req, owner, matches, window)
+        window = _window(first, after and after.partition(":")[0])
+        wanted = listing.Filter(matches, PUBLIC if "is:public" in qualifiers else None)
+        found, total, cursor = await listing.select(self._req, owner, wanted, window, after or "")
         nodes = [self._repository(summary(self._req, each), listed=True) for each in found]
-        return _connection(nodes, window.start, total > window.stop) | {"totalCount": total, "repositoryCount": total}
+        return _connection(nodes, window.start, total > window.stop, cursor) | {"totalCount": total, "repositoryCount": total}
 
     async def _named(self, owner: str, name: str) -> Json:
         if not (shown := await self._get(f"/repos/{RepositoryName.parse(f'{owner}/{name}')}")):
@@ -224,5 +227,6 @@ def _window(first: int, after: str | None) -> slice:
     return slice(start := int(after or 0), start + first)
 
 
-def _connection(nodes: list[Json], start: int, has_more: bool) -> Json:
-    return {"nodes": nodes, "pageInfo": {"hasNextPage": has_more, "endCursor": str(start + len(nodes)) if nodes else None}}
+def _connection(nodes: list[Json], start: int, has_more: bool, cursor: str = "") -> Json:
+    end = cursor or str(start + len(nodes))
+    return {"nodes": nodes, "pageInfo": {"hasNextPage": has_more, "endCursor": end if nodes else None}}

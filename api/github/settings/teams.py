@@ -239,7 +239,7 @@ def _created_here(team: Team) -> StoredTeam:
 async def _unused_name(req: ApiRequest, stem: str) -> OwnerId:
     """Returns a name that has no record and owns no repositories. Otherwise the new group would own those repositories."""
     for name in (stem, *(f"{stem}-{number}" for number in range(2, NUMBER_MAX))):
-        if name not in req.snapshot.records and not [page async for page in req.service.directory.ids(f"{name}/") if page]:
+        if name not in req.snapshot.records and not await req.service.directory.owns_any(name):
             return OwnerId(name)
     raise fixed.invalid(f"Too many groups have been named after {stem}. Choose another name.")
 

@@ -9,13 +9,12 @@ from node.access.edit import CHANGED_MAX
 from node.access.log import holder_of
 from node.command.client import NodeSilent, get, refuse
 from node.command.output import CommandError, Exit
-from node.command.repo.repositories import list_repos, repository_name
+from node.command.repo.repositories import each_listed, repository_name
 from node.command.writes import settled, write
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import BadRepositoryName, check_owner
 
 PAGE = 1000
-REPOSITORIES_MAX = 100_000
 REQUEST_BYTES_MAX = 48 * 1024
 TOUCHED_BYTES_MAX = 128 * 1024
 
@@ -135,4 +134,4 @@ def check_kind(url: str, name: str, kind: str) -> None:
 
 def owned_by(url: str, owner: str) -> list[str]:
     """Returns the repositories under an account's or group's name. They may predate the account or group."""
-    return [repo["repo_id"] for repo in list_repos(url, REPOSITORIES_MAX)[0] if repo["repo_id"].lower().startswith(f"{owner}/")]
+    return [repo["repo_id"] for repo in each_listed(url, owner=owner)]

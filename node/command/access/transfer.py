@@ -16,11 +16,11 @@ from node.access.edit import edited
 from node.access.hooks import PREFIX
 from node.access.records import RecordRefused, decode, encode, tag_of
 from node.access.snapshot import Snapshot
-from node.command.access.records import REPOSITORIES_MAX, Record, change, portions, records
+from node.command.access.records import Record, change, portions, records
 from node.command.client import get, refuse
 from node.command.options import Apply, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import list_repos
+from node.command.repo.repositories import each_listed
 from node.common.text.files import InvalidFile, read_json
 from node.protocol.model.names import NameRefused
 
@@ -53,7 +53,7 @@ def import_(
     wanted = _read(file)
     _check_admin(url)
     before = records(url)
-    there = {repo["repo_id"].lower() for repo in list_repos(url, REPOSITORIES_MAX)[0]}
+    there = {name for repo in each_listed(url) if (name := repo["repo_id"].lower()) in wanted}
     possible, left_out = possible_of(_living(wanted), there, before.keys() - _living(before).keys())
     if left_out:
         output.progress(f"skipped because they no longer exist: {', '.join(left_out[:20])}{' …' * (len(left_out) > 20)}")

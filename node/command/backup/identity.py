@@ -64,7 +64,8 @@ class Identity:
 
     @cached_property
     def _states(self) -> dict[RepoId, str]:
-        listed = copies(self._source.url, fresh=True) if self._same_cluster else None
+        saved = self._backup.repositories
+        listed = copies(self._source.url, lambda each: each.id in saved, fresh=True) if self._same_cluster else None
         return {each.id: each.state for each in listed or ()}
 
     @cached_property

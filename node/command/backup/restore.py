@@ -106,7 +106,7 @@ def restore(
             f"{old}: it is now {new}; for a second copy, use --only {old} --as NAME" for old, new in renamed.items()
         )
         run.all([name for name in names if name not in renamed], rights)
-        said = "accounts and grants are not restored with --only" if only else rights.restore(run.own, run.others())
+        said = "accounts and grants are not restored with --only" if only else rights.restore(run.own, run.other())
         left_out = [*run.left_out, *rights.left_out(run.own, accounts=not only)]
         if not only:
             skipped = sorted(run.ids.keys() - {REGISTER.key, selfcheck.REPOSITORY, *names})
@@ -185,10 +185,13 @@ class Run:
         """The repositories that were completely restored from this backup."""
         return self._begun - self.failed.keys()
 
-    def others(self) -> set[str]:
-        """The repositories in the cluster that do not come from the backup."""
-        names = {each: name for each, name in self._source.names().items() if name not in self._begun and not _is_system(name)}
-        return {name for each, name in names.items() if name in self.existing or self._source.snapshot(each)}
+    def other(self) -> str:
+        """The first name in the cluster that does not come from the backup, or an empty string."""
+        names = (
+            (name, each) for each, name in self._source.names().items() if name not in self._begun and not _is_system(name)
+        )
+        existing = set(self.existing)
+        return next((name for name, each in sorted(names) if name in existing or self._source.snapshot(each)), "")
 
     def all(self, names: Sequence[RepoId], rights: Rights) -> None:
         progress = Progress(self._output)

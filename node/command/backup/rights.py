@@ -83,12 +83,12 @@ class Rights:
         harmless = self._same or self._is_new or record is None or record.get("admin") or record["kind"] == "removed"
         return "" if harmless or self._trust_names else owner
 
-    def restore(self, restored: AbstractSet[str], others: AbstractSet[str]) -> str:
-        """Restores the records and returns a summary. ``others`` are the repositories that are not from the backup."""
+    def restore(self, restored: AbstractSet[str], other: str) -> str:
+        """Restores the records and returns a summary. ``other`` names a repository that is not from the backup, if any."""
         if not self._saved:
             return "the backup has no accounts"
-        if not self._is_new or others:
-            own = "accounts" if not self._is_new else f"repositories ({min(others)})"
+        if not self._is_new or other:
+            own = "accounts" if not self._is_new else f"repositories ({other})"
             return f"this cluster has {own} of its own, so no accounts or rights were restored"
         named = self._named()
         patch = {

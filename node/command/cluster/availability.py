@@ -6,13 +6,14 @@
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import cached_property
+from itertools import islice
 from typing import Any
 
 from node.access.records import REGISTER
 from node.command.client import NodeSilent
 from node.command.cluster import nodes
 from node.command.cluster.status import node_statuses
-from node.command.cluster.stored import stranded
+from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError
 from node.protocol.model.quorum import majority
@@ -28,6 +29,8 @@ class Availability:
         self._health = {name: state["health"] or {} for name, state in self._statuses.items()}
         self.working = sorted(self._standing("member"), key=lambda name: not self._health[name].get("write_ready"))
         """The members that answer, with the writable members listed first."""
+        self.is_sampled = False
+        """Whether ``stranded`` has stopped before the end of the list of repositories."""
 
     @classmethod
     def of(cls, home: Home) -> "Availability":
@@ -85,7 +88,9 @@ class Availability:
         found: list[Stored] = []
         if self.working:
             with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list stranded repositories
-                found = stranded(self.by_id[self.working[0]].url)
+                all_work = self.members and self.members.keys() <= {*self.working} and not self.restoring
+                pages = list(islice(stranded_pages(self.by_id[self.working[0]].url), HEALTHY_PAGES_MAX if all_work else None))
+                found, self.is_sampled = in_order(pages), pages[-1].next is not None
         return [each for each in found if len(self.intact(each)) < majority(len(each.voters))]
 
     def intact(self, repository: Stored) -> list[str]:

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from itertools import islice
 from typing import Annotated, Any
 from urllib.parse import quote
 
@@ -10,8 +11,9 @@ import typer
 from rich.console import Group
 from rich.filesize import decimal
 
+from node.catalog.nodes import CONTINUE_ADVICE
 from node.command.client import NodeSilent, first_alive, refuse, request
-from node.command.cluster.stored import stranded
+from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.local.home import Home
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import CommandError, Exit, Output, table
@@ -101,13 +103,24 @@ def remove(url: OtherNodeUrl, name: NodeName, home: Home, output: Output, confir
     name = resolve(url, name)
     confirm(f"A removed node cannot return under its name or key. Remove {name}?")
     only_invited = name in survey(url)["invited"]
-    listed = _call(url, "DELETE", f"{PATH}/{quote(name, safe='')}", f"cannot remove {name}")
+    listed = _removed(url, name, output)
     output.progress(f"{name} is removed")
     if home.exists and home.has_node(url):
         forget(home, name, output)
     show(listed, output)
     if not only_invited:
         output.warning(after_removal(name, tls=url.startswith("https:")))
+
+
+def _removed(url: str, name: str, output: Output) -> Listed:
+    """Repeats the request until the node has checked every repository."""
+    while True:
+        try:
+            return _call(url, "DELETE", f"{PATH}/{quote(name, safe='')}", f"cannot remove {name}")
+        except CommandError as error:
+            if CONTINUE_ADVICE not in str(error):
+                raise
+        output.progress(f"still checking that {name} votes on no repository …")
 
 
 def update_node(
@@ -255,7 +268,8 @@ def _obstacle(url: str, listed: Listed) -> str:
     """Returns what blocks the moves, or an empty string if a large repository may still be in transit. A draining node
     that is down does not count as an obstacle."""
     with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list stranded repositories
-        if lost := stranded(url):
+        all_work = all(each["reachable"] and not each["problem"] for each in listed["nodes"])
+        if lost := in_order(islice(stranded_pages(url), HEALTHY_PAGES_MAX if all_work else None)):
             return f"{counted(len(lost), 'repository has', 'repositories have')} no majority, such as {lost[0].reference}"
     unwell = [each for each in listed["nodes"] if each["problem"] and (each["reachable"] or each["state"] == "active")]
     copying = any(each["incoming"] and not each["problem"] for each in listed["nodes"])

@@ -3,6 +3,7 @@
 The functions raise ``CommandError`` and ``NodeSilent``.
 """
 
+from collections.abc import Iterable, Iterator
 from urllib.parse import urlencode
 
 import msgspec
@@ -14,6 +15,8 @@ from node.recovery.reports import Stored, StoredPage
 
 TIMEOUT_S = 120.0
 """The timeout is long because one page may have to wait for several nodes that have just stopped answering."""
+HEALTHY_PAGES_MAX = 20
+"""If every member works, only this many pages of the list are searched for repositories without a majority."""
 
 
 def stored(url: str, repository: str) -> Stored:
@@ -29,13 +32,19 @@ def stored(url: str, repository: str) -> Stored:
 
 def stranded(url: str, voter: str = "") -> list[Stored]:
     """Returns the repositories that have lost their majority or have ``voter`` as a voter, in the order to recover them."""
-    found: list[Stored] = []
+    return in_order(stranded_pages(url, voter))
+
+
+def stranded_pages(url: str, voter: str = "") -> Iterator[StoredPage]:
     after: str | None = ""
     while after is not None:
         answer = get(url, f"/-/stranded?{urlencode({'after': after, 'voter': voter})}", TIMEOUT_S)
         if not answer.ok:
             raise refuse(answer, "cannot list the repositories that have lost their majority")
-        page = msgspec.convert(answer.body, StoredPage)
-        found += page.repositories
+        yield (page := msgspec.convert(answer.body, StoredPage))
         after = page.next
+
+
+def in_order(pages: Iterable[StoredPage]) -> list[Stored]:
+    found = (each for page in pages for each in page.repositories)
     return sorted(found, key=lambda each: (each.state == "recovering", each.state == "outpost"))

@@ -9,7 +9,6 @@ Recovery has several steps, and each run of ``doctor`` gives the commands for th
 5. The lost nodes are removed.
 """
 
-import sys
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -24,7 +23,7 @@ from node.command.local.folders import is_lost
 from node.command.local.home import ClusterNode
 from node.command.output import CommandError
 from node.command.recovery.copies import copies
-from node.command.repo.repositories import counted, list_repos
+from node.command.repo.repositories import counted, each_listed
 from node.protocol.model.quorum import blocking
 from node.recovery.reports import Stored
 from node.service.repositories.snapshot_reports import Copy
@@ -198,7 +197,7 @@ def _lost_history(cluster: Availability) -> list[Check]:
     lacking: dict[str, dict[str, Copy]] = {}
     for name in cluster.lacking_history:
         with suppress(CommandError, NodeSilent):
-            for copy in (each for each in copies(cluster.by_id[name].url) or () if each.history_missing):
+            for copy in copies(cluster.by_id[name].url, lambda each: each.history_missing) or ():
                 lacking.setdefault(copy.id, {})[name] = copy
     found = []
     for holders in lacking.values():
@@ -245,6 +244,6 @@ def _unlisted_losses(cluster: Availability) -> tuple[Loss, ...]:
     versions: dict[str, int] = {}
     for name in cluster.working:
         with suppress(CommandError, NodeSilent):
-            for each in list_repos(cluster.by_id[name].url, sys.maxsize)[0]:
+            for each in each_listed(cluster.by_id[name].url):
                 versions[each["repo_id"]] = max(each["version"], versions.get(each["repo_id"], 0))
     return tuple(Loss(name.lower(), name, version) for name, version in sorted(versions.items()))

@@ -158,6 +158,9 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check]) -> list[Ch
     found += (way_out := recovery.way_out(available, blocked=blocked or bool(full)))
     may_drain = len(full) == 1 and not (problems or way_out)
     found += [recovery.full_disk(available, name, reason, may_drain=may_drain) for name, reason in full.items()]
+    if available.is_sampled:
+        detail = "all nodes work, so only the first repositories were checked for a majority"
+        found.append(Check("repositories", "note", detail, "to compare the replicas of all: gitquorum verify"))
     return found + lfs.never_uploaded(statuses) + webhooks.secrets_readable(statuses)  # these must not delay a recovery
 
 

@@ -1,5 +1,6 @@
 """Reads ``/-/copies``: the list of repositories by id, and what one node stores of each."""
 
+from collections.abc import Callable
 from urllib.parse import urlencode
 
 import msgspec
@@ -10,8 +11,9 @@ from node.service.repositories.snapshot_reports import Copy, CopyPage
 TIMEOUT_S = 30.0
 
 
-def copies(url: str, **query: object) -> list[Copy] | None:
-    """Returns ``None`` if the cluster has no list of repositories. Raises ``CommandError`` and ``NodeSilent``."""
+def copies(url: str, wanted: Callable[[Copy], bool] = bool, /, **query: object) -> list[Copy] | None:
+    """Returns the ``wanted`` copies, or ``None`` if the cluster has no list of repositories. Raises ``CommandError`` and
+    ``NodeSilent``."""
     found: list[Copy] = []
     after: str | None = ""
     while after is not None:
@@ -21,6 +23,6 @@ def copies(url: str, **query: object) -> list[Copy] | None:
         if not answer.ok:
             raise refuse(answer, "repositories cannot be listed")
         page = msgspec.convert(answer.body, CopyPage)
-        found += page.copies
+        found += filter(wanted, page.copies)
         after = page.next
     return found

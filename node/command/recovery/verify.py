@@ -4,10 +4,10 @@ A node repairs damage by itself, and this command reports it. The exit code is 0
 It is 1 if damage was found (repaired or not), or if the replicas differ.
 """
 
-import sys
 import time
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import Annotated, Any
 from urllib.parse import quote
 
@@ -19,13 +19,14 @@ from node.command.cluster.stored import stored
 from node.command.local.home import ClusterNode
 from node.command.options import ById, WholeCluster
 from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import list_repos, repository_name
+from node.command.repo.repositories import LONG_PAGE, each_listed, repository_name
 
 POLL_S = 0.2
 SHOWN_S = 5.0
 """The interval between two progress lines."""
 CATCH_UP_S = 10.0
 """How long to wait for lagging replicas, for all repositories together."""
+DIFFERENCES_SHOWN = 50
 
 
 def verify(
@@ -47,7 +48,7 @@ def verify(
         first_alive((node["url"] for node in nodes), local=home.exists)  # raises if none is reachable
         raise CommandError("; ".join(f"{node['id']}: {node['problem']}" for node in nodes), Exit.UNAVAILABLE)
     _check_one_cluster(alive)
-    replicas = _compare(alive[0]["url"], name, {node["id"] for node in alive}, by_id=by_id)
+    replicas = _compare(alive[0]["url"], name, {node["id"] for node in alive}, by_id=by_id, keep=output.as_json)
     _add_references(alive[0]["url"], [report for node in nodes for report in node["reports"]])
     found = sum(len(node["reports"]) for node in nodes)
     silent = [node["id"] for node in nodes if node["problem"]]
@@ -90,15 +91,16 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> dict[str, Any]:
     return {**result, "reports": reports, "repositories": state["repositories"], "skipped": state["skipped"]}
 
 
-def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = False) -> list[dict[str, Any]]:
-    """Returns every repository's position on each of its voters.
+def _compare(
+    url: str, name: str | None, answering: set[str], *, by_id: bool = False, keep: bool = True
+) -> list[dict[str, Any]]:
+    """Returns every repository's position on each of its voters. Unless ``keep`` is set, omits those that agree at once.
 
     Under load, the replicas may never be at the same version, so each must only reach the highest version of the first query.
     """
     replicas_of = _stored_replicas if by_id else _replicas
-    names = [str(repository_name(name))] if name is not None else [repo["repo_id"] for repo in list_repos(url, sys.maxsize)[0]]
-    found = dict(zip(names, at_once(partial(replicas_of, url), names), strict=True))
-    targets = {repo: max(each["version"] or 0 for each in replicas) for repo, replicas in found.items()}
+    listed = iter([str(repository_name(name))]) if name is not None else (repo["repo_id"] for repo in each_listed(url))
+    found, targets = dict[str, list[dict[str, Any]]](), dict[str, int]()
 
     def worth_asking_again(repo: str) -> bool:
         """A busy voter may miss one query, so a retry is worthwhile. A voter whose scrub failed is considered down."""
@@ -108,11 +110,16 @@ def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = F
     def reached(repo: str) -> bool:
         return all(each["version"] is not None and each["applied"] >= targets[repo] for each in found[repo])
 
+    while page := list(islice(listed, LONG_PAGE)):
+        for repo, replicas in zip(page, at_once(partial(replicas_of, url), page), strict=True):
+            found[repo], targets[repo] = replicas, max(each["version"] or 0 for each in replicas)
+            if not keep and _consistent(replicas) and reached(repo):
+                del found[repo], targets[repo]
     deadline = time.monotonic() + CATCH_UP_S
-    while time.monotonic() < deadline and (behind := list(filter(worth_asking_again, names))):
+    while time.monotonic() < deadline and (behind := list(filter(worth_asking_again, found))):
         time.sleep(POLL_S)
         found.update(zip(behind, at_once(partial(replicas_of, url), behind), strict=True))
-    return [{"repo_id": repo, "agree": _consistent(found[repo]) and reached(repo), "replicas": found[repo]} for repo in names]
+    return [{"repo_id": repo, "agree": _consistent(found[repo]) and reached(repo), "replicas": found[repo]} for repo in found]
 
 
 def _replicas(url: str, repo: str) -> list[dict[str, Any]]:
@@ -156,10 +163,13 @@ def _verdict(nodes: list[dict[str, Any]], replicas: list[dict[str, Any]]) -> str
     if reports:
         parts.append(f"damage found: {len(reports)}, repaired: {len(reports) - len(unrepaired)}")
     parts += [f"{node['id']} could not check {node['skipped']}: try again" for node in nodes if node["skipped"]]
-    for each in (each for each in replicas if not each["agree"]):
+    differing = [each for each in replicas if not each["agree"]]
+    for each in differing[:DIFFERENCES_SHOWN]:
         silent = ", ".join(replica["node_id"] for replica in each["replicas"] if replica["version"] is None)
         unknown = silent and _consistent(each["replicas"])
         parts.append(f"{each['repo_id']}: " + (f"not compared with {silent}" if unknown else "the replicas differ"))
+    if len(differing) > DIFFERENCES_SHOWN:
+        parts.append(f"and {len(differing) - DIFFERENCES_SHOWN:,} more repositories, which --json lists")
     return "; ".join(parts)
 
 

@@ -1,6 +1,5 @@
 """``gitquorum lfs missing``: lists the large files that were never uploaded, and accepts their loss."""
 
-import sys
 import time
 from typing import Annotated, Any
 
@@ -10,7 +9,7 @@ from node.command.access.records import change
 from node.command.client import get, refuse
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import UPLOAD_ADVICE, counted, list_repos, path_of, repository_name
+from node.command.repo.repositories import UPLOAD_ADVICE, counted, each_listed, path_of, repository_name
 
 SEARCH_S = 600.0
 """How long the command waits for a node to search one repository."""
@@ -58,19 +57,21 @@ def _show(url: str, name: str, output: Output) -> None:
 
 
 def _show_all(url: str, output: Output) -> None:
-    names = [each["repo_id"] for each in list_repos(url, sys.maxsize)[0]]
-    found, failures = [], []
-    with output.waiting(f"searching {counted(len(names), 'repository', 'repositories')} for pointers …"):
-        for name in names:
+    lacking, failures, searched = [], [], 0
+    with output.waiting("searching the repositories for pointers …"):
+        for repository in each_listed(url):
             try:
-                found.append(_summary(_searched(url, name)))
+                found = _summary(_searched(url, repository["repo_id"]))
             except CommandError as error:
                 failures.append(str(error))
+                continue
+            searched += 1
+            if found["count"] or found["accepted"]:
+                lacking.append(found)
     for failure in failures:
         output.warning(failure)
-    lacking = [each for each in found if each["count"] or each["accepted"]]
     rows = [(each["repo_id"], each["count"], each["accepted"]) for each in lacking]
-    nothing = f"no large file is missing in {counted(len(found), 'repository', 'repositories')}"
+    nothing = f"no large file is missing in {counted(searched, 'repository', 'repositories')}"
     output.result(lacking, table(("repository", "missing", "accepted as lost"), rows) if rows else nothing)
     if any(each["count"] for each in lacking):
         raise CommandError("large files are missing; to list them: gitquorum lfs missing OWNER/NAME")

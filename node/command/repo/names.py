@@ -7,7 +7,7 @@ import typer
 from node.command.client import get, refuse
 from node.command.options import ById, NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import clone_url, counted, path_of, repository_name
+from node.command.repo.repositories import clone_url, counted, each_listed, path_of, repository_name
 from node.command.writes import settled, write
 
 TRASH = "/-/trash"
@@ -96,7 +96,8 @@ def purge(
 
 def _find(url: str, name: str, *, by_id: bool) -> dict[str, Any]:
     key, field = repository_name(name).key, "id" if by_id else "repo_id"
-    found: list[dict[str, Any]] = [each for each in _trash(url)["repositories"] if each[field].lower() == key]
+    owner = "" if by_id else key.partition("/")[0]  # after a transfer, the ID still names the original owner
+    found = [each for each in each_listed(url, TRASH, owner) if each[field].lower() == key]
     if not found:
         raise CommandError(
             f"{name} is not in the trash, or you do not administer its owner; see: {LIST_COMMAND}", Exit.NOT_FOUND

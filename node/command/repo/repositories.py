@@ -1,9 +1,11 @@
 """``gitquorum repo create | fork | list | show | delete``: the REST API from the command line."""
 
 import re
-from collections.abc import Mapping
+from base64 import urlsafe_b64encode
+from collections.abc import Iterator, Mapping
+from itertools import islice
 from typing import Annotated, Any
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import typer
 from rich.console import Group
@@ -12,10 +14,10 @@ from node.command.client import get, refuse
 from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, facts, table
 from node.command.writes import settled, write
-from node.protocol.model.names import BadRepositoryName, RepositoryName
+from node.protocol.model.names import BadRepositoryName, NameRefused, RepositoryName, check_owner
 from node.protocol.model.object_format import ObjectFormat
 
-PAGE = 100
+PAGE, LONG_PAGE = 100, 1000
 LIST_MAX = 10_000
 UPLOAD_ADVICE = "in a clone that has them, run git lfs push --all with this server's URL (with a .lfsconfig: docs/migrate.md)"
 FORK_S = 3600.0
@@ -136,12 +138,40 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
     output.result(body, Group(facts(plain), table(("node", "state", "version", "applied", "digest"), rows)))
 
 
-def show_list(url: NodeUrl, output: Output) -> None:
+def show_list(
+    url: NodeUrl,
+    output: Output,
+    owner: Annotated[str | None, typer.Option(metavar="NAME", help="Only the repositories of this owner.")] = None,
+    after: Annotated[str | None, typer.Option(metavar="OWNER/REPO", help="Continue the list after this name.")] = None,
+) -> None:
     """List the repositories that you may read."""
-    found, more = list_repos(url, LIST_MAX)
+    try:
+        owner = "" if owner is None else check_owner(owner.lower())
+    except NameRefused as error:
+        raise CommandError(f"{owner!r}: {error}", Exit.USAGE) from error
+    if owner or after is not None:
+        cursor = "" if after is None else urlsafe_b64encode(repository_name(after).key.encode()).decode().rstrip("=")
+        found = list(islice(each_listed(url, "/repos", owner, cursor), LIST_MAX + 1))
+        found, more = found[:LIST_MAX], len(found) > LIST_MAX
+    else:
+        found, more = list_repos(url, LIST_MAX)
     output.result(found, table(("repository", "version", "head"), [_row(repo) for repo in found]))
     if more:
-        output.warning(f"only the first {LIST_MAX} are shown")
+        output.warning(f"only the first {LIST_MAX} are shown; to continue, add: --after {found[-1]['repo_id']}")
+
+
+def each_listed(url: str, path: str = "/repos", owner: str = "", cursor: str = "") -> Iterator[dict[str, Any]]:
+    """Yields the repositories or the trash, with one page in memory. ``owner`` is in lower case. Raises like ``list_repos``."""
+    query: dict[str, object] = {"limit": LONG_PAGE, "owner": owner} if owner else {"limit": LONG_PAGE}
+    while True:
+        answer = get(url, f"{path}?{urlencode(query | ({'cursor': cursor} if cursor else {}))}")
+        if answer.status == 422 and query.pop("owner", None):  # releases before 0.4.0 cannot select an owner
+            continue
+        if not answer.ok:
+            raise refuse(answer, "repositories cannot be listed" if path == "/repos" else "the trash cannot be listed")
+        yield from (each for each in answer.body["repositories"] if each["repo_id"].lower().startswith(owner and f"{owner}/"))
+        if not (cursor := answer.body.get("next")):
+            return
 
 
 def list_repos(url: str, count_max: int) -> tuple[list[dict[str, Any]], bool]:

@@ -5,7 +5,7 @@ can often choose that name themselves.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping
 from shlex import quote
 from typing import Any
 from urllib.parse import unquote, urlsplit
@@ -17,7 +17,6 @@ from node.access.edit import edited
 from node.access.records import RESERVED, Group
 from node.access.rules import CLUSTER, RIGHTS, SELF, Credential, Login, Right, Ruling
 from node.access.snapshot import Snapshot
-from node.catalog.repositories import Listing
 from node.config import Config, Issuer
 from node.ports.errors import AccessRefused
 from node.ports.levels import LevelStore
@@ -32,10 +31,6 @@ from node.service.read.directory import Directory
 
 REDEEMING_MAX = 32
 """The maximum number of codes that a node redeems concurrently."""
-TRASH_PAGE = 10_000
-
-Trash = Callable[[Credential, str, int], Awaitable[Sequence[tuple[str, Listing]]]]
-"""Lists the repositories in the trash, starting after a given ID (``NameService.trash``)."""
 
 log = structlog.get_logger()
 
@@ -43,12 +38,10 @@ log = structlog.get_logger()
 class SignIns:
     """Signs people in to the web UI. Each method may raise ``SignInRefused``."""
 
-    def __init__(
-        self, config: Config, levels: LevelStore, access: Access, edits: AccessEdits, directory: Directory, trash: Trash
-    ) -> None:
+    def __init__(self, config: Config, levels: LevelStore, access: Access, edits: AccessEdits, directory: Directory) -> None:
         self._config, self._levels = config, levels
         self._access, self._edits = access, edits
-        self._directory, self._trash = directory, trash
+        self._directory = directory
         self._redeeming = asyncio.Semaphore(REDEEMING_MAX)
         self.issuers = {issuer.name: issuer for issuer in config.issuers if issuer.client_id and not access.open}
         """The issuers that offer sign-in in the browser, by name."""
@@ -97,7 +90,7 @@ class SignIns:
         await self._access.refresh()
         snapshot, name = self._access.snapshot, ""
         if issuer.create_accounts and not _account_of(snapshot, login):
-            name = await self._new_name(by, issuer, login, claims.get(issuer.name_claim))
+            name = await self._new_name(issuer, login, claims.get(issuer.name_claim))
         for group in issuer.filled_groups:
             if not isinstance(snapshot.records.get(group, Group()), Group):
                 log.warning("group of an issuer not filled", issuer=issuer.name, group=group)
@@ -110,7 +103,7 @@ class SignIns:
                 raise SignInUnavailable("too few nodes confirmed the change to your account: sign in again")
             await self._access.refresh()
 
-    async def _new_name(self, by: Credential, issuer: Issuer, login: Login, claim: object) -> str:
+    async def _new_name(self, issuer: Issuer, login: Login, claim: object) -> str:
         """Returns the name for a new account. If the claim is an email address, only the part before the @ is used."""
         try:
             name = check_owner(claim.partition("@")[0].lower() if isinstance(claim, str) else "")
@@ -118,18 +111,14 @@ class SignIns:
             raise _not_created(login, f"the claim {issuer.name_claim} contains no valid account name") from None
         prefix = unquote(urlsplit(self._config.public_url or "").path).lower().strip("/").partition("/")[0]
         reserved = {*RESERVED, prefix, *(group for each in self._config.issuers for group in each.filled_groups)}
-        if name in reserved or await self._owns_repositories(by, f"{name}/"):
+        if name in reserved or await self._owns_repositories(name):
             raise _not_created(login, f"the name {name} is taken")
         return name
 
-    async def _owns_repositories(self, by: Credential, prefix: str) -> bool:
+    async def _owns_repositories(self, name: str) -> bool:
         """A repository's owner may have no access record. A new account with the same name would take over the repository."""
-        after = ""
-        while page := await self._trash(by, after, TRASH_PAGE):  # after a transfer, the ID still names the original owner
-            if any(listing.name.lower().startswith(prefix) for _, listing in page):
-                return True
-            after = page[-1][0]
-        return any([ids async for ids in self._directory.ids(prefix)])
+        await self._access.refresh()
+        return await self._directory.owns_any(name)
 
 
 def _account_of(access: Snapshot, login: Login) -> str:

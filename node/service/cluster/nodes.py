@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from node.access.records import REGISTER, RecordRefused
 from node.catalog import node_edits as edits
 from node.catalog.node_edits import NodeChangeRefused
-from node.catalog.nodes import UNNAMED_HOME, Invitation, NodeList, NodeRecord
+from node.catalog.nodes import CONTINUE_ADVICE, UNNAMED_HOME, Invitation, NodeList, NodeRecord
 from node.catalog.references import reference_in
 from node.config import Config, Member, plain
 from node.crypto.invitations import InvitationText, JoinRequest
@@ -33,6 +33,8 @@ LEVEL = 2
 INVITATION_S = 30 * 60
 SKEW_S_MAX = 60
 PAGE = 1000
+CHECK_S, RESUME_S = 60.0, 30.0
+"""One request to remove a node checks repositories for this long. A request that follows soon enough continues the check."""
 
 Edit = Callable[[NodeList], NodeList]
 Probe = Callable[[NodeId, NodeRecord], Awaitable[Pong]]
@@ -108,13 +110,15 @@ class NodeService:
         probe: Probe,
     ) -> None:
         self._signer, self._storage, self._cluster, self._transfers = env.signer, storage, cluster, transfers
-        self._config = env.config
+        self._config, self._clock = env.config, env.clock
         self._nodes = cluster.nodes
         self._writer = writer
         self._keeper = keeper
         self._disk = disk
         self._status = status
         self._probe = probe
+        self._paused: dict[tuple[NodeId, int], tuple[str, float]] = {}
+        """Maps the node and list version of an unfinished ``_check_empty`` to the last ID that it checked, and the time."""
 
     def report(self) -> ClusterReport:
         """Returns a report based on the last heartbeats."""
@@ -296,7 +300,7 @@ class NodeService:
         if node == self._config.me:
             raise NodeChangeRefused(f"{node} cannot remove itself: ask another node")
         if node in checked.having("draining", "gone"):
-            await self._check_empty(node)
+            await self._check_empty(node, checked.version)
 
         def edit(nodes: NodeList) -> NodeList:
             if nodes.version != checked.version:  # the node may have been active again since the check
@@ -305,16 +309,21 @@ class NodeService:
 
         await self._change(actor, edit)
 
-    async def _check_empty(self, node: NodeId) -> None:
+    async def _check_empty(self, node: NodeId, version: int) -> None:
         """Checks that the node votes on no repository. If the node is up, it must also have deleted its copies (P8, P13)."""
+        catalog, began_at = self._cluster.catalog, self._clock.now()
+        after, paused_at = self._paused.pop((node, version), ("", began_at))
+        after = after if began_at - paused_at <= RESUME_S else ""
         advice = "follow the moves with: gitquorum node list --watch, and if they stop, run: gitquorum doctor"
         if (pong := (await self._keeper.survey()).get(node)) is not None and pong.progress and pong.progress.copies:
             raise NodeChangeRefused(f"{node} still stores repositories ({pong.progress.copies:,}); {advice}")
-        catalog, after = self._cluster.catalog, ""
         await self._check_not_voting(node, [REGISTER.key], advice)
         while ids := catalog.ids(after, PAGE):
             await self._check_not_voting(node, [each for each in ids if not catalog.is_abandoned(each)], advice)
             after = ids[-1]
+            if len(ids) == PAGE and (now := self._clock.now()) - began_at >= CHECK_S:
+                self._paused = {(node, version): (after, now)}
+                raise NodeChangeRefused(f"{node} votes on no repository up to {after}; {CONTINUE_ADVICE}")
 
     async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:
         found = await self._cluster.locator.find_all(repositories, fresh=True)  # a majority must have the handover (P8)

@@ -5,11 +5,15 @@ Names come from the list of repositories. Versions and times come from the nodes
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 
-from node.access.records import REGISTER
+from node.access.reach import EVERYTHING, Grants, Reach, grants_in
+from node.access.records import REGISTER, Record
+from node.access.rules import CLUSTER, Right, Who, right_to_record
+from node.access.snapshot import Snapshot
+from node.catalog.index import Kind
 from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent, TransportError
 from node.ports.journal import Changed
 from node.protocol.location_queries import LOCATIONS_MAX, Latest, LatestPage, Locate, Location, Locations
@@ -25,6 +29,10 @@ ROWS = 64
 """The number of rows in the first read from a journal."""
 NAMES = 256
 """The number of names that are scanned before other tasks may run."""
+PREFIX_COST = 16
+"""Looking up an owner counts as scanning at least this many names."""
+RECORDS_INLINE_MAX = 1000
+"""More access records than this are indexed in a thread."""
 
 
 @dataclass(slots=True)
@@ -44,33 +52,75 @@ class Directory:
         self._catalog = cluster.catalog
         self._registry = registry
         self._reader = Reader(env, cluster)
+        self._indexed: Mapping[str, Record] = {}
+        self._grants: Grants = {}
+        self._indexing = asyncio.Lock()
 
-    async def repositories(self, after: str, limit: int, wanted: Callable[[RepoId], bool] = bool) -> Sequence[Register]:
-        """Returns a page of repositories sorted by current name, without refs. A repository has version 0 if none of its voters
-        answers. Repositories that are not ``wanted`` may be skipped."""
-        self._registry.check()
-        if not self._catalog.complete:
-            return await self._storage.journal.repositories(after, limit)
+    async def reach(self, access: Snapshot, who: Who) -> Reach:
+        """Returns a set of names that includes every repository that the client may read."""
+        if who.may < Right.FETCH:
+            return Reach(frozenset())
+        return EVERYTHING if right_to_record(access, who, CLUSTER) else await self.related(access, who.holder)
+
+    async def related(self, access: Snapshot, holder: str) -> Reach:
+        """Returns ``Reach.of``. The first call after a change of rights indexes the access records."""
+        async with self._indexing:
+            if (records := access.records) is not self._indexed:
+                is_long = len(records) > RECORDS_INLINE_MAX
+                self._grants = await asyncio.to_thread(grants_in, records) if is_long else grants_in(records)
+                self._indexed = records
+            return Reach.of(access, self._grants, holder)
+
+    async def repositories(
+        self, after: str, limit: int, wanted: Callable[[RepoId], bool] = bool, reach: Reach = EVERYTHING, prefix: str = ""
+    ) -> Sequence[Register]:
+        """Returns a page of the ``wanted`` repositories among ``names``, without refs. A repository has version 0 if none of
+        its voters answers."""
         found: list[Register] = []
-        while len(found) < limit and (names := self._names(after, max(limit, ROWS))):
-            found += await self.located([repository for _, repository in names if wanted(repository)])
-            after = names[-1][0]
-            await asyncio.sleep(0)
-        return found[:limit]
+        async with aclosing(self.names(prefix, reach, after)) as pages:
+            async for page in pages:
+                for first in range(0, len(page), size := max(limit, ROWS)):
+                    found += await self.located([each for _, each in page[first : first + size] if wanted(each)])
+                    if len(found) >= limit:
+                        return found[:limit]
+        return found
 
-    async def ids(self, prefix: str) -> AsyncGenerator[list[RepoId], None]:
-        """Yields pages of the IDs of the repositories whose names start with ``prefix``, sorted by name. No peer is queried."""
+    async def names(
+        self, prefix: str, reach: Reach = EVERYTHING, after: str = ""
+    ) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
+        """Yields pages of (lower-case name, ID) pairs, sorted by name. ``prefix`` is empty or selects one owner. No peer is
+        queried. A page may be empty, and may have names outside ``reach``: the caller checks rights."""
         self._registry.check()
-        after = prefix
-        while True:
-            if self._catalog.complete:
-                names = self._names(after, NAMES)
-            else:
-                names = [(row.repository, row.repository) for row in await self._storage.journal.repositories(after, NAMES)]
-            yield [repository for name, repository in names if name.startswith(prefix)]
-            if len(names) < NAMES or not (after := names[-1][0]).startswith(prefix):
-                return
-            await asyncio.sleep(0)
+        page: list[tuple[RepoId, RepoId]] = []
+        work = 0
+        for text, is_prefix in (reach if self._catalog.complete else EVERYTHING).parts(prefix, after):
+            reached: str | None = max(after, text)
+            while reached is not None:
+                names = await self._below(text, reached) if is_prefix else self._exactly(RepoId(text))
+                reached = names[-1][0] if is_prefix and names else None
+                page += names
+                if (work := work + max(len(names), PREFIX_COST if is_prefix else 1)) >= NAMES:
+                    yield page
+                    page, work = [], 0
+                    await asyncio.sleep(0)
+        yield page
+
+    async def _below(self, prefix: str, after: str) -> list[tuple[RepoId, RepoId]]:
+        if self._catalog.complete:
+            own = [(REGISTER.key, REGISTER.key)] if after < REGISTER.key else []
+            names = sorted(self._catalog.names(after, NAMES) + own)[:NAMES]
+        else:
+            names = [(row.repository, row.repository) for row in await self._storage.journal.repositories(after, NAMES)]
+        return [each for each in names if each[0].startswith(prefix)]
+
+    def _exactly(self, name: RepoId) -> list[tuple[RepoId, RepoId]]:
+        repository = name if name == REGISTER.key else self._catalog.lists.holder(name)
+        return [(name, repository)] if repository else []
+
+    async def owns_any(self, owner: str) -> bool:
+        """Whether this owner has a repository, which may be in the trash."""
+        self._registry.check()
+        return bool(await self._below(f"{owner}/", f"{owner}/") or self._catalog.index.having(Kind.TRASH_OWNER, owner, "", 1))
 
     async def located(self, ids: Sequence[RepoId]) -> list[Register]:
         """Returns these repositories as ``repositories`` does, in the given order. Omits those that do not exist."""
@@ -85,10 +135,6 @@ class Directory:
             elif known.exists:
                 found.append(replace(listed, voters=known.voters, position=known.position, head=known.head))
         return found
-
-    def _names(self, after: str, limit: int) -> list[tuple[RepoId, RepoId]]:
-        own = [(REGISTER.key, REGISTER.key)] if after < REGISTER.key else []
-        return sorted(self._catalog.names(after, limit) + own)[:limit]
 
     async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId], Sequence[NodeId]]:
         """Returns the current voters, the voters that placement wants, and the read replicas. Without a majority, one voter's
@@ -106,7 +152,8 @@ class Directory:
         return replace(found, name=catalog.lists.name_of(name.key, found.name)), sorted(target), catalog.read_replicas(name.key)
 
     async def latest(self) -> AsyncGenerator[Changed, None]:
-        """Yields the repositories in the journals of all live nodes, most recently changed first, with their present names."""
+        """Yields the repositories in the journals of all live nodes, most recently changed first, with their present names.
+        The name of a deleted repository is empty. It is yielded so that the caller can limit the work."""
         seen = set[RepoId]()
         others = self._cluster.peers.others - self._cluster.peers.silent if self._catalog.complete else ()
         feeds = [_Feed(node, Latest(None, ROWS)) for node in (self._config.me, *others)]
@@ -114,9 +161,9 @@ class Directory:
         while feeds := [feed for feed in feeds if feed.rows]:
             feed = max(feeds, key=lambda each: each.rows[0].at_ms)
             row, lists = feed.rows.popleft(), self._catalog.lists
-            if row.repository not in seen and lists.is_live(row.repository):
+            if row.repository not in seen:
                 seen.add(row.repository)
-                yield row._replace(name=lists.name_of(row.repository, row.name))
+                yield row._replace(name=lists.name_of(row.repository, row.name) if lists.is_live(row.repository) else "")
             if not feed.rows:
                 await self._refill(feed)
 

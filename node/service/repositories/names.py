@@ -4,13 +4,14 @@ Creating a repository writes its list entry first, then the repository (N1, N2).
 the list, and returns once ``transitions.py`` has finished that transition (N5).
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import aclosing, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 
 from node.access.records import REGISTER, SYSTEM
-from node.access.rules import SELF, Credential, Decision, Right, Ruling, Who, right_of
+from node.access.rules import CLUSTER, SELF, Credential, Decision, Right, Ruling, Who, right_to_record
 from node.access.snapshot import Snapshot
 from node.catalog import repository_edits as naming
 from node.catalog.index import Kind
@@ -180,19 +181,21 @@ class NameService:
 
     # ------------------------------------------------------------ the trash
 
-    async def trash(self, by: Credential, after: str, limit: int) -> Sequence[tuple[RepoId, Listing]]:
-        """Returns the repositories that the caller may undelete, by id."""
+    async def trash(self, by: Credential, after: str, limit: int, owner: str = "") -> Sequence[tuple[RepoId, Listing]]:
+        """Returns the repositories that the caller may undelete, by id. ``owner`` selects those of one owner."""
         who = await self._access.require(by, Right.FETCH, SELF)
         await self._access.refresh()
-        found: list[tuple[RepoId, Listing]] = []
-        async with aclosing(self._catalog.walk(Kind.TRASH, after)) as ids:
-            async for each in ids:
-                access = self._access.snapshot
-                if (listing := access.lists.get(each)) and right_of(access, who, each) >= Right.ADMIN:
-                    found.append((each, listing))
-                if len(found) >= limit:
-                    break
-        return found
+        access, catalog = self._access.snapshot, self._catalog
+        if not owner and right_to_record(access, who, CLUSTER) >= Right.ADMIN:
+            ids = [key for _, key in catalog.index.page(Kind.TRASH, after, limit)]
+            return [(key, listing) for key in ids if (listing := catalog.get(key))]
+        found: dict[RepoId, Listing] = {}
+        for each in [owner] if owner else (who.holder, *access.groups.get(who.holder, ())):
+            if right_to_record(self._access.snapshot, who, RepoId(f"{each}/")) >= Right.ADMIN:
+                ids = sorted({*found, *catalog.index.having(Kind.TRASH_OWNER, each, after, limit)})[:limit]
+                found = {key: listing for key in ids if (listing := found.get(key) or catalog.get(key))}
+                await asyncio.sleep(0)
+        return list(found.items())
 
     async def undelete(self, repository: RepoId, new: RepositoryName | None, *, by: Credential) -> Outcome:
         """Restores a repository from the trash, under the name ``new`` if given and otherwise under its last name."""

@@ -71,7 +71,7 @@ class NodeSnapshots:
 
     async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:
         """Returns the journal's rows for the range of ids that the sorted ``ids`` span."""
-        rows, after = dict[RepoId, Held](), ids[0][:-1] if ids else ""
+        rows, after = dict[RepoId, Held](), f"{ids[0][:-1]}{chr(ord(ids[0][-1]) - 1)}\x7f" if ids else ""
         while ids and after < ids[-1] and (page := await self._storage.journal.held(after, COPIES_PAGE)):
             rows.update((row.repository, row) for row in page)
             after = page[-1].repository

@@ -150,7 +150,7 @@ class FakeService:
     status = reads = directory = inspector = writes = pushes = outcomes = property(lambda self: self)
     names = forks = edits = access_log = status
 
-    async def trash(self, by, after, limit):
+    async def trash(self, by, after, limit, owner=""):
         return []
 
     async def rename(self, *_, **__):
@@ -265,7 +265,10 @@ class FakeService:
         of = await self.read(name, Consistency.LINEARIZABLE)
         return Location(of.repository, of.voters, of.position, True, of.name, of.head, 0), of.voters.nodes, ()
 
-    async def repositories(self, after: str, limit: int, wanted=bool) -> Sequence[Register]:
+    async def reach(self, access, who):
+        return None
+
+    async def repositories(self, after: str, limit: int, wanted=bool, reach=None, prefix="") -> Sequence[Register]:
         self._called("repositories")
         found = sorted(key for key, register in self.registers.items() if register.exists and key > after)
         return [self.registers[key] for key in found[:limit]]

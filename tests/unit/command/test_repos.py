@@ -178,3 +178,10 @@ def test_the_proxy_in_the_environment_is_ignored(server: Server, monkeypatch: py
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:9")
     server.answer("GET /livez", 200, {})
     assert client.get(server.url, "/livez").ok
+
+
+def test_the_command_selects_an_owner_itself_if_the_node_is_too_old(server: Server) -> None:
+    server.answer("GET /repos?limit=1000&owner=b", 422, {"title": "Invalid request"})
+    server.answer("GET /repos?limit=1000", 200, {"repositories": [{"repo_id": "a/a"}], "next": "c"})
+    server.answer("GET /repos?limit=1000&cursor=c", 200, {"repositories": [{"repo_id": "B/b"}], "next": None})
+    assert list(repos.each_listed(server.url, owner="b")) == [{"repo_id": "B/b"}]

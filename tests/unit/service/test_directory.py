@@ -4,13 +4,16 @@ import pytest
 
 from node.access.records import REGISTER
 from node.access.rules import Credential
+from node.catalog.node_edits import NodeChangeRefused
+from node.catalog.nodes import CONTINUE_ADVICE
 from node.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
+from node.service.cluster import nodes
 from node.service.read import directory
 from node.service.routing import Elsewhere, RoutedRequest, require_local
 from node.service.write.command import Command
-from tests.support.in_process.runtime import MAIN, NAME, A, InProcessCluster, oid, simulated
+from tests.support.in_process.runtime import MAIN, NAME, A, B, InProcessCluster, oid, simulated
 
 SEVEN = tuple(f"node-{number}" for number in range(1, 8))
 
@@ -95,3 +98,20 @@ async def test_a_push_survives_the_replacement_of_all_its_voters():
             await require_local(NAME.key)
         service = cluster[new[0]].service
         assert [await service.overview.flaw(entry) for entry in await service.inspector.history(NAME, 0, 10)] == [None] * 5
+
+
+@simulated
+async def test_the_removal_of_a_node_continues_its_check_only_in_a_prompt_request(monkeypatch):
+    monkeypatch.setattr(nodes, "PAGE", 1)
+    monkeypatch.setattr(nodes, "CHECK_S", 0)
+    async with InProcessCluster(SEVEN[:4], replicas=3) as cluster:
+        for name in "ab":
+            await cluster.create(A, RepositoryName("ada", name))
+        await cluster.drain(B)
+        await cluster.rebalanced()
+        for pause_s, reached in (0, "ada/a"), (nodes.RESUME_S + 1, "ada/a"), (0, "ada/b"):
+            await cluster.settle(pause_s)
+            with pytest.raises(NodeChangeRefused, match=f"up to {reached}; {CONTINUE_ADVICE}"):
+                await cluster[A].service.nodes.remove("operator", B)
+        await cluster[A].service.nodes.remove("operator", B)
+        assert B in cluster[A].runtime.cluster.nodes.current.having("removed")

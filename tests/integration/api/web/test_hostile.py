@@ -59,7 +59,7 @@ async def test_search_terms_are_never_compared_with_private_names(tmp_path: Path
     compared: list[str] = []
     readable = repositories._readable
 
-    async def watched(req: PageRequest, fits: Callable[[str], bool], count: int) -> list[Changed]:
+    async def watched(req: PageRequest, fits: Callable[[str], bool], count: int) -> tuple[list[Changed], bool]:
         def noting(key: str) -> bool:
             compared.append(key)
             return fits(key)

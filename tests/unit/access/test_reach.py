@@ -1,0 +1,33 @@
+"""``Reach`` must cover every name that the rules let a client read, or listings would omit repositories."""
+
+from itertools import product
+
+from node.access.reach import Reach, grants_in
+from node.access.records import Group, RepositoryRecord, User
+from node.access.rules import Right, Who, right_to_record
+from node.access.snapshot import Snapshot
+
+OWNERS = ["ada", "ada-2", "ada0", "bob", "team"]
+NAMES = sorted(f"{owner}/{name}" for owner in OWNERS for name in ("a", "a-b", "b", "c"))
+RECORDS = {
+    "ada": User(),
+    "bob": User(),
+    "team": Group(members={"ada": "read"}),
+    "ada/a": RepositoryRecord(public=True),
+    "ada0/b": RepositoryRecord(grants={"bob": "read"}),
+    "ada-2/a-b": RepositoryRecord(grants={"team": "write"}),
+    "bob/b": RepositoryRecord(public=True, grants={"ada": "read", "team": "read"}),
+    "team/c": RepositoryRecord(grants={"ada": "admin", "bob": "read"}),
+}
+
+
+def test_the_parts_cover_each_readable_name_once_and_in_order():
+    access = Snapshot(RECORDS, groups={"ada": ["team"]})
+    prefixes = ["", *(f"{owner}/" for owner in OWNERS)]
+    for holder, prefix, after in product(("", "ada", "bob", "bob/c"), prefixes, ["", *NAMES]):
+        later = [name for name in NAMES if name > after and name.startswith(prefix)]
+        parts = Reach.of(access, grants_in(RECORDS), holder).parts(prefix, after)
+        covered = [
+            name for text, whole in parts for name in ([each for each in later if each.startswith(text)] if whole else [text])
+        ]
+        assert covered == [name for name in later if right_to_record(access, Who("", Right.READ, holder), name)]
