@@ -19,9 +19,10 @@ from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
-from itertools import count, cycle
+from itertools import count, cycle, takewhile
 from multiprocessing import get_context
 from pathlib import Path
+from threading import Event
 
 from bench.placement import PATIENCE_S, create, node_mib, paced, settle
 from node.command.client import acting_with, get, request
@@ -56,7 +57,8 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
                 models[voters] = cluster.create(name)
             if len(models) == len(everyone):
                 break
-        _while_stopped(cluster, sys.executable, partial(_add_repositories, options.names, options.repositories, models))
+        write = partial(_add_repositories, options.names, options.repositories, models, commit(ZERO, "idle\n"))
+        _while_stopped(cluster, sys.executable, write)
         settle(cluster)
         names, pushed = [name_of(number) for number in range(min(20, options.repositories))], list[tuple[str, Pushed]]()
         figures: dict[str, object] = {"names": options.names, "with_content": options.repositories}
@@ -72,14 +74,20 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
             nodes.update(cluster.node(STEADY).url, cluster.node(DRAINED).id, {"draining": True})
             settle(cluster)
 
+        def push_until(ended: Event) -> None:
+            for name in takewhile(lambda _: not ended.is_set(), cycle(names)):
+                pushed.append((name, _try_push(cluster, STEADY, name)))
+
         for step in (lose_disk, drain):
             _tell(step.__name__)
-            began_at, turns = time.monotonic(), cycle(names)
+            began_at, ended = time.monotonic(), Event()
             with ThreadPoolExecutor(1) as pool:
-                running = pool.submit(step)
-                while not running.done():
-                    pushed.append((name := next(turns), _try_push(cluster, STEADY, name)))
-                running.result()
+                pushing = pool.submit(push_until, ended)
+                try:
+                    step()
+                finally:
+                    ended.set()
+                pushing.result()
             figures[f"{step.__name__}_s"] = round(time.monotonic() - began_at, 1)
         missing = sum(cluster.lost(LOST, name, (each for to, each in pushed if to == name)) for name in names)
         copies = [len(list(node.data.glob("team-*/*.git"))) for node in cluster.nodes]
@@ -90,6 +98,7 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
         assert copies == [options.repositories] * 3 + [0], figures
         assert fates[Fate.ACKNOWLEDGED.value] > len(pushed) / 2, figures
         assert not missing, figures
+        assert not any(_logged(cluster, number, "alarm") for number in (1, 2, 3, 4)), figures
         assert max(peaks) < PEAK_MIB_MAX, (peaks, figures)
         return figures
 
@@ -98,7 +107,9 @@ def _placed(name: str, everyone: list[NodeId]) -> VoterSet:
     return VoterSet.of(place(name, map(Candidate, everyone), 3))
 
 
-def _add_repositories(names: int, repositories: int, models: dict[VoterSet, str], files: list[Path], file: Path) -> None:
+def _add_repositories(
+    names: int, repositories: int, models: dict[VoterSet, str], content: tuple[str, bytes], files: list[Path], file: Path
+) -> None:
     """Writes one node's share. ``models`` has a repository for each set of voters, whose entry the new entries copy."""
     configs, config = [Config.from_file(each) for each in files], Config.from_file(file)
     keys, everyone = keys_of(configs), [each.me for each in configs]
@@ -111,7 +122,7 @@ def _add_repositories(names: int, repositories: int, models: dict[VoterSet, str]
     asyncio.run(list_idlers(config, range(max(names, repositories)), like=like, per_change=PER_CHANGE, keys=keys))
     for voters in (each for each in models if config.me in each.nodes):
         numbers = [number for number, each in enumerate(placed) if each == voters]
-        asyncio.run(Idlers(voters, keys).add(config.data_dir, config.me, config.cluster, numbers))
+        asyncio.run(Idlers(voters, keys, content).add(config.data_dir, config.me, config.cluster, numbers))
 
 
 def _add_names(names: int, _: list[Path], file: Path) -> None:

@@ -99,7 +99,7 @@ DIRECT_REQUESTS = (
     Kind(m.Download, "download", 64 * _KIB),
     Kind(m.DownloadFile, "download-file", 16 * _KIB),
     Kind(m.Enrol, "enrol", 16 * _KIB, ("enrolment",)),
-    Kind(m.AcceptorRecords, "acceptor-records", 16 * _KIB, ("acceptor-page",)),
+    Kind(m.AcceptorRecords, "acceptor-records", 512 * _KIB, ("acceptor-page",)),
     Kind(m.HookMarks, "hook-marks", 16 * _KIB, ("hook-mark-page",)),
     Kind(m.Uploads, "uploads", 16 * _KIB, ("upload-page",)),
 )

@@ -148,9 +148,10 @@ def _add_terms(terms: str, checksum: int, db: sqlite3.Connection) -> None:
 class Idlers:
     """Creates idle repositories, which all have the same commit."""
 
-    def __init__(self, voters: VoterSet, keys: Keys | None = None) -> None:
+    def __init__(self, voters: VoterSet, keys: Keys | None = None, content: tuple[str, bytes] | None = None) -> None:
+        """``content`` is the commit and its pack. Objects that write the same repositories need the same content."""
         self._voters, self._keys = voters, keys
-        tip, pack = commit(ZERO, "idle\n")
+        tip, pack = content or commit(ZERO, "idle\n")
         with TemporaryDirectory() as folder:
             Path(folder, "one.pack").write_bytes(pack)
             subprocess.run(["git", "index-pack", "one.pack"], cwd=folder, capture_output=True, check=True)

@@ -5,7 +5,9 @@ from itertools import count
 import msgspec
 import pytest
 
+from broker.kinds import BY_MESSAGE
 from node.catalog.repositories import Entry, Listing, entry_tag
+from node.membership.record_survey import NAMED_MAX
 from node.ports.errors import NotAMember, RejoinRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import AcceptorRecords, Ping
@@ -113,6 +115,11 @@ async def test_a_requested_repository_is_restored_first():
         await lose_disk(cluster[B])
         assert await main_on(cluster[B], NAME) == 1
         assert cluster[B].journal.epochs.unrestored == {other.key}
+
+
+def test_the_largest_query_for_records_fits_into_one_message():
+    question = AcceptorRecords(2, "", repositories=("x" * 256,) * NAMED_MAX)
+    assert len(msgspec.json.encode(question)) < BY_MESSAGE[AcceptorRecords].bytes_max
 
 
 @simulated
