@@ -4,6 +4,8 @@
     forward   a push through a node without a copy, and that node's memory while it forwards a large file
     grow      the share of copies that move to a new node, and the pushes made during the move
     zones     pushes while one of three zones is down
+    traffic   requests that each node gets from other nodes, idle and with one push a second, on 6 and 30 nodes; then a node
+              of the largest cluster is killed. Exits with 1 if the mean or the busiest node more than doubles
 
 All nodes share this machine's processors, so work on one node also slows the others.
 """
@@ -12,21 +14,24 @@ import argparse
 import json
 import os
 import re
+import shutil
 import signal
 import sys
+import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from hashlib import sha256
-from itertools import cycle, repeat
-from statistics import median
+from itertools import cycle, islice, repeat
+from statistics import mean, median
 
 from node.command.client import get
 from node.command.cluster import nodes
 from node.command.drill.push import ZERO, Fate, Pushed, commit
 from node.command.local import processes
+from node.command.local.home import ClusterNode
 from node.command.local.up import UpOptions, up
 from node.command.output import Output
 from node.command.transfers import Connection
@@ -40,11 +45,15 @@ PATIENCE_S = 600.0
 PLACED_S = 3.0
 """The time within which the files of a push are written."""
 MIB = 1024**2
+CALM_S = 12
+"""The time after which heartbeats have adapted to a change of the load."""
+GROWTH_MAX = 2.0
+REPLACE_AFTER_S, REPLACED_S = 10, 120
 
 
 def size(options: argparse.Namespace) -> Results:
-    """Each push goes to a voter. Heartbeats have a fixed rate, so they are reported separately."""
-    for count in options.nodes:
+    """Each push goes to a voter. Heartbeats do not follow the number of pushes, so they are reported separately."""
+    for count in options.nodes or (3, 6, 12):
         with lab(nodes=count) as cluster:
             voters = {name: voters_of(cluster, name)[0] for name in create(cluster, 12)}
             settle(cluster)
@@ -160,6 +169,109 @@ def zones(options: argparse.Namespace) -> Results:
         }
 
 
+def traffic(options: argparse.Namespace) -> Results:
+    """Uses tokens, so that nodes confirm their access records, and no broker, so that votes are counted as requests too.
+    Consecutive pushes go to different repositories, through all nodes in turn."""
+    sizes, rates = sorted(options.nodes or (6, 30)), {}
+    os.environ["GITQUORUM_REPLACE_AFTER_S"] = str(REPLACE_AFTER_S)
+    try:
+        for count in sizes:
+            began_at = time.monotonic()
+            with lab(nodes=count, access="tokens") as cluster, logs_kept_on_failure(cluster):
+                yield {"nodes": count, "up_s": round(time.monotonic() - began_at)}
+                names = create(cluster, 31)  # a prime number, so that a repository's pushes go through different nodes
+                ways = zip(cycle(range(1, count + 1)), cycle(names))
+                for load in ("idle", "pushes"):
+                    seconds = repeat(None) if load == "idle" else ways
+                    each_second(cluster, islice(seconds, CALM_S))
+                    rates[count, load] = request_rates(cluster, list(islice(seconds, options.seconds)))
+                    yield {"nodes": count, "load": load, **rates[count, load]}
+                if count == sizes[-1]:
+                    yield {"nodes": count, **replacement(cluster, names, ways)}
+    finally:
+        del os.environ["GITQUORUM_REPLACE_AFTER_S"]
+    if len(sizes) > 1:
+        growth = {
+            f"{load}_{which}": round(rates[sizes[-1], load][which] / rates[sizes[0], load][which], 2)
+            for load in ("idle", "pushes")
+            for which in ("mean_per_s", "busiest_per_s")
+        }
+        yield {"nodes": f"{sizes[-1]} divided by {sizes[0]}", **growth}
+        if max(growth.values()) > GROWTH_MAX:
+            sys.exit(f"the requests per node grew by more than a factor of {GROWTH_MAX:g}")
+
+
+def each_second(cluster: Lab, ways: Iterable[tuple[int, str] | None]) -> None:
+    """Spends one second on each item, and pushes through that node to that repository unless the item is ``None``."""
+    for way in ways:
+        ends_at = time.monotonic() + 1
+        if way:
+            push(cluster, *way)
+        time.sleep(max(0.0, ends_at - time.monotonic()))
+
+
+def request_rates(cluster: Lab, ways: Sequence[tuple[int, str] | None]) -> dict[str, float]:
+    """Counts every request that a node serves, whatever its route, except for this benchmark's own pushes."""
+    numbers = range(1, len(cluster.nodes) + 1)
+
+    def sample(number: int) -> tuple[float, float, float]:
+        process = processes.running(cluster.node(number))
+        assert process is not None
+        cpu_s = sum(process.cpu_times()[:4])  # includes the child processes that have ended
+        return time.monotonic(), total(metrics(cluster.node(number)), "requests_total"), cpu_s
+
+    before = [sample(number) for number in numbers]
+    each_second(cluster, ways)
+    after = [sample(number) for number in numbers]
+    own = Counter(way[0] for way in ways if way)
+    used = [[new - old for old, new in zip(*pair, strict=True)] for pair in zip(before, after, strict=True)]
+    rates = [(requests - own[number]) / seconds for number, (seconds, requests, _) in enumerate(used, 1)]
+    cores = sum(cpu_s / seconds for seconds, _, cpu_s in used)
+    return {"mean_per_s": round(mean(rates), 2), "busiest_per_s": round(max(rates), 2), "cores_of_all_nodes": round(cores, 2)}
+
+
+def replacement(cluster: Lab, names: Sequence[str], ways: Iterator[tuple[int, str]]) -> dict[str, object]:
+    """Kills the node with the most copies, and keeps pushing until other nodes have taken over its copies."""
+    before = {name: voters_of(cluster, name) for name in names}
+    ((victim, copies),) = Counter(number for voters in before.values() for number in voters if number != 1).most_common(1)
+    affected = [name for name in names if victim in before[name]]
+    through = (number for number, _ in ways if number != victim)
+    killed_at, waiting = cluster.kill(victim), set(affected)
+    pushes: dict[str, list[Pushed]] = {name: [] for name in affected}
+    for name in cycle(affected):
+        pushes[name].append(push(cluster, next(through), name))
+        if victim not in (voters := voters_of(cluster, name)) and len(voters) == len(before[name]):
+            waiting.discard(name)
+        if not waiting:
+            break
+        assert time.monotonic() - killed_at < REPLACED_S, f"node-{victim} still votes on {sorted(waiting)}"
+        time.sleep(0.5)
+    replaced_s = time.monotonic() - killed_at
+    for name, pushed in pushes.items():
+        assert not any(cluster.lost(number, name, pushed) for number in voters_of(cluster, name)), f"{name} lacks a push"
+    times = [each.took_s for pushed in pushes.values() for each in pushed]
+    return {
+        "killed": f"node-{victim}",
+        "copies_replaced": copies,
+        "replaced_s": round(replaced_s),
+        "replace_after_s": REPLACE_AFTER_S,
+        "acknowledged": len(times),
+        "slowest_ms": round(1000 * max(times)),
+    }
+
+
+@contextmanager
+def logs_kept_on_failure(cluster: Lab) -> Iterator[None]:
+    try:
+        yield
+    except Exception:
+        folder = tempfile.mkdtemp(prefix="gitquorum-logs-")
+        for node in cluster.nodes:
+            shutil.copy(node.log, f"{folder}/{node.id}.log")
+        sys.stderr.write(f"the logs are in {folder}\n")
+        raise
+
+
 def create(cluster: Lab, count: int) -> list[str]:
     with ThreadPoolExecutor(8) as pool:
         return list(pool.map(cluster.create, (f"bench/r{number}" for number in range(count))))
@@ -205,14 +317,20 @@ def counters(cluster: Lab) -> Counter[str]:
     }
     found = Counter[str]()
     for node in cluster.nodes:
-        with (
-            closing(Connection(f"http://127.0.0.1:{node.metrics_port}", 10)) as port,
-            port.request("GET", "/metrics", {}) as got,
-        ):
-            text = got.read().decode()
+        text = metrics(node)
         for name, start in series.items():
-            found[name] += round(sum(map(float, re.findall(rf"^gitquorum_{re.escape(start)}.* (\S+)$", text, re.MULTILINE))))
+            found[name] += total(text, start)
     return found
+
+
+def metrics(node: ClusterNode) -> str:
+    with closing(Connection(f"http://127.0.0.1:{node.metrics_port}", 10)) as port, port.request("GET", "/metrics", {}) as got:
+        return got.read().decode()
+
+
+def total(text: str, start: str) -> int:
+    """Returns the sum of the series whose name and labels begin with ``start``."""
+    return round(sum(map(float, re.findall(rf"^gitquorum_{re.escape(start)}.* (\S+)$", text, re.MULTILINE))))
 
 
 def stored_bytes(cluster: Lab) -> int:
@@ -226,10 +344,11 @@ def node_mib(cluster: Lab, number: int) -> int:
 
 
 def main() -> None:
-    parts = {part.__name__: part for part in (size, forward, grow, zones)}
+    parts = {part.__name__: part for part in (size, forward, grow, zones, traffic)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", metavar="PART")
-    parser.add_argument("--nodes", type=int, nargs="+", default=[3, 6, 12])
+    parser.add_argument("--nodes", type=int, nargs="+", help="cluster sizes for size and traffic")
+    parser.add_argument("--seconds", type=int, default=20, help="length of each measurement of traffic")
     parser.add_argument("--pushes", type=int, default=600)
     parser.add_argument("--repositories", type=int, default=1000)
     parser.add_argument("--mib", type=int, default=1024, help="size of the forwarded file")

@@ -304,6 +304,7 @@ class Runtime:
             copies,
             read_replicas,
             status,
+            access,
             tasks,
             host_keys,
         )
@@ -446,5 +447,7 @@ class Runtime:
         self.service.overview.free_bytes[peer] = pong.free_bytes
         if self._host_keys is not None:
             self._host_keys.peers[peer] = pong.host_keys
+        if pong.access:
+            self.service.access.adopt_confirmation(*pong.access, self.cluster.peers.heartbeats.asked_at(peer))
         self._lag_detector.on_pong(peer, pong)
         self.anti_entropy.on_pong(peer, pong)

@@ -74,6 +74,8 @@ class Sender:
         self._hooks: Mapping[str, Hook] = {}
         self._by_pattern: Mapping[str, list[Backlog]] = {}
         self._voters: dict[RepoId, VoterSet] = {}
+        self._handed_over = False
+        """Whether a repository with waiting events got new voters. A former voter may have delivered those events."""
         """The voters of each waiting repository."""
         self._read = 0, 0
         """The journal's incarnation and the last sequence number read. Both are needed, as a rejoin reuses sequence numbers."""
@@ -195,6 +197,7 @@ class Sender:
             for backlog in self._by_pattern.get(pattern, ()):
                 if version > self._marks.of(backlog.id, repository).seen:
                     backlog.moved(repository, version, self._env.clock.now())
+                    self._handed_over |= self._voters.get(repository, voters) != voters
                     self._voters[repository] = voters
 
     def _mark(self, marks: Iterable[HookMark]) -> None:
@@ -213,11 +216,21 @@ class Sender:
             self._voters.clear()
             return
         alive = self.exchange.able - self._cluster.peers.heartbeats.unanswering
-        due = self._due(alive, await self.exchange.fetch_marks(alive, self._marks.hooks_digest))
+        due = self._due(alive, await self.exchange.fetch_marks(self._concerned(alive), self._marks.hooks_digest))
         if any(due.values()) and await self._access.try_refresh():  # must follow the journal read: see ``Delivery.deliver``
             for backlog, turns in due.items():
                 backlog.turns.extend(turns)
             self._start()
+
+    def _concerned(self, alive: frozenset[NodeId]) -> frozenset[NodeId]:
+        """Returns the peers to ask for marks. In a large cluster, those are the voters of the repositories with waiting events.
+        While a hook is paused, all peers are asked, because a test through any node may end the pause."""
+        backlogs, handed_over, self._handed_over = self.backlogs.values(), self._handed_over, False
+        if not self._cluster.peers.heartbeats.large or handed_over or any(map(self.paused, backlogs)):
+            return alive
+        waiting = islice((repository for backlog in backlogs for repository in backlog.waiting), EXAMINED_MAX + 1)
+        sets = [self._voters[repository].nodes for repository in waiting]
+        return alive if len(sets) > EXAMINED_MAX else alive.intersection(node for nodes in sets for node in nodes)
 
     def _due(self, alive: frozenset[NodeId], answered: set[NodeId]) -> dict[Backlog, list[tuple[RepoId, int]]]:
         me, now = self._env.config.me, self._env.clock.now()

@@ -121,6 +121,11 @@ class Breakers:
         """Whether all circuits are closed."""
         return not self._unclosed
 
+    @property
+    def troubled(self) -> frozenset[NodeId]:
+        """The peers whose circuit is not closed, or whose last answer was slow."""
+        return frozenset(node for node, peer in self._peers.items() if peer.slow or node in self._unclosed)
+
     def reason(self, node: NodeId) -> str:
         """Returns a readable reason why this node does not wait for ``node``, or an empty string."""
         peer = self._peers.get(node)

@@ -4,6 +4,16 @@ Each peer is pinged over direct HTTP at every heartbeat. It is suspected if it d
 a broker that it needs, or is not a member (new, rejoining). One good answer ends the suspicion. The quorum never shrinks.
 
 A healthy, idle cluster sends heartbeats less often. A change, a failed request or a ``/health`` check restores the full rate.
+
+In a cluster of more than five nodes, only two *neighbors* are pinged in that way, so a node's traffic does not depend on the
+size of the cluster. The neighbors witness the node's journal epoch (R4). The other peers are pinged for these reasons:
+
+    a shared change, or trouble     such peers are *watched*, and share a fixed number of heartbeats per interval
+    an overdue or failed request    the peer is pinged at the full rate while this node waits
+    the rotation                    one peer per turn; the order gives every node one ping in each turn
+    a lost peer                     the first node to notice pings all others once, and each of them checks for itself
+
+The rotation and the reports follow Das, Gupta and Motivala, "SWIM", 2002. A report alone never makes a peer suspected.
 """
 
 import asyncio
@@ -12,6 +22,7 @@ from collections import deque
 from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import islice
 
 import structlog
 
@@ -24,6 +35,7 @@ from node.ports.system import Clock
 from node.ports.transport import Direct
 from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
+from node.protocol.reads.staleness import Instant
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.incarnations import newest
 from node.protocol.unset import UNSET, Unset
@@ -33,11 +45,19 @@ IDLE_BEATS = 20
 IDLE_SLOWER = 10
 """The factor by which an idle node's heartbeat interval grows."""
 
+FULL_RATE_PEERS = 4
+"""A node with at most this many peers treats all of them as neighbors. Otherwise, its watched peers share the heartbeats that
+this many peers would get at the full rate, and its rotation sends the heartbeats that this many idle peers would get."""
+NEIGHBORS = 2
+"""The number of neighbors in a large cluster."""
+
 ROUND_TRIPS = 8
 """A peer's latency is the minimum over this number of round trips, because load can only make a round trip longer."""
 
 OVERDUE_S = 0.2
 """If a timeout fires more than this many seconds late, the process must have been suspended."""
+
+_NEVER = Instant(-math.inf, -math.inf)
 
 log = structlog.get_logger()
 
@@ -74,6 +94,16 @@ class _Peer:
     booted_ms: float | None = None
     """The peer's wall time when this machine's monotonic clock read zero. Jumps of the local wall clock do not affect it."""
     round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=ROUND_TRIPS))
+    pinged_at: float = -math.inf
+    asked_at: Instant = _NEVER
+    """The same moment as ``pinged_at``, by the clocks that measure the age of a confirmation (B2)."""
+    watched_until: float = -math.inf
+    resting: bool = False
+    """Whether the peer's next heartbeat waits for its turn in the rotation."""
+    lost: frozenset[NodeId] = frozenset()
+    """The nodes that this peer reported as lost in its last ping."""
+    reported_at: float = -math.inf
+    """When another node last reported this peer as lost."""
 
 
 class Heartbeats:
@@ -93,19 +123,23 @@ class Heartbeats:
         on_pong: Callable[[NodeId, Pong], None],
         supervisor: Supervisor | None = None,
         well: Callable[[], bool] = lambda: True,
+        troubled: Callable[[], Iterable[NodeId]] = tuple,
         nodes: Nodes | None = None,
         since: Callable[[NodeId], int | Unset] = lambda peer: UNSET,
     ) -> None:
-        """``well`` returns whether the other components allow heartbeats to slow down."""
+        """``well`` returns whether the other components allow heartbeats to slow down. ``troubled`` returns the peers whose
+        recovery those components are waiting for."""
         self.since = since
         """Supplies ``Ping.since``. Used only once the cluster has a list of nodes, because earlier releases lack that field."""
         self.sent = 0
         self._well = well
+        self._troubled = troubled
+        self._announced_at = -math.inf
         self._nodes = nodes
         self._active_at: float | None = None
         self._sequence = journal.sequence
         self._idle: set[NodeId] = set()
-        """The peers that are on the longer, idle heartbeat interval."""
+        """The neighbors that are on the longer, idle heartbeat interval."""
         self._supervisor = supervisor or Supervisor(clock)
         self._journal = journal
         self._seen = seen
@@ -129,11 +163,23 @@ class Heartbeats:
             self._table[node] = before.get(node) or _Peer(url)
             self._table[node].url = url
         self._members = tuple(sorted((self._journal.identity.node, *self._table)))
+        own = self._members.index(self._journal.identity.node)
+        self._ring = (*self._members[own + 1 :], *self._members[:own])
         self._hurry = {node: self._hurry.get(node) or asyncio.Event() for node in self._table}
         self._idle.intersection_update(self._table)
         for node in self._watchers.keys() - self._table.keys():
             self._watchers.pop(node).cancel()
         self._peers_changed.set()
+
+    @property
+    def large(self) -> bool:
+        """Whether the cluster has too many nodes to treat all peers as neighbors."""
+        return len(self._table) > FULL_RATE_PEERS
+
+    @property
+    def neighbors(self) -> tuple[NodeId, ...]:
+        """The peers that always get heartbeats. In a large cluster, they are the next nodes by name that answer."""
+        return tuple(islice((node for node in self._ring if self._table[node].heard), NEIGHBORS)) if self.large else self._ring
 
     @property
     def suspected(self) -> frozenset[NodeId]:
@@ -155,6 +201,10 @@ class Heartbeats:
 
     def round_trip_s(self, node: NodeId) -> float:
         return min(self._table[node].round_trips_s, default=math.inf)
+
+    def asked_at(self, node: NodeId) -> Instant:
+        """Returns when the latest heartbeat to ``node`` was sent. During ``on_pong``, that is the one being answered."""
+        return self._table[node].asked_at
 
     def unheard_s(self, count: int, among: Container[NodeId]) -> float:
         """Returns the seconds since ``count`` of these peers last answered queries, or 0 if that many are answering now."""
@@ -218,7 +268,52 @@ class Heartbeats:
         while self._idle:
             self._hurry[self._idle.pop()].set()
 
+    def watch(self, node: NodeId) -> None:
+        """Keeps pinging ``node`` for a while, for example because both nodes are voting on a change."""
+        if (peer := self._table.get(node)) is not None:
+            peer.watched_until = self._clock.now() + IDLE_BEATS * self._heartbeat_s
+            if peer.resting:
+                self._hurry[node].set()
+
+    def check(self, node: NodeId) -> None:
+        """Pings ``node`` in a large cluster, unless that was done within the last heartbeat interval. A caller that waits for
+        the peer calls this repeatedly, and so learns of the peer's death as early as in a small cluster."""
+        if self.large and (peer := self._table.get(node)) and self._clock.now() - peer.pinged_at >= self._heartbeat_s:
+            self._hurry[node].set()
+
+    def announce(self) -> None:
+        """Pings all peers of a large cluster once. An overloaded node loses peers all the time, so the rate is limited."""
+        if self.large and self._clock.now() - self._announced_at >= IDLE_SLOWER * self._heartbeat_s:
+            self._announced_at = self._clock.now()
+            for hurry in self._hurry.values():
+                hurry.set()
+
+    def on_ping(self, sender: NodeId, ping: Ping) -> None:
+        """Pings the nodes that the sender has lost since its previous ping."""
+        if (reporter := self._table.get(sender)) is None:
+            return
+        before, reporter.lost = reporter.lost, frozenset(self._table.keys() & (ping.lost or ()))
+        for node in reporter.lost - before:
+            self._table[node].reported_at = self._clock.now()
+            if self._table[node].heard:
+                self._hurry[node].set()
+
+    @property
+    def _turn_s(self) -> float:
+        return IDLE_SLOWER * self._heartbeat_s / FULL_RATE_PEERS
+
     def _pause_s(self, node: NodeId) -> float:
+        if node in self.neighbors:
+            return self._neighbor_pause_s(node)
+        now = self._clock.now()
+        watched = {each for each, peer in self._table.items() if peer.suspected or now < peer.watched_until}
+        watched.update(self._troubled())
+        if node in watched:
+            return self._heartbeat_s * max(1.0, len(watched) / FULL_RATE_PEERS)
+        self._table[node].resting = True
+        return 2 * len(self._table) * self._turn_s  # the rotation comes first, unless a jump of the clock skips the peer's turn
+
+    def _neighbor_pause_s(self, node: NodeId) -> float:
         if self._active_at is None or self._journal.sequence != self._sequence or self.suspected or not self._well():
             self._sequence = self._journal.sequence
             self.mark_active()
@@ -229,15 +324,25 @@ class Heartbeats:
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
+            rotation = None
             while True:
+                if self.large and (rotation is None or rotation.done()):
+                    rotation = group.create_task(self._rotate())
                 self._peers_changed.clear()
                 for node in self._table:
                     if node not in self._watchers:
-                        watching = self._supervisor.run(f"the heartbeats to {node}", partial(self._watch, node))
+                        watching = self._supervisor.run(f"the heartbeats to {node}", partial(self._keep_pinging, node))
                         self._watchers[node] = group.create_task(watching)
                 await self._peers_changed.wait()
 
-    async def _watch(self, node: NodeId) -> None:
+    async def _rotate(self) -> None:
+        """Pings one peer per turn. All nodes count turns by the same clock, so in each turn they ping different nodes."""
+        while self.large:
+            turns = self.wall_ms() / 1000 / self._turn_s
+            self.check(self._ring[round(turns) % len(self._ring)])
+            await asyncio.sleep((round(turns) + 1 - turns) * self._turn_s)
+
+    async def _keep_pinging(self, node: NodeId) -> None:
         while True:
             try:
                 await self._send_ping(node)
@@ -265,9 +370,10 @@ class Heartbeats:
 
     async def _ping_once(self, node: NodeId, *, again: bool = False) -> None:
         peer, began_at = self._table[node], self._clock.now()
+        peer.pinged_at, peer.asked_at, peer.resting = began_at, self._clock.instant(), False
         ping, self.sent = self.ping(node), self.sent + 1
         if ping.nodes_version:
-            ping = replace(ping, since=self.since(node))
+            ping = replace(ping, since=self.since(node), lost=self._lost() or UNSET)
         try:
             pong = await self._peers.request(node, ping, timeout_s=self._suspect_after_s)
         except TransportError as error:
@@ -278,12 +384,15 @@ class Heartbeats:
             return
         if not isinstance(pong, Pong) or node not in self._table:
             return
+        if not peer.heard:
+            for other in self._table.values():
+                other.lost -= {node}  # the next report of this peer's loss is news again
         peer.last_seen_at = self._clock.now()
         peer.answers = peer.heard = True
         peer.round_trips_s.append(peer.last_seen_at - began_at)
         peer.booted_ms = pong.at_ms - 1000 * peer.last_seen_at
         if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
-            peer.answers = False
+            self._stop_querying(peer)
             self._suspect(peer, f"it is {pong.member_record.state.value}")
         elif not (pong.transport_up or pong.http_fallback):
             self._suspect(peer, "its broker connection is down")
@@ -296,15 +405,31 @@ class Heartbeats:
 
     def _not_answered(self, peer: _Peer, error: TransportError) -> None:
         if isinstance(error, PeerUnreachable):
-            peer.answers = peer.heard = False
-            self._suspect(peer, str(error))
+            self._lose(peer, str(error))
         else:
             self._unheard(peer, str(error))
 
     def _unheard(self, peer: _Peer, reason: str) -> None:
         if peer.last_seen_at is None or self._clock.now() - peer.last_seen_at >= self._suspect_after_s:
-            peer.answers = peer.heard = False
-            self._suspect(peer, reason)
+            self._lose(peer, reason)
+
+    def _lose(self, peer: _Peer, reason: str) -> None:
+        if peer.heard and self._clock.now() - peer.reported_at > 2 * self._suspect_after_s:
+            self.announce()
+        peer.heard = False
+        self._stop_querying(peer)
+        self._suspect(peer, reason)
+
+    def _stop_querying(self, peer: _Peer) -> None:
+        """Records that the peer no longer answers queries. The wait for its turn in the rotation does not count as silence."""
+        if self.large and not peer.suspected and peer.answered_at is not None:
+            peer.answered_at = max(peer.answered_at, peer.pinged_at - IDLE_SLOWER * self._heartbeat_s)
+        peer.answers = False
+
+    def _lost(self) -> tuple[NodeId, ...]:
+        """Returns the value of ``Ping.lost``. Peers that were never reached are left out, so a start causes no checks."""
+        peers = self._table.items() if self.large else ()
+        return tuple(node for node, peer in peers if not peer.heard and peer.last_seen_at is not None)
 
     def _suspect(self, peer: _Peer, reason: str) -> None:
         peer.reason = reason

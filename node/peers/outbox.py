@@ -144,6 +144,7 @@ class Outbox:
         tagged, now = TaggedMessage(self._epochs.next_id(), message), self._clock.now()
         self._waiting[tagged.id] = _Request(to, message.repository, now, now + wait_s)
         self._watch()
+        self._heartbeats.watch(to)
         self._put(self._requests, to, tagged)
 
     def send_commit(self, to: NodeId, commit: Commit) -> None:
@@ -165,6 +166,7 @@ class Outbox:
     def reply(self, to: NodeId, number: str, message: TransportReply) -> None:
         """Sends a reply. Any promise or vote in the reply must already be durable (M1)."""
         if self._owed.pop((to, number), None) is not None:
+            self._heartbeats.watch(to)
             self._put(self._replies, to, TaggedMessage(number, message))
         if not self._owed:
             self._settled.set()

@@ -24,7 +24,7 @@ from node.peers.epochs import SeenEpochs
 from node.peers.heartbeats import Heartbeats, PeerState
 from node.peers.identity import ClusterIdentity
 from node.peers.nodes import Nodes
-from node.peers.outbox import Outbox
+from node.peers.outbox import DOUBT_S, Outbox
 from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
 from node.ports.errors import PeerUnreachable, StorageError, TransportError
@@ -133,6 +133,7 @@ class Peers:
             on_pong=self._on_pong,
             supervisor=supervisor,
             well=lambda: self._breakers.closed and not self.router.without_broker,
+            troubled=self._troubled,
             nodes=nodes,
             since=since,
         )
@@ -152,6 +153,10 @@ class Peers:
     def _far(self) -> frozenset[NodeId]:
         nodes = self.nodes
         return frozenset(peer for peer in self.others if not nodes.region == nodes.region_of(peer) == nodes.home)
+
+    def _troubled(self) -> frozenset[NodeId]:
+        """Returns the peers whose recovery only a heartbeat reveals. A node without a broker need not ask who has one."""
+        return self._breakers.troubled | (self.router.without_broker if self.transport.up else frozenset())
 
     def _urls(self) -> list[tuple[NodeId, str]]:
         return [(node, self.nodes.urls[node]) for node in self.nodes.others]
@@ -224,6 +229,8 @@ class Peers:
         self.router.on_pong(peer, pong)
         if self.router.unroutable != unroutable:
             self._changed()
+        if pong.outposts and (self.heartbeats.suspected or any(each.unsent for each in pong.outposts)):
+            self.heartbeats.watch(peer)  # the reports decide when clients return from an outpost to its home
         self.on_pong(peer, pong)
 
     def _changed(self) -> None:
@@ -238,6 +245,8 @@ class Peers:
             if (up := self.transport.up) != was_up and not self.outbox.stopping:  # a stopping node must not blame its peers
                 log.info("transport changed", up=up, detail=self.transport.detail)
                 self._changed()
+                if up:
+                    self.heartbeats.announce()  # the answers tell which peers have a broker again
                 was_up = up
             await self.transport.turned()
 
@@ -315,6 +324,7 @@ class Peers:
         """Download bytes of a pack or a large file, over direct HTTP."""
         self._check(to)
         self._budget.earn()
+        self.heartbeats.watch(to)
         async with aclosing(self._direct.download(to, message, stall_s=stall_s)) as chunks:  # type: ignore[type-var]
             async for chunk in chunks:
                 yield chunk
@@ -331,6 +341,7 @@ class Peers:
         """Reports the duration and result of one query to the circuit breakers."""
         breakers, began_at = self._breakers, self._clock.now()
         slow = repeating(SLOW_S, lambda: breakers.slow(to, began_at, self._clock.now())) if quick else None
+        overdue = repeating(DOUBT_S, lambda: self.heartbeats.check(to)) if self.heartbeats.large and not ping else None
         if not ping:
             breakers.began(to)
         try:
@@ -338,6 +349,7 @@ class Peers:
         except TransportError as error:
             breakers.failed(to, str(error), began_at, self._clock.now())
             self.heartbeats.mark_active()
+            self.heartbeats.check(to)
             raise
         else:
             now = self._clock.now()
@@ -347,6 +359,8 @@ class Peers:
                 breakers.ended(to)
             if slow is not None:
                 slow()
+            if overdue is not None:
+                overdue()
 
 
 def repeating(every_s: float, do: Callable[[], None]) -> Callable[[], None]:

@@ -390,6 +390,8 @@ class Ping:
     """The starting node on whose behalf the sender is asking."""
     since: int | Unset = UNSET
     """Same as ``Summaries.since``. The reply may include the first page of summaries."""
+    lost: tuple[NodeId, ...] | Unset = UNSET
+    """The peers that have stopped answering the sender. The receiver pings them itself. Set only in a large cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -440,6 +442,8 @@ class Pong:
     """The summaries after ``Ping.since``, if there are any and they could be read immediately."""
     voucher: bytes | Unset = UNSET
     """Proof that the asking node is a member. The asking node presents it later if the answering node has forgotten it (I6)."""
+    access: tuple[int, float] | Unset = UNSET
+    """A version of ``gitquorum/access``, and the seconds since the start of a majority read that found no later version."""
 
 
 @dataclass(frozen=True, slots=True)

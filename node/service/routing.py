@@ -197,6 +197,7 @@ class NodeRouting:
         heard_at = clock.now()
         while clock.now() - heard_at <= seconds + WATCH_S / 2:
             await asyncio.sleep(WATCH_S)
+            peers.heartbeats.check(node)
             if node not in peers.heartbeats.unanswering:
                 heard_at = clock.now()
 

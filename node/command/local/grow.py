@@ -13,7 +13,7 @@ from typing import Any
 from node.command.cluster import nodes
 from node.command.local import brokers, git_credentials, processes, regions, shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home, write_private_text
-from node.command.local.init import NODES_MAX, make_files, settings_toml
+from node.command.local.init import NODES_MAX, make_files, port_offset, settings_toml
 from node.command.observability.programs import prometheus_text
 from node.command.output import CommandError, Exit, Output
 from node.common.text.files import read_toml
@@ -27,8 +27,9 @@ def new_nodes(home: Home, cluster: Cluster, total: int) -> list[ClusterNode]:
     """Picks IDs and ports for new nodes, skipping the names of removed ones. Raises ``CommandError`` (USAGE)."""
     listed = [name for node in cluster.nodes if (known := load_nodes(node.data, node.key)) for name in known.nodes]
     used = {*listed, *(node.id for node in cluster.nodes)}
-    offset = cluster.nodes[0].port - int(cluster.nodes[0].id.removeprefix("node-"))
-    places = [home.local_node(f"node-{n}", offset + n) for n in range(1, SSH_ABOVE + 1) if offset + n + METRICS_ABOVE <= 65_535]
+    base_port = cluster.nodes[0].port - port_offset(int(cluster.nodes[0].id.removeprefix("node-")))
+    ports = {f"node-{number}": base_port + port_offset(number) for number in range(1, 2 * SSH_ABOVE + 1)}
+    places = [home.local_node(name, port) for name, port in ports.items() if port + METRICS_ABOVE <= 65_535]
     free = [place for place in places if place.id not in used and _is_unused(place)][: NODES_MAX - len(cluster.nodes)]
     if total > (most := len(cluster.nodes) + len(free)):
         raise CommandError(f"this local cluster can grow to at most {most} nodes, not {total}", Exit.USAGE)

@@ -20,8 +20,8 @@ from node.command.output import CommandError, Exit
 from node.common.text.files import read_text, read_toml
 from node.crypto.keys import write_private
 
-NODES_MAX = 15
-"""This is more nodes than any sensible voter set needs. Each node is a process on this machine."""
+NODES_MAX = 30
+"""The size that a cluster is meant for. Each node is a process on this machine."""
 
 PORT = 3001
 
@@ -59,14 +59,14 @@ def init(
     """
     if not 1 <= nodes <= NODES_MAX:
         raise CommandError(f"a local cluster must have 1 to {NODES_MAX} nodes, not {nodes}", Exit.USAGE)
-    if not 1024 <= base_port <= 65_535 - METRICS_ABOVE - nodes:
+    if not 1024 <= base_port <= 65_534 - METRICS_ABOVE - port_offset(nodes):
         raise CommandError(
             f"--base-port {base_port} is out of range: all ports must be 1024 to 65535, including metrics at +{METRICS_ABOVE}",
             Exit.USAGE,
         )
     check_name(name)
     located = [region for region, count in (regions or {"": nodes}).items() for _ in range(count)]
-    places = tuple(home.local_node(f"node-{index + 1}", base_port + index, region) for index, region in enumerate(located))
+    places = tuple(home.local_node(f"node-{n}", base_port + port_offset(n), region) for n, region in enumerate(located, 1))
     cluster = Cluster(name, places, BrokerChoice(), regions=tuple(regions or ()))
     home.make()
     _make_room(home, force)
@@ -76,6 +76,12 @@ def init(
         write_private_text(place.config, node_toml(place, cluster, keys, access))
     home.save(cluster)
     return cluster
+
+
+def port_offset(number: int) -> int:
+    """Returns how far the port of ``node-NUMBER`` is above that of node-1. The ports that SSH uses are skipped."""
+    block, index = divmod(number - 1, SSH_ABOVE)
+    return 2 * SSH_ABOVE * block + index
 
 
 def check_name(name: str) -> None:

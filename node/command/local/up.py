@@ -21,7 +21,7 @@ from broker.topology import OPERATOR
 from node.command.client import NodeSilent, at_once, get
 from node.command.local import account, brokers, docker, grow, link, processes, regions, shared_keys, sockets
 from node.command.local.home import FOLDER, SSH_ABOVE, Cluster, ClusterNode, Home
-from node.command.local.init import NODES_MAX, PORT, init
+from node.command.local.init import NODES_MAX, PORT, init, port_offset
 from node.command.local.migration import prepare_migration
 from node.command.observability.programs import for_prometheus
 from node.command.options import Access, From
@@ -33,6 +33,8 @@ from node.storage.environment import check_environment
 
 READY_TIMEOUT_S = 60.0
 POLL_S = 0.1
+NODES_AT_ONCE = 6
+"""The timeout and the polling interval suit this many nodes. Both grow in a larger cluster, whose nodes share one machine."""
 WRITE_PROBE = "/readyz?role=write"
 OTHER_PORTS = "gitquorum up --base-port 3101"
 
@@ -165,9 +167,10 @@ def _check_regions(home: Home, options: UpOptions, counts: dict[str, int]) -> No
 def _find_or_make(home: Home, options: UpOptions, counts: dict[str, int], output: Output) -> Cluster:
     if not home.exists:
         nodes, base_port = sum(counts.values()) or options.nodes or 3, options.base_port or PORT
-        check_ports([home.local_node(f"node-{number + 1}", base_port + number) for number in range(nodes)], OTHER_PORTS)
+        numbers = range(1, min(nodes, NODES_MAX) + 1)
+        check_ports([home.local_node(f"node-{number}", base_port + port_offset(number)) for number in numbers], OTHER_PORTS)
         cluster = init(home, nodes=nodes, base_port=base_port, access=options.access, regions=counts)
-        output.progress(f"made {home.folder}: {nodes} nodes, ports {base_port} to {base_port + nodes - 1}")
+        output.progress(f"made {home.folder}: {nodes} nodes, ports {base_port} to {cluster.nodes[-1].port}")
         return cluster
     cluster = home.load()
     fewer = options.nodes is not None and options.nodes < len(cluster.nodes)
@@ -208,6 +211,7 @@ def _start_missing(
 ) -> tuple[Cluster, list[str]]:
     """Returns the cluster as it is now, and what was started."""
     started = []
+    ready_timeout_s *= _slowdown(cluster.nodes)
     missing = [node for node in cluster.nodes if processes.running(node) is None]
     check_ports(missing)
     shared_keys.complete(node.folder for node in cluster.nodes)  # a cluster made by an older version may lack some
@@ -237,25 +241,29 @@ def _start_missing(
             wait_ready(old, ready_timeout_s)
             wait_ready(tuple(new), ready_timeout_s, "/livez")
             if founding:
-                _wait_listed(old[0], ready_timeout_s)
+                _wait_listed(old, ready_timeout_s)
         grow.admit(home, cluster, new, old[0].url, output)
     with output.waiting(f"starting {', '.join(node.id for node in missing) or 'nothing'}, waiting for a write quorum …"):
         wait_ready(cluster.nodes, ready_timeout_s)
         if founding and "replicas" in read_toml(cluster.nodes[0].config):
-            _wait_listed(cluster.nodes[0], ready_timeout_s)
+            _wait_listed(cluster.nodes, ready_timeout_s)
         if cluster.broker.kind != "direct" and broker.running():
             brokers.wait_connected(cluster, output)
     output.progress(f"{len(cluster.nodes)} nodes ready to write after {time.monotonic() - began:.1f} s")
     return cluster, started
 
 
-def _wait_listed(node: ClusterNode, timeout_s: float) -> None:
+def _slowdown(nodes: tuple[ClusterNode, ...]) -> float:
+    return max(1.0, len(nodes) / NODES_AT_ONCE)
+
+
+def _wait_listed(nodes: tuple[ClusterNode, ...], timeout_s: float) -> None:
     """Waits until a new cluster has written its lists. All nodes must stay up until then, as the write needs all of them."""
-    give_up_at = time.monotonic() + timeout_s
+    node, give_up_at = nodes[0], time.monotonic() + timeout_s
     while (listed := get(node.url, "/-/nodes").body).get("version") == 0 or listed.get("settled") is False:
         if time.monotonic() >= give_up_at:
             raise CommandError(f"the nodes have not finished founding the cluster; see {node.log}", Exit.UNAVAILABLE)
-        time.sleep(POLL_S)
+        time.sleep(POLL_S * _slowdown(nodes))
 
 
 def check_ports(nodes: list[ClusterNode], or_else: str = "") -> None:
@@ -302,7 +310,7 @@ def wait_ready(nodes: tuple[ClusterNode, ...], timeout_s: float, probe: str = WR
             told = "; ".join(f"{name}: {reasons[name]}" for name in waiting)
             raise CommandError(f"not ready after {timeout_s:.0f} s: {told}; see: gitquorum status", Exit.UNAVAILABLE)
         if waiting:
-            time.sleep(POLL_S)
+            time.sleep(POLL_S * _slowdown(nodes))
 
 
 def why_not_ready(node: ClusterNode, probe: str = WRITE_PROBE) -> str | None:

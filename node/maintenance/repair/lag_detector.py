@@ -149,6 +149,8 @@ class LagDetector:
             log.debug("asked again at the next heartbeat, from the same place", peer=peer, error=str(error))
         finally:
             seen.following = False
+            if seen.ahead or seen.missed:
+                self._peers.heartbeats.watch(peer)  # only the next heartbeat continues the work
 
     async def _lacking(self, summaries: Sequence[Summary]) -> list[Summary]:
         """Returns the summaries that are ahead of this node. A replica in memory is more current than the journal."""

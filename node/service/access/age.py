@@ -2,12 +2,16 @@
 
 A region that must keep working while it is cut off needs a long ``access_max_age_s``. Machines may sleep or restart within that
 time, so a long age is measured with two clocks (B2), and is stored on disk.
+
+In a large cluster, a node may take over a peer's confirmation together with its age (B6). That spares the voters of the access
+records a query from every node.
 """
 
 from node.config import LONG_ACCESS_AGE_S
 from node.peers.peers import Peers
 from node.ports.system import Stamp, StampFile
 from node.protocol.reads.staleness import Confirmation, Instant
+from node.protocol.unset import UNSET, Unset
 from node.replica.parts import Environment
 
 
@@ -22,6 +26,8 @@ class AccessAge:
         self._long = self._max_s > LONG_ACCESS_AGE_S
         self._file = file if self._long else None
         self._confirmation = Confirmation()
+        self._version = 0
+        """A version that includes every change acknowledged before the last confirmation."""
 
     @property
     def acceptable(self) -> bool:
@@ -32,11 +38,27 @@ class AccessAge:
 
     async def renew(self, asked_at: Instant, version: int) -> None:
         """Record that a majority, queried at ``asked_at``, has confirmed ``version``."""
-        clock = self._clock
-        self._confirmation.renew(asked_at)
-        self.confirmed_at = clock.now() - (clock.instant().boot_s - asked_at.boot_s)
+        self._record(asked_at, version)
         if self._file is not None:
             await self._file.save(Stamp(version, asked_at.wall_s))
+
+    @property
+    def shared(self) -> tuple[int, float] | Unset:
+        """The value of ``Pong.access``. A long age may rest on a stamp from before a restart, so it is not passed on."""
+        age_s = self._confirmation.within(self._max_s, self._clock.instant())
+        return UNSET if self._long or age_s is None else (self._version, age_s)
+
+    def adopt(self, version: int, age_s: float, asked_at: Instant) -> None:
+        """Takes over a peer's confirmation of a version that this node has loaded. The age counts from before the ping (B1)."""
+        if not self._long:
+            self._record(Instant(asked_at.boot_s - age_s, asked_at.wall_s - age_s), version)
+
+    def _record(self, asked_at: Instant, version: int) -> None:
+        clock = self._clock
+        self._confirmation.renew(asked_at)
+        if self._confirmation.asked_at == asked_at:
+            self._version = version
+            self.confirmed_at = clock.now() - (clock.instant().boot_s - asked_at.boot_s)
 
     async def stored(self) -> Stamp | None:
         """Return the confirmation stamp saved before the restart, or ``None`` if this process already has a confirmation."""

@@ -40,6 +40,8 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY
 from node.protocol.model.register import Register
+from node.protocol.reads.staleness import Instant
+from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.registry import Registry
@@ -318,6 +320,18 @@ class Access:
                     if not self.open and self._is_new("followed"):
                         log.info("access rights not followed", reason=str(error))
                     await asyncio.sleep(min(left_s, 10 * PAUSE_S))
+
+    @property
+    def confirmation(self) -> tuple[int, float] | Unset:
+        """The version that a majority last confirmed, and the age of that confirmation, for the answer to a heartbeat."""
+        return UNSET if self._storage.fence.refusal else self._age.shared
+
+    def adopt_confirmation(self, version: int, age_s: float, asked_at: Instant) -> None:
+        """Counts a peer's confirmation as this node's own (B6). Voters query a majority themselves, and so supply the rest."""
+        replica = self._registry.peek(REGISTER.key)
+        usable = replica is not None and not (replica.votes or replica.aside or self._unread or self._storage.fence.refusal)
+        if usable and 0 < version <= self._version:
+            self._age.adopt(version, age_s, asked_at)
 
     async def _resume(self) -> None:
         """Resumes from the stored records, so that a node that restarts while it is cut off can keep serving."""

@@ -64,6 +64,7 @@ from node.replica.registry import Registry
 from node.replica.transactions.lookup import Records
 from node.replica.transfer.distribute import Distributor
 from node.replica.transfer.relay import Relays
+from node.service.access.authorizer import Access
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.peer_history import PeerHistory
 from node.service.cluster.status import NodeStatus
@@ -98,6 +99,7 @@ class PeerService:
         copies: IncomingCopies,
         read_replicas: ReadReplicas,
         status: NodeStatus,
+        access: Access,
         tasks: Tasks,
         host_keys: HostKeys | None,
     ) -> None:
@@ -116,6 +118,7 @@ class PeerService:
         self._copies = copies
         self._read_replicas = read_replicas
         self._status = status
+        self._access = access
         self._delegated = DelegatedWrites(env, storage, activity.files, registry, disk, tasks)
         self._distributor = distributor
         self._relays = relays
@@ -229,6 +232,7 @@ class PeerService:
             await self._membership.query_on_behalf(sender, message.unreached)
         mine = self._peers.heartbeats.ping(sender)
         self._membership.on_heartbeat(sender, message)
+        self._peers.heartbeats.on_ping(sender, message)
         identity = self._journal.identity
         return Pong(
             identity.journal,
@@ -255,6 +259,7 @@ class PeerService:
             behind_s=self._status.behind_s if len(self._cluster.nodes.regions) > 1 else UNSET,
             host_keys=self._host_keys.fingerprints if self._host_keys else (),
             voucher=self._membership.vouchers.issue(sender),
+            access=self._access.confirmation if mine.nodes_version and self._peers.heartbeats.large else UNSET,
         )
 
     def _pong_to_stranger(self, sender: NodeId) -> Pong:

@@ -25,6 +25,7 @@ from node.command.drill.targets import Target
 from node.command.local import brokers, docker, processes
 from node.command.local.down import down
 from node.command.local.home import Cluster, ClusterNode, Home
+from node.command.local.init import port_offset
 from node.command.local.up import UpOptions, up, why_not_ready
 from node.command.output import Output
 from tests.support.cluster.harness import free_port_range
@@ -138,7 +139,7 @@ def lab(
         home, output = Home(Path(folder) / "state"), Output(as_json=True)
         try:
             with acting_with(CredentialStore(home)):
-                up(home, UpOptions(nodes, free_port_range(nodes), broker, image, access=access), output)
+                up(home, UpOptions(nodes, free_port_range(port_offset(nodes) + 1), broker, image, access=access), output)
                 made = Lab(home, home.load())
                 made.wait_well()
                 yield made

@@ -20,8 +20,8 @@ ADA, BOB, EVE = (Credential.of(f"{name}-all") for name in ("ada", "bob", "eve"))
 
 
 class HookCluster(InProcessCluster):
-    def __init__(self) -> None:
-        super().__init__(access="tokens", hook_targets=(TARGET,))
+    def __init__(self, **settings: Any) -> None:
+        super().__init__(access="tokens", hook_targets=(TARGET,), **settings)
         self._tips = Counter[tuple[str, str]]()
 
     async def __aenter__(self) -> Self:

@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -31,6 +32,7 @@ class Peer:
     def __init__(self) -> None:
         self.sequence = 0
         self.asked: list[int] = []
+        self.heartbeats = SimpleNamespace(watch=lambda node: None)
 
     async def request(self, to: Any, message: Any, *, timeout_s: float) -> SummaryPage:
         assert isinstance(message, Summaries)

@@ -8,6 +8,7 @@ import pytest
 from node.command.local.home import Home
 from node.command.local.init import init, set_transport
 from node.command.output import CommandError, Exit
+from node.common.text.files import read_toml
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
 from node.protocol.model.ids import NodeId
@@ -57,7 +58,7 @@ def test_an_existing_cluster_is_replaced_only_by_force(home: Home) -> None:
     assert not (home.folder / "node-2").exists()
 
 
-@pytest.mark.parametrize("bad", [{"nodes": 0}, {"nodes": 16}, {"base_port": 80}, {"base_port": 65_534}, {"name": "a b"}])
+@pytest.mark.parametrize("bad", [{"nodes": 0}, {"nodes": 31}, {"base_port": 80}, {"base_port": 65_534}, {"name": "a b"}])
 def test_out_of_range_numbers_are_usage_errors(home: Home, bad: dict[str, int]) -> None:
     with pytest.raises(CommandError) as refused:
         init(home, **bad)  # type: ignore[arg-type]
@@ -97,3 +98,10 @@ def test_concurrent_commands_run_one_after_the_other(home: Home) -> None:
     with home.locked(), pytest.raises(CommandError, match="another gitquorum command") as refused, home.locked(wait_s=0.2):
         raise AssertionError("both hold the lock")
     assert refused.value.code is Exit.UNAVAILABLE
+
+
+def test_thirty_nodes_share_no_port(home: Home) -> None:
+    nodes = init(home, nodes=30, base_port=4001).nodes
+    settings = [read_toml(node.config) for node in nodes]
+    assert len({each[name] for each in settings for name in ("port", "ssh_port", "metrics_port")}) == 90
+    assert [node.port for node in nodes[18:22]] == [4019, 4020, 4041, 4042]

@@ -44,7 +44,7 @@ def test_options_have_defaults_and_units():
         ({"regions": "us"}, "at least two regions"),
         ({"regions": "us,us"}, "names us twice"),
         ({"regions": "us,eu:0"}, "at least one node"),
-        ({"regions": "us,eu:99"}, "at most 15 nodes"),
+        ({"regions": "us,eu:99"}, "at most 30 nodes"),
         ({"regions": "us,eu", "nodes": 3}, "set its size with --regions"),
         ({"regions": "us,eu", "broker": "amqps://127.0.0.1/"}, "a single amqp:// URL"),
         *(({"regions": "us,eu", "delay": text}, "such as 80ms") for text in ("80", "-1ms", "11s", "nanms")),

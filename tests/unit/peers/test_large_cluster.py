@@ -1,0 +1,163 @@
+"""In a large cluster, a node's traffic follows its work, and deaths, rollbacks and revocations are still noticed in time."""
+
+import asyncio
+from collections import Counter
+from dataclasses import replace
+
+from node.access.records import REGISTER
+from node.peers.heartbeats import IDLE_BEATS, IDLE_SLOWER, NEIGHBORS
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.messages import HookMarks, Ping, Pong
+from node.protocol.model.names import RepositoryName
+from node.service.cluster.nodes import NodeUpdate
+from node.service.write.command import Command
+from tests.support.fakes.fakes import LATENCY_S
+from tests.support.in_process.moves import Placed, node_ids
+from tests.support.in_process.runtime import MAIN, A, oid, simulated, stream
+from tests.unit.hooks.hook_cluster import ADA, HookCluster
+
+BEAT_S, SUSPECT_S = 0.5, 1.5
+QUIET_S = IDLE_BEATS * BEAT_S + 2
+
+
+def peers_of(cluster, node):
+    return cluster[node].runtime.cluster.peers
+
+
+def now():
+    return asyncio.get_running_loop().time()
+
+
+async def pings(cluster, seconds, each_second=lambda: None):
+    """Returns the number of pings for each pair of sender and receiver."""
+    cluster.network.log.clear()
+    for _ in range(seconds):
+        each_second()
+        await cluster.settle(1)
+    return Counter((sender, to) for sender, to, message in cluster.network.log if isinstance(message, Ping))
+
+
+def most_sent(counts):
+    return max(Counter(sender for sender, _ in counts.elements()).values())
+
+
+@simulated
+async def test_heartbeats_follow_the_work_and_a_dead_voter_is_noticed_in_time():
+    async with Placed(9) as cluster:
+        await cluster.rebalanced()
+        await cluster.settle(QUIET_S)
+        idle = await pings(cluster, 11)
+        assert len(idle) == 9 * 8, "the rotation reaches every peer"
+        assert most_sent(idle) <= 1.2 * 11 + 2
+
+        assert (await cluster.push(cluster.first, 2, 1)).kind is OutcomeKind.COMMITTED
+        voters = {cluster.first, cluster.second, cluster.leaver}
+        fast = {pair for pair, count in (await pings(cluster, 4)).items() if count >= 6}
+        assert {sender for sender, _ in fast} == voters
+        assert {(cluster.first, cluster.second), (cluster.leaver, cluster.first)} <= fast
+
+        await cluster.settle(QUIET_S)
+        dead, died_at = cluster.leaver, now()
+        others = [node for node in cluster.nodes if node != dead]
+        lost = cluster.lose(lambda sender, to, _: dead in (sender, to))
+        forwarder = next(node for node in others if node not in voters)
+        await cluster[forwarder].service.routing.silence(dead, 0)
+        assert now() - died_at <= BEAT_S + SUSPECT_S + 0.01
+        await cluster.wait_for(lambda: all(peers_of(cluster, node).suspected == {dead} for node in others), 2 * SUSPECT_S)
+        assert lost["Ping"]
+        assert (await cluster.push(cluster.first, 3, 2)).kind is OutcomeKind.COMMITTED
+
+        await cluster[dead].crash()
+        cluster.heal()
+        await cluster.settle(QUIET_S)
+        polled = await pings(cluster, 5, lambda: [cluster[node].service.status.state() for node in others])
+        assert most_sent(polled) <= (NEIGHBORS / BEAT_S + 1) * 5 + 1, "a dead node and /health speed up only the neighbors"
+        await cluster[dead].start()
+        await cluster.wait_for(lambda: not any(peers_of(cluster, node).suspected for node in cluster.nodes), 2)
+
+
+@simulated
+async def test_a_report_causes_only_a_check_and_a_neighbor_exposes_a_rollback():
+    async with Placed(7) as cluster:
+        await cluster.rebalanced()
+        await cluster.settle(QUIET_S)
+        heartbeats, reporter, reported = peers_of(cluster, A).heartbeats, *cluster.nodes[4:6]
+        report = replace(peers_of(cluster, reporter).heartbeats.ping(A), lost=(reported, A, "node-99"))
+        before = heartbeats.asked_at(reported)
+        await cluster[A].runtime.serving.on_question(reporter, report)
+        await cluster.settle(0.1)
+        assert heartbeats.asked_at(reported) > before
+        assert not heartbeats.suspected
+
+        voters = {cluster.first, cluster.second, cluster.leaver}
+        victim = next(node for node in sorted(voters) if set(peers_of(cluster, node).heartbeats.neighbors) - voters)
+        await cluster[victim].crash()
+        old_disk = cluster[victim].copy_disk()
+        await cluster[victim].start()
+        await cluster.settle(QUIET_S)
+        assert (await cluster.push(victim, 2, 1)).kind is OutcomeKind.COMMITTED
+        await cluster.settle(2 * BEAT_S + 0.1)
+        epoch = cluster[victim].journal.epochs.epoch
+        assert {peers_of(cluster, node).epochs.of(victim) for node in peers_of(cluster, victim).heartbeats.neighbors} == {epoch}
+        for node in voters:
+            await cluster[node].crash()
+        cluster[victim].journal, cluster[victim].store = old_disk
+        await cluster[victim].start()
+        assert "has seen more of it" in cluster[victim].runtime.membership.refusal
+
+
+@simulated
+async def test_confirmations_of_access_records_spread_through_heartbeats_and_keep_their_age():
+    async with Placed(7) as cluster:
+        await cluster.rebalanced()
+        voters = cluster[A].service.access.voters.nodes
+        source, (relay, last, *_) = voters[0], [node for node in cluster.nodes if node not in voters]
+        access = cluster[last].service.access
+        chain = {frozenset((source, relay)), frozenset((relay, last))}
+        cluster.network.rule = lambda sender, to, message: (
+            LATENCY_S
+            if {sender, to} <= set(voters) or (frozenset((sender, to)) in chain and isinstance(message, Ping | Pong))
+            else None
+        )
+        await cluster.settle(4)
+        assert access.age_s > 3
+        began_at = now()
+        await cluster[source].service.access.refresh()
+        await cluster.settle(1)
+        for asker, asked in ((relay, source), (last, relay)):
+            peers_of(cluster, asker).doubt(asked)
+            await cluster.settle(0.1)
+        assert now() - began_at - 0.001 <= access.age_s <= now() - began_at + 0.1
+
+        await cluster[source].service.nodes.update("operator", source, NodeUpdate(weight=1.001))
+        await cluster[source].service.access.refresh()
+        confirmed, _ = cluster[source].service.access.confirmation
+        assert confirmed > (await cluster[last].replica(REGISTER)).applied
+        await cluster.settle(IDLE_SLOWER * BEAT_S)
+        assert access.age_s >= now() - began_at - 0.001, "a node that lacks the confirmed version takes over nothing"
+
+
+@simulated
+async def test_only_voters_exchange_webhook_marks_and_partitioned_nodes_cannot_keep_each_others_rights_fresh():
+    async with HookCluster(nodes=node_ids(7), replicas=3) as cluster:
+        await cluster.make("bob/web")
+        await cluster.rebalanced()
+        await cluster.hook("bob/*")
+        await cluster.settle(5)
+        name = RepositoryName("bob", "web")
+        voters = cluster[A].runtime.cluster.catalog.wanted(name.key)
+        cluster.network.log.clear()
+        await cluster[voters[0]].service.pushes.push(name, [Command(MAIN, oid(0), oid(1))], stream(b""), by=ADA)
+        await cluster.settle(5)
+        assert [to for _, _, to in cluster.spans()].count(2) == 1
+        assert {to for _, to, message in cluster.network.log if isinstance(message, HookMarks)} == set(voters)
+
+        apart = set(cluster.nodes) - set(cluster[A].service.access.voters.nodes)
+        cluster.network.cut = {frozenset((node, other)) for node in apart for other in set(cluster.nodes) - apart}
+        assert [cluster[node].service.access.known for node in apart] == [True, True]
+        for _ in range(10):
+            for node in apart:
+                for other in apart:
+                    peers_of(cluster, node).doubt(other)
+            await cluster.settle(1)
+        assert [cluster[node].service.access.known for node in apart] == [False, False]
