@@ -8,7 +8,7 @@ A healthy, idle cluster sends heartbeats less often. A change, a failed request 
 In a cluster of more than five nodes, only two *neighbors* are pinged in that way, so a node's traffic does not depend on the
 size of the cluster. The neighbors witness the node's journal epoch (R4). The other peers are pinged for these reasons:
 
-    a shared change, or trouble     such peers are *watched*, and share a fixed number of heartbeats per interval
+    a request for a vote, trouble   such peers are *watched*, and share a fixed number of heartbeats per interval
     an overdue or failed request    the peer is pinged at the full rate while this node waits
     the rotation                    one peer per turn; the order gives every node one ping in each turn
     a lost peer                     the first node to notice pings all others once, and each of them checks for itself
@@ -269,7 +269,7 @@ class Heartbeats:
             self._hurry[self._idle.pop()].set()
 
     def watch(self, node: NodeId) -> None:
-        """Keeps pinging ``node`` for a while, for example because both nodes are voting on a change."""
+        """Keeps pinging ``node`` for a while, for example because this node has asked it for a vote."""
         if (peer := self._table.get(node)) is not None:
             peer.watched_until = self._clock.now() + IDLE_BEATS * self._heartbeat_s
             if peer.resting:

@@ -166,7 +166,6 @@ class Outbox:
     def reply(self, to: NodeId, number: str, message: TransportReply) -> None:
         """Sends a reply. Any promise or vote in the reply must already be durable (M1)."""
         if self._owed.pop((to, number), None) is not None:
-            self._heartbeats.watch(to)
             self._put(self._replies, to, TaggedMessage(number, message))
         if not self._owed:
             self._settled.set()

@@ -47,6 +47,10 @@ PAGE = 1000
 ENABLE_S = 20.0
 """How long a client waits for the lists to be enabled. The work continues after this timeout."""
 POLL_S, RETRY_S = 0.05, 0.5
+RACING_MAX = 7
+"""More founders than this take turns to record their steps, because each competing claim goes to all of them."""
+LAST_STEP_S = 5.0
+"""How long those founders leave the completion of the lists to the last of them."""
 
 log = structlog.get_logger()
 
@@ -224,15 +228,26 @@ class ListWriter:
         if me in self._late("ready"):
             while self._unlisted:  # noqa: ASYNC110 - each has a deadline
                 await asyncio.sleep(POLL_S)
-            await self.update(SYSTEM, lambda _: {_record("ready", me): b"true"})
+            await self._record_step("ready")
         if me in self._late("done") and not self._late("ready"):
             await self._storage.journal.flush()
             after: str | None = ""
             while after is not None:
                 after = await self._list_page(after)
-            await self.update(SYSTEM, lambda _: {_record("done", me): b"true"})
+            await self._record_step("done")
         if not self._late("done"):
+            founders = self._catalog.founders.nodes
+            if len(founders) > RACING_MAX and me != founders[-1]:
+                await asyncio.sleep(LAST_STEP_S)
             await self.update(SYSTEM, lambda lists: {} if lists.complete else {COMPLETE: b"true"})
+
+    async def _record_step(self, step: str) -> None:
+        me, peers = self._env.config.me, self._cluster.peers
+        while len(self._catalog.founders.nodes) > RACING_MAX:
+            if next((node for node in self._late(step) if node not in peers.silent), me) == me or me not in self._late(step):
+                break
+            await asyncio.sleep(POLL_S)
+        await self.update(SYSTEM, lambda _: {_record(step, me): b"true"})
 
     def _late(self, step: str) -> list[NodeId]:
         """The founders that have not taken this step yet."""

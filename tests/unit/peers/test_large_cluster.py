@@ -54,7 +54,7 @@ async def test_heartbeats_follow_the_work_and_a_dead_voter_is_noticed_in_time():
         voters = {cluster.first, cluster.second, cluster.leaver}
         fast = {pair for pair, count in (await pings(cluster, 4)).items() if count >= 6}
         assert {sender for sender, _ in fast} == voters
-        assert {(cluster.first, cluster.second), (cluster.leaver, cluster.first)} <= fast
+        assert {(cluster.first, cluster.second), (cluster.first, cluster.leaver)} <= fast
 
         await cluster.settle(QUIET_S)
         dead, died_at = cluster.leaver, now()
