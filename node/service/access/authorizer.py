@@ -57,6 +57,8 @@ PAUSE_S = 0.1
 FOLLOW_SHARE = 0.4
 """A majority is queried again after this fraction of ``access_max_age_s``, in case this node has missed a change. If the query
 fails, there is still time to retry."""
+VOTER_SHARE, NON_VOTER_SHARE = 0.3, 0.6
+"""The same fractions in a large cluster. The difference gives the voters' confirmations time to spread (B6)."""
 
 NOW_S = 0.05
 
@@ -305,7 +307,8 @@ class Access:
         await self._resume()
         while True:
             confirmed = await self.try_refresh()
-            pause_s = FOLLOW_SHARE * min(self._env.config.access_max_age_s, LONG_ACCESS_AGE_S) / (1 if confirmed else 4)
+            share = self._follow_share() if confirmed else FOLLOW_SHARE / 4
+            pause_s = share * min(self._env.config.access_max_age_s, LONG_ACCESS_AGE_S)
             tried_at = clock.now()
             while (left_s := max(tried_at, self._age.confirmed_at) + pause_s - clock.now()) > 0:
                 try:
@@ -320,6 +323,11 @@ class Access:
                     if not self.open and self._is_new("followed"):
                         log.info("access rights not followed", reason=str(error))
                     await asyncio.sleep(min(left_s, 10 * PAUSE_S))
+
+    def _follow_share(self) -> float:
+        if not self._cluster.peers.heartbeats.large or (voters := self.voters) is None:
+            return FOLLOW_SHARE
+        return VOTER_SHARE if self._env.config.me in voters.nodes else NON_VOTER_SHARE
 
     @property
     def confirmation(self) -> tuple[int, float] | Unset:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from node.access.records import REGISTER
 from node.peers.heartbeats import IDLE_BEATS, IDLE_SLOWER, NEIGHBORS
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import HookMarks, Ping, Pong
+from node.protocol.messages import HookMarks, Ping, Pong, Query
 from node.protocol.model.names import RepositoryName
 from node.service.cluster.nodes import NodeUpdate
 from node.service.write.command import Command
@@ -153,6 +153,10 @@ async def test_only_voters_exchange_webhook_marks_and_partitioned_nodes_cannot_k
         assert {to for _, to, message in cluster.network.log if isinstance(message, HookMarks)} == set(voters)
 
         apart = set(cluster.nodes) - set(cluster[A].service.access.voters.nodes)
+        cluster.network.log.clear()
+        await cluster.settle(18)
+        queries = [sender for sender, _, message in cluster.network.log if isinstance(message, Query) and sender in apart]
+        assert len(queries) <= 3, "non-voters take over the voters' confirmations"
         cluster.network.cut = {frozenset((node, other)) for node in apart for other in set(cluster.nodes) - apart}
         assert [cluster[node].service.access.known for node in apart] == [True, True]
         for _ in range(10):
