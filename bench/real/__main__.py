@@ -63,10 +63,12 @@ def main() -> int:
             fleets[clients] = cases.fleet(clients, (PLAIN, IN_TURN, *_before(options)))
     cells = cases.meter.cells
     (sys.stderr if options.json else sys.stdout).write(_report(cells, fleets, _before(options)))
+    for column, count in cases.refused.items():
+        sys.stderr.write(f"{column} refused {count} of the concurrent pushes\n")
     if options.json:
         rows = {row: {column: asdict(cell) for column, cell in columns.items()} for row, columns in cells.items()}
-        sys.stdout.write(json.dumps({"rows": rows, "fleets": fleets, **machine()}) + "\n")
-    return int(any(figures["refused"] for columns in fleets.values() for figures in columns.values()))
+        sys.stdout.write(json.dumps({"rows": rows, "fleets": fleets, "refused": cases.refused, **machine()}) + "\n")
+    return int(bool(cases.refused) or any(figures["refused"] for columns in fleets.values() for figures in columns.values()))
 
 
 def _start(stack: ExitStack, folder: Path, options: argparse.Namespace) -> dict[str, servers.Server]:

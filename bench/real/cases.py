@@ -3,6 +3,7 @@
 import random
 import shutil
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -33,6 +34,8 @@ class Cases:
         self._git = history.git
         self._clones = {column: history.new_folder() for column in servers}
         self._main = history.base
+        self.refused = Counter[str]()
+        """The refused pushes of the concurrent pushers, by column."""
         self.meter = Meter({column: server.pids for column, server in servers.items()})
 
     def first(self) -> None:
@@ -77,20 +80,26 @@ class Cases:
                 self.meter.time(SHALLOW, column, partial(self._clone, next(server.http), self._history.new_folder()))
 
     def pushers(self, rounds: int) -> None:
-        """Times concurrent pushers. Each pushes the same real changes, one at a time, as its own commits."""
+        """Times concurrent pushers. Each pushes the same real changes, one at a time, as its own commits. A refused
+        push is counted, and repeated once."""
         history = self._history
         tips = {history.borrower(): history.tip for _ in range(PUSHERS)}
 
-        def push(client: Path, url: str, commits: Sequence[str]) -> None:
+        def push(column: str, client: Path, url: str, commits: Sequence[str]) -> None:
             for commit in commits:
-                self._git(client, "push", "--quiet", url, f"{commit}:refs/heads/{client.name}")
+                again = partial(self._git, client, "push", "--quiet", url, f"{commit}:refs/heads/{client.name}")
+                try:
+                    again()
+                except CalledProcessError:
+                    self.refused[column] += 1
+                    again()
 
         for _ in range(rounds):
             originals = history.take(PUSHES_EACH)
             own = {client: history.recommit(client, tip, originals) for client, tip in tips.items()}
             tips = {client: commits[-1] for client, commits in own.items()}
             for column, server in self._in_turn():
-                works = [partial(push, client, next(server.http), commits) for client, commits in own.items()]
+                works = [partial(push, column, client, next(server.http), commits) for client, commits in own.items()]
                 self.meter.time(CROWD, column, partial(_at_once, works))
                 self.meter.settle(CROWD, column)
 

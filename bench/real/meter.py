@@ -15,7 +15,8 @@ from dataclasses import dataclass, field
 
 import psutil
 
-IDLE_S = 4.0
+IDLE_S, IDLE_SAMPLES = 2.0, 8
+"""The idle load is the lowest sample. They take this long because a node's heartbeats slow down only after 10 s."""
 QUIET_S = 0.03
 """The pause after each measurement, because voters are still busy with a push when its client gets the response."""
 SETTLE_S, SETTLE_S_MAX = 1.2, 300.0
@@ -39,7 +40,7 @@ class Meter:
         self._round_began: dict[tuple[str, str], list[float]] = {}
         self.cells: dict[str, dict[str, Cell]] = defaultdict(lambda: defaultdict(Cell))
         """The measurements, by row and column."""
-        self._idle_cores = min(_cores_used(IDLE_S / 2), _cores_used(IDLE_S / 2))
+        self._idle_cores = min(_cores_used(IDLE_S) for _ in range(IDLE_SAMPLES))
 
     def time(self, row: str, column: str, work: Callable[[], object]) -> None:
         if (row, column) not in self._round_began:

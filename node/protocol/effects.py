@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from node.protocol.consensus.acceptor import CommitOp, Op
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.consensus.set_aside import SetAside
-from node.protocol.events import Decided
+from node.protocol.events import Decided, Submitted
 from node.protocol.messages import InlinePack, TransportReply, TransportRequest
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Change
@@ -126,6 +126,16 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
+class HandOff:
+    """Submit the try ``txn`` of a request to ``owner``, for the round ``in_round``. Then feed ``events.Returned`` (C9)."""
+
+    owner: NodeId
+    in_round: int
+    txn: TxnId
+    submitted: Submitted
+
+
+@dataclass(frozen=True, slots=True)
 class Settle:
     """Resolve an overdue doubt: query a majority and catch up. If the doubt remains, the coordinator settles it (R1)."""
 
@@ -193,6 +203,7 @@ Effect = (
     | Discard
     | Aborted
     | Answer
+    | HandOff
     | Settle
     | Wake
     | Alarm

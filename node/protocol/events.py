@@ -3,11 +3,12 @@
 from dataclasses import dataclass
 
 from node.protocol.consensus.acceptor import AcceptorRecord, Op, WriteVerdict
+from node.protocol.consensus.outcome import Outcome
 from node.protocol.consensus.set_aside import SetAside
 from node.protocol.messages import TransportReply, TransportRequest
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change, ChangeKind, Request
-from node.protocol.model.ids import Digest, NodeId, Position, RefName
+from node.protocol.model.ids import Digest, NodeId, Position, RefName, TxnId
 from node.protocol.model.register import Register
 from node.protocol.recovery.incarnations import Incarnations
 
@@ -94,6 +95,18 @@ class Submitted:
     """The version of the repository list when the request was checked. The request is rejected if a label is newer (N5)."""
     tries: int = 1
     """The number of the request's next try, which is above 1 if another node has already proposed it (C6)."""
+    may_hand_off: bool = False
+    """Whether this node may hand the request to the owner of the round (C9)."""
+    in_round: int | None = None
+    """If another voter has handed the request to this node, the only round in which it may be proposed (C10)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Returned:
+    """The answer to a hand-off of the try ``txn``. The outcome is ``None`` if the owner's coordinator gave none."""
+
+    txn: TxnId
+    outcome: Outcome | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +153,7 @@ Event = (
     | Committed
     | ObjectsStaged
     | Submitted
+    | Returned
     | Ready
     | SettleNow
     | Enrolled

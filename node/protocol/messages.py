@@ -303,7 +303,7 @@ class CopyState:
 
 @dataclass(frozen=True, slots=True)
 class Delegate:
-    """Asks a voter to coordinate a request that the sender has validated at ``committed`` (P15)."""
+    """Asks a voter to coordinate a request that the sender has validated at ``committed`` (P15, C9)."""
 
     repository: RepoId
     committed: Position
@@ -316,6 +316,8 @@ class Delegate:
     after: int | None = None
     judged_head: RefName | None = None
     listed: int | None = None
+    in_round: int | Unset = UNSET
+    """See ``Submitted.in_round``. It is set only from level 3, because an older node would ignore it."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -327,6 +329,8 @@ class Delegated:
 
     outcome: Outcome | None
     refusal: str = ""
+    version: int | Unset = UNSET
+    """After a hand-off, the version that the voter has committed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,19 @@ from node.protocol.consensus.coordinator import Coordinator
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.consensus.voter import Voter
 from node.protocol.effects import Alarm, Apply, Broke, CheckHistory, Effect, KeepAside, Wake, WriteLater
-from node.protocol.events import Committed, Decided, Event, Ready, Received, Requested, SettleNow, Submitted, Tick, Written
+from node.protocol.events import (
+    Committed,
+    Decided,
+    Event,
+    Ready,
+    Received,
+    Requested,
+    Returned,
+    SettleNow,
+    Submitted,
+    Tick,
+    Written,
+)
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change
 from node.protocol.model.ids import NodeId
@@ -66,7 +78,7 @@ class Replica:
         match event:
             case Requested():
                 self._deliver(voter, event, now)
-            case Submitted() | Received() | SettleNow() | Ready():
+            case Submitted() | Returned() | Received() | SettleNow() | Ready():
                 self._deliver(coordinator, event, now)
             case Tick():
                 self._wakes_at = math.inf

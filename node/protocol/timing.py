@@ -17,6 +17,10 @@ class Timing:
     """How long a voter that has just accepted a change may delay another node's claim (C7)."""
     turn_s: float = 0.3
     """The extra time given to a rival that has claimed a round but not yet proposed a change (C7). 0 disables this pause."""
+    busy_s: float = 1.0
+    """How long a node hands its requests to the owner of the round, after they have met another node's change (C9)."""
+    recall_s: float = 0.3
+    """How long the owner may propose nothing before the requests that were handed to it are recalled (C11)."""
     doubt_jitter_s: float = 0.4
     """The maximum jitter before a node settles a doubt, so that nodes do not preempt each other (R1)."""
     backoff_s: float = 0.03

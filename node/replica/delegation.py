@@ -1,51 +1,69 @@
-"""Passes a validated request to a voter, which coordinates it. This is for nodes that do not vote on the repository (P15).
+"""Passes a validated request to another node, which coordinates it. ``service/cluster/delegated.py`` is the receiving side.
 
-A push thus survives if a handover replaces the receiving node, and every node can write to ``gitquorum/access``. A request that
-may have reached one voter is never sent to another. If that voter does not answer, the outcome is unknown.
-``service/cluster/delegated.py`` is the receiving side.
+``delegate`` is for nodes that do not vote on the repository (P15). A push thus survives if a handover replaces the receiving
+node, and every node can write to ``gitquorum/access``. A request that may have reached one voter is never sent to another. If
+that voter does not answer, the outcome is unknown.
+
+``hand_off`` is for a voter of a busy repository (C9). Its coordinator recalls the request if the owner does not answer.
 """
 
 import asyncio
 from dataclasses import replace
 
+from node.access.records import REGISTER
 from node.config import Config
 from node.peers.peers import Peers
 from node.ports.errors import NoAnswer, TransportError
 from node.ports.objects import ObjectStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.effects import HandOff
 from node.protocol.events import Submitted
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX, Delegate, Delegated, Query
-from node.protocol.model.ids import NodeId
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.reads.barrier import moved
 from node.protocol.repack import size_of
-from node.replica.parts import ClusterView
+from node.replica.parts import ClusterView, Storage
 
 PROBE_S = 1.0
 STAGE_S = 60.0
 """How long the voter may take to fetch the objects. Large packs have already been copied to a quorum."""
+HAND_OFF_LEVEL = 3
+HAND_OFF_UPDATES_MAX = 100
+
+
+def may_hand_off(storage: Storage, repository: RepoId, submitted: Submitted) -> bool:
+    """Whether the request is a small push, which fits into one message together with its packs."""
+    request = submitted.request
+    return (
+        submitted.kind is ChangeKind.UPDATE
+        and repository != REGISTER.key
+        and storage.journal.levels.current.active >= HAND_OFF_LEVEL
+        and request.head is None
+        and not request.lfs
+        and request.update_count <= HAND_OFF_UPDATES_MAX
+        and submitted.inline_bytes <= INLINE_TOTAL_BYTES_MAX
+        and len(storage.store.inline(request.packs)) == len(request.packs)
+    )
+
+
+async def hand_off(config: Config, store: ObjectStore, peers: Peers, register: Register, effect: HandOff) -> Delegated:
+    """Send the request to the owner of the round. The reply has no outcome if the owner's coordinator gave none."""
+    message = replace(_message(store, register, effect.submitted), in_round=effect.in_round)
+    try:
+        return await peers.request(effect.owner, message, timeout_s=2 * config.prepare_timeout_s + config.abort_timeout_s)
+    except TransportError as error:
+        return Delegated(None, str(error))
 
 
 async def delegate(
     config: Config, store: ObjectStore, cluster: ClusterView, register: Register, submitted: Submitted, refusal: Outcome
 ) -> Outcome:
     """Pass the request to a voter. ``refusal`` is the local coordinator's outcome. Its transaction ID is still unused."""
-    repository, request = register.repository, submitted.request
-    small = store.inline(request.packs) if sum(map(size_of, request.packs)) <= INLINE_TOTAL_BYTES_MAX else ()
-    message = Delegate(
-        repository,
-        register.position,
-        submitted.kind,
-        request,
-        small,
-        int(refusal.txn.partition(".")[2] or 1),
-        submitted.atomic,
-        submitted.name,
-        submitted.after,
-        submitted.judged_head,
-        submitted.listed,
-    )
+    repository = register.repository
+    message = _message(store, register, replace(submitted, tries=int(refusal.txn.partition(".")[2] or 1)))
     voters, problems = register.voters, dict[NodeId, str]()
     while peer := _next(cluster, register, voters, problems):
         try:  # probe first: sending to a dead voter would turn a safe retry into an unknown outcome
@@ -66,6 +84,23 @@ async def delegate(
         problems[peer] = reply.refusal
     said = ", ".join(f"{node} {problems.get(node, 'unreachable')}" for node in voters.nodes)
     return replace(refusal, reason=f"no voter took the request ({said}); nothing was voted on")
+
+
+def _message(store: ObjectStore, register: Register, submitted: Submitted) -> Delegate:
+    request = submitted.request
+    return Delegate(
+        register.repository,
+        register.position,
+        submitted.kind,
+        request,
+        store.inline(request.packs) if sum(map(size_of, request.packs)) <= INLINE_TOTAL_BYTES_MAX else (),
+        submitted.tries,
+        submitted.atomic,
+        submitted.name,
+        submitted.after,
+        submitted.judged_head,
+        submitted.listed,
+    )
 
 
 async def _send(config: Config, peers: Peers, peer: NodeId, message: Delegate) -> Delegated:

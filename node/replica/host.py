@@ -6,7 +6,7 @@ task. A caller that needs a version waits until it is applied, but git must wait
     messaging.py         requests and replies of voters     journal_writer.py   writes to the journal
     staging.py         objects for a vote                 commits.py          what follows a commit
     catch_up.py        missed changes                     waiting_clients.py  clients that wait for an outcome
-    readiness.py       whether new voters are complete    delegation.py       requests on a node without a vote
+    readiness.py       whether new voters are complete    delegation.py       requests that another node coordinates
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from node.access.records import REGISTER
 from node.common.fault_points import FaultPoint
 from node.common.tasks import Tasks
 from node.peers.majority import VotersChanged
-from node.ports.errors import NodeError, NotAMember, ReadUnavailable
+from node.ports.errors import Busy, NodeError, NotAMember, ReadUnavailable
 from node.ports.journal import Loaded
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.consensus.set_aside import Cause, SetAside
@@ -38,6 +38,7 @@ from node.protocol.effects import (
     Decide,
     Discard,
     Effect,
+    HandOff,
     KeepAside,
     Note,
     Reply,
@@ -54,6 +55,7 @@ from node.protocol.events import (
     Event,
     Received,
     Requested,
+    Returned,
     SettleNow,
     Submitted,
     Suspected,
@@ -69,7 +71,7 @@ from node.protocol.replica import Replica, machines
 from node.replica.applier import Applier
 from node.replica.catch_up import CatchingUp
 from node.replica.commits import Commits
-from node.replica.delegation import delegate
+from node.replica.delegation import delegate, hand_off
 from node.replica.journal_writer import JournalWriter
 from node.replica.messaging import Messaging
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
@@ -245,13 +247,17 @@ class ReplicaHost:
 
         Raises:
             NotAMember: this object is already closed, so nothing was submitted.
+            Busy: another node has passed the same request to this one, and it is still waiting.
         """
         if self._closed:  # a closed machine gets no events, so the request would wait forever
             raise NotAMember(str(self.aside))
         txn = submitted.request.txn
+        if txn in self._answers:
+            raise Busy("an earlier try of the request is still waiting")
         answer = self._answers.expect(submitted)
         try:
-            self._activity.transactions.begin(self.repository, submitted.kind, submitted.request, watch)
+            handed_in = submitted.in_round is not None
+            self._activity.transactions.begin(self.repository, submitted.kind, submitted.request, watch, handed_in=handed_in)
             self.feed(submitted)
         except BaseException:
             self._answers.forget(txn)
@@ -449,6 +455,9 @@ class ReplicaHost:
                 self._tasks.spawn(self._delegate(submitted, outcome))
             case Answer(submitted, outcome):
                 self._answers.answer_when_visible(submitted, outcome)
+            case HandOff():
+                self._activity.transactions.handed_off(effect.submitted.request.txn)
+                self._tasks.spawn(self._hand_off(effect))
             case Settle():
                 self._settle()
             case Wake(at):
@@ -469,9 +478,10 @@ class ReplicaHost:
                 log.debug("nothing done", repository=self.repository, reason=reason)
 
     async def _delegate(self, txn: TxnId, outcome: Outcome) -> None:
-        """Passes a request to the current voters (P15). Most maintenance is not passed on: the voters do it themselves."""
+        """Passes a request to the current voters (P15). Most maintenance is not passed on: the voters do it themselves.
+        A request that was handed to this node goes back to its sender (C10)."""
         submitted = self._answers.submitted(txn)
-        if submitted is not None and submitted.kind not in MAINTENANCE - {ChangeKind.LABEL, ChangeKind.MARK}:
+        if submitted and submitted.in_round is None and submitted.kind not in MAINTENANCE - {ChangeKind.LABEL, ChangeKind.MARK}:
             self._activity.transactions.delegated(txn)
             outcome = await delegate(self._env.config, self._storage.store, self._cluster, self.register, submitted, outcome)
         if outcome.position is not None and (self.has_copy or self.repository == REGISTER.key):
@@ -479,6 +489,14 @@ class ReplicaHost:
             self._answers.answer_when_visible(txn, outcome)
         else:
             self._answers.answer(txn, outcome)
+
+    async def _hand_off(self, effect: HandOff) -> None:
+        """Passes a request to the owner of the round (C9). A rejection is reported only once this node has the version that
+        caused it, so that the caller's next attempt starts from there."""
+        reply = await hand_off(self._env.config, self._storage.store, self._cluster.peers, self.register, effect)
+        if reply.version and reply.outcome and reply.outcome.kind is OutcomeKind.REJECTED:
+            await self.wait_applied(reply.version, self._env.config.timing.recall_s)
+        self.feed(Returned(effect.txn, reply.outcome))
 
     def _wake(self, at: float) -> None:
         """Sets the timer, unless it is already set for an earlier time. When it fires, the machine requests a new wake-up."""

@@ -57,7 +57,9 @@ class WaitingClients:
         self.answer(txn, outcome)
 
     def answer(self, txn: TxnId, outcome: Outcome) -> None:
-        _, answer = self._waiting.pop(txn, (None, None))
+        submitted, answer = self._waiting.pop(txn, (None, None))
+        if submitted is not None and submitted.in_round is not None:
+            outcome = self._transactions.with_vote_times(txn, outcome)
         if outcome.kind is OutcomeKind.UNKNOWN:
             outcome = self._with_base(txn, outcome)
         if answer is not None and not answer.done():

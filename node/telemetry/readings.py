@@ -97,6 +97,7 @@ class Readings:
         counts, peers = self.activity.report, self.cluster.peers
         yield from each("peer_up", dict.fromkeys(peers.heartbeats.heard, 1))
         yield Reading("heartbeats_total", peers.heartbeats.sent)
+        yield Reading("requests_delegated_total", counts.hand_offs)
         yield from each("asked_total", counts.prepares_sent)
         yield from each("votes_total", counts.votes)
         yield from each("peer_delay_seconds", counts.vote_seconds)

@@ -1,6 +1,6 @@
 """One random schedule: a cluster, some seconds of seeded faults, then a phase without faults, and the checks at its end.
 
-All randomness comes from ``random.Random(seed)``, so a seed determines the schedule in any process and with any PYTHONHASHSEED.
+All randomness comes from the seed, so a seed determines the schedule in any process and with any PYTHONHASHSEED.
 The state machines are the real ones. Disks, clocks and the network are simulated by ``tests/simulation/scenarios`` and
 ``random_conditions.py``. The invariants (``scenarios/invariants.py``) are checked at every step. The calm phase injects no new
 faults, but delayed messages still arrive and a minority may stay dead. In that phase everything must settle, all voters must
@@ -48,7 +48,10 @@ Log = Callable[[float, NodeId, str], None]
 class Schedule:
     """``run`` returns how often clients got each outcome, or raises ``Broken`` with the seed in the message."""
 
-    def __init__(self, seed: int, on_log: Log | None = None, profiles: tuple[Profile, ...] = PROFILES) -> None:
+    def __init__(
+        self, seed: int, on_log: Log | None = None, profiles: tuple[Profile, ...] = PROFILES, *, hand_offs: bool = True
+    ) -> None:
+        """Without ``hand_offs``, the schedule is that of a cluster below level 3."""
         self.seed = seed
         self._rng = rng = Random(seed)
         if seed >= REGION_SEEDS:
@@ -74,6 +77,8 @@ class Schedule:
             amnesia=losses > 0,
             voters=voters,
         )
+        self._crowd_rng = Random(f"crowds {seed}")
+        self.sim.hand_offs = hand_offs and self._crowd_rng.random() < 0.7
         self._losses = losses
         self._snapshots: dict[NodeId, Disk] = {}
         self._names = self.sim.members.nodes
@@ -174,6 +179,23 @@ class Schedule:
             conditions.recording = self.sim.forgers = True
             for _ in range(intrusions * 4):
                 self.sim.after(rng.uniform(0, profile.faults_s + 3.0), conditions.intrude, self.sim)
+        if self.sim.hand_offs:
+            self._plan_crowd()
+
+    def _plan_crowd(self) -> None:
+        """Plans a burst of pushes that meet each other's changes. The owner of the round may fail during the burst (C9)."""
+        rng = self._crowd_rng
+        lasts_s = rng.choice((0.05, 0.3, 1.0))
+        begins_s = rng.uniform(0, self.profile.faults_s - lasts_s)
+        for _ in range(rng.choice((0, 4, 8))):
+            self.sim.after(begins_s + lasts_s * rng.random(), self._push)
+        if rng.random() < 0.3:
+            self.sim.after(begins_s + lasts_s * rng.random(), self._crash_owner)
+
+    def _crash_owner(self) -> None:
+        promised = max(node.disk.record.promised for node in self.sim.nodes.values())
+        if promised.node in self.sim.nodes:
+            self._crash(promised.node)
 
     def _at(self, what: Callable[..., object], *args: NodeId) -> None:
         self.sim.after(self._rng.uniform(0, self.profile.faults_s), what, *args)

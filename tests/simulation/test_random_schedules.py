@@ -14,7 +14,7 @@ from tests.simulation.replay import replay
 from tests.simulation.runner import COUNTED, ENOUGH, OF_REGIONS, Report, replay_command, run_block
 from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
 
-RARE = (111, 116, 147, 150, 174, 392, 456, 2065)
+RARE = (111, 129, 265, 270, 456)
 """Seeds for rare faults that do not occur in the first hundred seeds. If this list is outdated, the test just runs longer."""
 
 

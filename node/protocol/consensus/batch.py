@@ -47,6 +47,13 @@ class Pending:
     answered: bool = False
     """Whether the client was already told ``unknown``. If so, the final outcome is recorded but not sent."""
     rejections: tuple[tuple[RefName, str], ...] = ()
+    handed_to: int = 0
+    """The last round to whose owner this node has handed the request."""
+
+    @property
+    def handed_in(self) -> bool:
+        """Whether another voter has handed the request to this node. Only that voter may try it again (C10)."""
+        return self.submitted.in_round is not None
 
     @classmethod
     def of(cls, submitted: Submitted) -> "Pending":

@@ -12,6 +12,7 @@ The coordinator reports what happens to each change. The only effects that this 
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from itertools import chain
 from typing import TypeVar
 
 from node.protocol.consensus.batch import Batch, Pending, form
@@ -82,6 +83,12 @@ class Clients:
         return bool(self._queue or self.doubt)
 
     @property
+    def shared(self) -> bool:
+        """Whether an undecided request may be handed off, or was handed to this node (C9)."""
+        pendings = chain(self._queue, self.doubt.pendings if self.doubt else ())
+        return any(each.submitted.may_hand_off or each.handed_in for each in pendings)
+
+    @property
     def waiting(self) -> bool:
         """Whether any request is waiting, even if it only waits for its answer to be sent."""
         return bool(self._queue or self.doubt or self._pending_answers)
@@ -119,6 +126,15 @@ class Clients:
         """Returns a request to the front of the queue, because its change cannot be proposed yet."""
         self._queue.insert(0, pending)
 
+    def take(self, wanted: Callable[[Pending], bool]) -> list[Pending]:
+        """Removes these requests from the queue, and returns them."""
+        taken, self._queue = _split(self._queue, wanted)
+        return taken
+
+    def retry(self, pending: Pending) -> list[Answer]:
+        """Queues the next try of a request that has come back from a hand-off."""
+        return self.add(pending) + self.fail_fast()
+
     def next_batch(self, register: Register, now: float) -> tuple[Batch, list[Answer]]:
         """Forms the next change from the queue, and refuses requests that cannot be part of it (C1)."""
         least_s = self._timing.prepare_s * 0.2
@@ -139,7 +155,7 @@ class Clients:
     def on_not_accepted(self) -> None:
         """Requeues the requests of a change that was never sent and never accepted, not even by this node."""
         if self.doubt is not None:
-            self._queue = [pending.again() for pending in self.doubt.pendings] + self._queue
+            self._queue = [each if each.handed_in else each.again() for each in self.doubt.pendings] + self._queue
             self.doubt = None
 
     def on_given_up(self, proposal: Proposal) -> None:
@@ -152,14 +168,14 @@ class Clients:
         """Settles the doubt using the change at ``history[base.version + 1]`` (C6). If this node has just decided the change,
         ``counted`` is its proposal, and the answer waits for more votes."""
         doubt = self.doubt
-        self._grant_time(self._queue, now)
+        self.grant_time(self._queue, now)
         if doubt is None or event.change.base.version < doubt.change.base.version:
             return []
         if event.change.base.version > doubt.change.base.version:
             return self._skipped(doubt)
         if event.change.position != doubt.change.position:
             doubt.reason = doubt.reason or f"another change took its place at version {event.register.position.version}"
-            self._grant_time(doubt.pendings, now)
+            self.grant_time(doubt.pendings, now)
             return self.on_aborted(now)
         self.doubt = None
         answer_at = now + self._timing.grace_s if counted and event.change.kind is not ChangeKind.HANDOVER else now
@@ -172,7 +188,7 @@ class Clients:
         reason = f"this node has skipped version {doubt.change.position.version}, which determines the outcome"
         return [self._answer(OutcomeKind.UNKNOWN, each, doubt.proposal, reason) for each in doubt.pendings if not each.answered]
 
-    def _grant_time(self, pendings: list[Pending], now: float) -> None:
+    def grant_time(self, pendings: list[Pending], now: float) -> None:
         """Restarts the deadlines, up to each client's limit. A change was decided, so the quorum works and these requests are
         only waiting for their turn (C1)."""
         for pending in pendings:
@@ -195,7 +211,9 @@ class Clients:
             return []
         refused_by_vote = bool(doubt.proposal.noes)
         hopeful = not doubt.fruitless or (refused_by_vote and len(doubt.pendings) > 1)
-        again, over = _split(doubt.pendings, lambda each: hopeful and not each.answered and each.submitted.deadline_at > now)
+        again, over = _split(
+            doubt.pendings, lambda each: hopeful and not (each.answered or each.handed_in) and each.submitted.deadline_at > now
+        )
         self._queue = [pending.again(alone=refused_by_vote) for pending in again] + self._queue
         return [self._answer(OutcomeKind.ABORTED, each, doubt.proposal, doubt.reason) for each in over] + self.fail_fast()
 
@@ -242,6 +260,8 @@ class Clients:
                     pending.answered = True
                     reason = self.doubt.reason or shortfall(self.doubt.proposal, self._reach)
                     answers.append(self._answer(OutcomeKind.UNKNOWN, pending, self.doubt.proposal, reason))
+            # The sender of a hand-off settles an unknown outcome by itself, so it gets no second answer.
+            self.doubt.pendings = [each for each in self.doubt.pendings if not (each.answered and each.handed_in)]
         return answers
 
     def _answer(

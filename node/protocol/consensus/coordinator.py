@@ -1,9 +1,10 @@
-"""The coordinator drives one repository's changes to a decision on this node (C1–C8, P1–P3, and the settling part of R1).
+"""The coordinator drives one repository's changes to a decision on this node (C1–C11, P1–P3, and the settling part of R1).
 
 One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a change that a claim found,
 or "no change" to abort or settle. ``coordinator_states.py`` has the transition table; only ``_move`` writes ``state``.
 
 Client requests wait in ``clients.py``, which tracks the change in doubt and decides the outcome reported to each client.
+Requests that were handed to another node wait in ``hand_offs.py``.
 Ownership is kept in memory only: after a restart a node owns nothing and claims a higher round.
 
 The machine tracks the newest known incarnation of each node, and ignores votes and promises from older incarnations. If such
@@ -17,6 +18,8 @@ from node.protocol.consensus.acceptor import Accepted, AcceptOp, AcceptorRecord,
 from node.protocol.consensus.batch import Pending
 from node.protocol.consensus.clients import Clients
 from node.protocol.consensus.coordinator_states import TRANSITIONS, State, Trigger
+from node.protocol.consensus.hand_offs import INTAKE_MAX, HandOffs, Intake
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.promises import Promises
 from node.protocol.consensus.proposal import Proposal, ProposalKind
 from node.protocol.consensus.reach import Reach
@@ -29,6 +32,7 @@ from node.protocol.events import (
     ObjectsStaged,
     Ready,
     Received,
+    Returned,
     SettleNow,
     Submitted,
     Suspected,
@@ -46,6 +50,7 @@ from node.protocol.timing import Timing
 from node.protocol.unset import UNSET
 
 _BETWEEN_CLAIMS = (State.IDLE, State.WAITING)
+_ROUND_ENDED = "this node does not own that round any more; nothing was sent"
 
 
 class Coordinator:
@@ -73,6 +78,10 @@ class Coordinator:
         self._timing = timing
         self._reach = Reach(me, register.voters, quorum_rule)
         self._clients = Clients(self._reach, timing)
+        self._hand_offs = HandOffs(self._clients, self._reach, timing)
+        self._intake: Intake | None = None
+        self._busy_until = -math.inf
+        """Until this time, this node hands its requests to the owner of the round instead of claiming one (C9)."""
         self._spread = spread
         self._incarnation = incarnation
         self._incarnations = incarnations
@@ -98,7 +107,9 @@ class Coordinator:
         self._out = []
         match event:
             case Submitted():
-                self._on_submitted(event)
+                self._on_submitted(event, now)
+            case Returned():
+                self._out += self._hand_offs.on_returned(event)
             case Received():
                 self._on_received(event, now)
             case Written():
@@ -133,15 +144,20 @@ class Coordinator:
     def busy(self) -> bool:
         """Whether any work is queued, in doubt or in progress. If so, this object must stay in memory."""
         resting = self.state in (State.IDLE, State.OWNING, State.SET_ASIDE)
-        return self._clients.waiting or self._settling or not resting
+        return self._clients.waiting or self._hand_offs.waiting or self._settling or not resting
 
     def __repr__(self) -> str:
         return f"<Coordinator {self.register.repository} {self.state.name} {self._proposal or self._ballot}>"
 
     # ------------------------------------------------------------ work
 
-    def _on_submitted(self, event: Submitted) -> None:
+    def _on_submitted(self, event: Submitted, now: float) -> None:
         clients, pending = self._clients, Pending.of(event)
+        if event.in_round is not None and not self._admit(pending, event.in_round):
+            return
+        rival = self.record.in_doubt is not None and self.record.accepted_ballot.node != self.me
+        if event.may_hand_off and (rival or self._hand_offs.waiting):
+            self._busy_until = now + self._timing.busy_s
         if self.state is State.SET_ASIDE:
             self._out.append(clients.refuse(pending, "this replica is set aside; another node can take the write"))
         elif self._abstains is not None:
@@ -152,15 +168,34 @@ class Coordinator:
             self._out += clients.add(pending)
         self._out += clients.fail_fast()
 
+    def _admit(self, pending: Pending, in_round: int) -> bool:
+        """Whether a request that was handed to this node may enter the queue. If not, answers it (C10). The answer is
+        ``aborted`` only if this process is certain that this node has not acted on a duplicate of the message."""
+        intake = self._intake
+        if intake is None or not intake.first_round <= in_round <= self._ballot.round or pending.txn in intake.taken:
+            reason = "this node may have received the request before"
+            self._out.append(self._clients.refuse(pending, reason, OutcomeKind.UNKNOWN))
+        elif in_round != self._ballot.round or self.state in _BETWEEN_CLAIMS or len(intake.taken) >= INTAKE_MAX:
+            self._out.append(self._clients.refuse(pending, _ROUND_ENDED))
+        else:
+            intake.taken.add(pending.txn)
+            return True
+        return False
+
     def _work(self, now: float) -> None:
-        """If there is work, proposes it in the round that this node owns. If this node owns no round, claims one first."""
+        """If there is work, proposes it in the round that this node owns. If this node owns no round, hands the work to the
+        owner, or claims a round."""
+        if self.state is State.OWNING and self._hand_offs.recalling:
+            self._issue(ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now)
         if self.state is State.OWNING and self._clients.queued:
             self._issue_next(now)
         if self.state is State.OWNING and self._settling:
             self._issue(ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now)
         if self.state not in _BETWEEN_CLAIMS:
             return
-        wanted = self._clients.undecided or self._settling
+        if now < self._busy_until:
+            self._hand_off(now)
+        wanted = self._clients.undecided or self._settling or self._hand_offs.recalling
         if self.state is State.WAITING and now < self._pause_end():
             return
         if not wanted:
@@ -171,6 +206,17 @@ class Coordinator:
         else:
             self._resume_at = now + self._timing.resend_s
 
+    def _hand_off(self, now: float) -> None:
+        """Hands the queued requests to the owner of the round (C9). A promise alone does not show that the claim has succeeded,
+        or on which version. Until this node has accepted a proposal of that round, it only gives the owner time."""
+        owner = self.record.promised
+        if owner.node not in self._reach.peers or owner.set_number != self.register.voters.number:
+            return
+        if self.record.accepted_ballot.owned_by_same(owner):
+            self._out += self._hand_offs.send(owner, now)
+        elif self.state is State.IDLE and self._clients.shared:
+            self._pause(now)
+
     def _claim(self, now: float) -> None:
         """Start a claim. First this node promises itself a round above any that it has promised (C2, V1). It skips one round
         per claim that it has lost, so when two nodes claim at once, the node that has lost more often wins (C7)."""
@@ -179,6 +225,8 @@ class Coordinator:
         self._seen_round = max(self._seen_round, self.register.voters.first_round)  # each voter set has its own rounds (P11)
         self._seen_round = max(self._seen_round, self.record.promised.round) + 1 + self._pauses
         self._ballot = Ballot(self._seen_round, self.me, 0)
+        if self._intake is None or len(self._intake.taken) >= INTAKE_MAX // 2:
+            self._intake = Intake(self._seen_round)
         self._promises = Promises()
         self._found = None
         self._claim_deadline_at = now + self._timing.of(self.record.in_doubt).prepare_s
@@ -370,6 +418,7 @@ class Coordinator:
                 Aborted(change, f"settled by {self.me}: no change was accepted by a blocking set at {self._ballot}")
             )
         self._out += self._clients.on_aborted(now)
+        self._out += self._hand_offs.on_round_ended()
 
     def _on_refused(self, sender: NodeId, refused: Refused, now: float) -> None:
         if refused.ballot != self._ballot or self.state in _BETWEEN_CLAIMS:
@@ -408,6 +457,9 @@ class Coordinator:
         owning = self.state in (State.OWNING, State.PREPARING, State.ABORTING, State.CLAIMING, State.LEARNING, State.STAGING)
         if ballot > self._ballot and not ballot.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, ballot.round)
+            self._hand_offs.on_progress(now)
+            if self._clients.shared:
+                self._busy_until = now + self._timing.busy_s
             if owning:
                 self._pause(now)
 
@@ -472,6 +524,9 @@ class Coordinator:
         self._out += (Send(peer, message) for peer in peers)
 
     def _on_committed(self, event: Committed, now: float) -> None:
+        if event.change.base != self.register.position:
+            self._out += self._hand_offs.on_skipped()
+        self._hand_offs.on_committed(event, now)
         before, self.register = self.register.voters, event.register
         self._reach.voters = event.register.voters
         self.record = self.record.at(event.register.position)
@@ -500,6 +555,7 @@ class Coordinator:
         if self.state not in _BETWEEN_CLAIMS:
             self._pause(now)
             self._resume_at = now
+        self._out += self._hand_offs.on_round_ended()
         self._abstains = abstention(self.me, self.register.voters, self._departed)
         if self._abstains is not None:
             self._settling = False
@@ -520,6 +576,7 @@ class Coordinator:
 
     def _on_time(self, now: float) -> None:
         self._out += self._clients.on_time(now, self._why_queued)
+        self._out += self._hand_offs.on_time(now)
         if self.state in (State.CLAIMING, State.LEARNING):
             grace_s = self._timing.prepare_s if self.state is State.LEARNING else 0.0
             if now >= self._claim_deadline_at + grace_s:
@@ -553,7 +610,7 @@ class Coordinator:
         return "waited too long for other changes of this repository, or for another node's turn; nothing was sent"
 
     def _wake(self, now: float) -> None:
-        wishes = [*self._clients.deadlines]
+        wishes = [*self._clients.deadlines, *self._hand_offs.deadlines]
         if self._proposal is not None and self.state in (State.PREPARING, State.ABORTING):
             new = self._proposal.kind is ProposalKind.NEW
             wishes.append(min(self._proposal.deadline_at, self._proposal.resend_at) if new else self._proposal.resend_at)
@@ -572,6 +629,7 @@ class Coordinator:
     def _pause(self, now: float) -> None:
         """Back off after losing a round or a claim. Pauses grow each time, but are shorter on the preferred voter (C6, C7)."""
         self._move(Trigger.LOST)
+        self._out += (self._clients.refuse(each, _ROUND_ENDED) for each in self._clients.take(lambda each: each.handed_in))
         self._proposal = None
         self._readiness = None
         self._found = None
@@ -595,15 +653,17 @@ class Coordinator:
         return self._resume_at + timing.turn_s + extra_s
 
     def _turn_is_over(self) -> bool:
-        """Whether this node has accepted a change that the owner of the highest round proposed for its own clients (C7). A new
+        """Whether this node has accepted a change that the owner of the highest round proposed for clients (C7). A new
         claim would then finish that change instead of undoing it. If the quorum is larger than a majority, the vote may take
         longer than a claim, so the turn lasts until the change is decided."""
         accepted, promised = self.record.accepted, self.record.promised
         if self._reach.quorum > self.register.voters.majority and self.record.in_doubt is not None:
             return False
+        if self._clients.doubt and self._clients.shared:
+            return False  # the owner's next commit settles the doubt, and the requests can then be handed off (C9)
         if accepted is None or accepted.change is None or accepted.ballot != promised or promised.round < self._seen_round:
             return False
-        return accepted.change.requests[0].node == promised.node
+        return promised.attempt > 1 or accepted.change.requests[0].node == promised.node
 
     # ------------------------------------------------------------ helpers
 

@@ -41,6 +41,10 @@ class _Running:
     last_try: tuple[TxnId, int] | None = None
     """The transaction's ID in that ballot, and the ballot's base version."""
     delegated: bool = False
+    handed_off: bool = False
+    """Whether the current try is with the owner of the round, which may propose it on any version (C9)."""
+    handed_in: bool = False
+    """Whether another voter has handed the request to this node. That voter records and counts the transaction."""
 
 
 class Transactions:
@@ -74,17 +78,32 @@ class Transactions:
 
     # ------------------------------------------------------------ while it runs, in this order
 
-    def begin(self, repository: RepoId, kind: ChangeKind, request: Request, watch: Stopwatch | None = None) -> None:
+    def begin(
+        self, repository: RepoId, kind: ChangeKind, request: Request, watch: Stopwatch | None = None, *, handed_in: bool = False
+    ) -> None:
         """Start recording a request that is about to be submitted. ``watch`` holds the timings of the earlier phases."""
         record = _record(repository, kind, request)
-        self._journal.keep_transaction(record)
+        if not handed_in:
+            self._journal.keep_transaction(record)
         if len(self._running) < RUNNING_MAX:
-            self._running[request.txn] = _Running(record, watch or Stopwatch("queue", self._clock.now()))
+            self._running[request.txn] = _Running(record, watch or Stopwatch("queue", self._clock.now()), handed_in=handed_in)
 
     def delegated(self, txn: TxnId) -> None:
         """Record that a voter is taking over the transaction. That voter will count it in its own metrics (P15)."""
         if (running := self._running.get(txn)) is not None:
             running.delegated, running.times = True, None
+
+    def handed_off(self, txn: TxnId) -> None:
+        """Record that the request is being sent to the owner of the round (C9)."""
+        self._report.hand_offs += 1
+        if (running := self._running.get(txn)) is not None:
+            running.handed_off, running.times = True, None
+            running.watch.enter("prepare", self._clock.now())
+
+    def with_vote_times(self, txn: TxnId, outcome: Outcome) -> Outcome:
+        """Add the times of the votes to the outcome of a request that was handed to this node, for the sender's record."""
+        running = self._running.get(txn)
+        return replace(outcome, votes=with_times(outcome.votes, running.times.heard)) if running and running.times else outcome
 
     def proposed(self, op: AcceptOp) -> None:
         """Record that this node starts writing its own proposal. A "no change" proposal abandons the previous attempt."""
@@ -97,7 +116,7 @@ class Transactions:
         for request in op.change.requests:
             if (running := self._running.get(first_try(request.txn))) is not None:
                 running.watch.enter("prepare", now)
-                running.times, running.last_try = times, (request.txn, op.base.version)
+                running.times, running.last_try, running.handed_off = times, (request.txn, op.base.version), False
                 times.watches.append(running.watch)
 
     def accepted(self, op: AcceptOp, disk_s: float) -> None:
@@ -130,9 +149,9 @@ class Transactions:
 
     def last_try(self, submitted: TxnId) -> tuple[TxnId, int | None] | None:
         """Return the ID and base version of the last proposal; earlier tries are definitely aborted (C6). The version is
-        ``None`` if the request was never proposed. Return ``None`` if the transaction is not running, or is delegated."""
+        ``None`` if the request was never proposed. Return ``None`` if it is not running, or another node has it."""
         running = self._running.get(submitted)
-        return (running.last_try or (submitted, None)) if running and not running.delegated else None
+        return (running.last_try or (submitted, None)) if running and not (running.delegated or running.handed_off) else None
 
     def end(self, submitted: TxnId, outcome: Outcome) -> TransactionRecord | None:
         """Finish the record with the outcome that the client receives. Every record ends here, once. Return ``None`` if the
@@ -140,6 +159,8 @@ class Transactions:
         running = self._running.pop(submitted, None)
         if running is None:
             return None
+        if running.handed_in:
+            return running.record
         running.watch.enter("", self._clock.now())
         times = running.times
         record = self._end(running.record, dict(running.watch.phases_ms), times.heard if times else {}, outcome)

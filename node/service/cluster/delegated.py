@@ -1,6 +1,7 @@
-"""Coordinates the requests that non-voting nodes pass to this node (``replica/delegation.py``)."""
+"""Coordinates the requests that other nodes pass to this node (``replica/delegation.py``)."""
 
 import asyncio
+from dataclasses import replace
 
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
@@ -34,11 +35,45 @@ class DelegatedWrites:
 
     async def coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
         """Coordinate a delegated request. A repeated message gets the same answer as the first."""
+        if message.in_round:
+            return await self._take_hand_off(message, message.in_round)
         key = sender, message.request.txn
         if key not in self._answers:
             self._answers[key] = self._tasks.spawn(self._coordinate(sender, message))
             asyncio.get_running_loop().call_later(REMEMBERED_S, self._answers.pop, key, None)
         return await asyncio.shield(self._answers[key])
+
+    async def _take_hand_off(self, message: Delegate, in_round: int) -> Delegated:
+        """Submit a request for the round that this node is believed to own. The coordinator recognizes duplicates (C10)."""
+        try:
+            replica = await self._registry.get(message.repository)
+            if replica.register.position.version < message.committed.version:
+                return Delegated(None, "is behind")
+            if problem := self._disk.refuses(message.repository, message.kind):
+                return Delegated(None, problem)
+            if problem := await replica.packs.stage(message.request.packs, (), message.packs):
+                return Delegated(None, problem)
+            outcome = await replica.submit(replace(self._submitted(message), in_round=in_round))
+        except NodeError as error:
+            return Delegated(None, str(error))
+        return Delegated(outcome, version=replica.register.position.version)
+
+    def _submitted(self, message: Delegate) -> Submitted:
+        request, config = message.request, self._env.config
+        deadline_at = self._env.clock.now() + config.timing.of(request).prepare_s
+        return Submitted(
+            message.kind,
+            request,
+            deadline_at,
+            message.atomic,
+            message.name,
+            sum(len(pack.pack) + len(pack.index) for pack in self._storage.store.inline(request.packs)),
+            deadline_at + config.prepare_timeout_s,
+            message.after,
+            message.judged_head,
+            message.listed,
+            message.tries,
+        )
 
     async def _coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
         request = message.request
@@ -52,21 +87,7 @@ class DelegatedWrites:
                     if refusal := await self._prepare(sender, message):
                         return Delegated(None, refusal)
                 replica = await self._registry.get(message.repository)
-                deadline_at = self._env.clock.now() + self._env.config.timing.of(request).prepare_s
-                submitted = Submitted(
-                    message.kind,
-                    request,
-                    deadline_at,
-                    message.atomic,
-                    message.name,
-                    sum(len(pack.pack) + len(pack.index) for pack in self._storage.store.inline(request.packs)),
-                    deadline_at + self._env.config.prepare_timeout_s,
-                    message.after,
-                    message.judged_head,
-                    message.listed,
-                    message.tries,
-                )
-                return Delegated(await replica.submit(submitted))
+                return Delegated(await replica.submit(self._submitted(message)))
         except (NodeError, TimeoutError) as error:  # ``submit`` raises only before it has queued anything
             return Delegated(None, str(error) or "could not get the objects in time")
 

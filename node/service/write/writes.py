@@ -26,6 +26,7 @@ from node.protocol.model.names import RepositoryName, check_name_level
 from node.protocol.model.object_format import FORMAT_LEVEL, ObjectFormat
 from node.protocol.model.register import LABELED_MEANWHILE
 from node.protocol.unset import UNSET
+from node.replica.delegation import may_hand_off
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 from node.replica.transactions.lookup import Records
@@ -269,7 +270,11 @@ class Writes:
                     patient_until = deadline_at + config.prepare_timeout_s
                     replica = await self._registry.get(name.key)  # look it up again: it may have closed during the wait
                     details = atomic, created, inline_bytes, patient_until, after, judged_head
-                    outcome = await replica.submit(Submitted(kind, request, deadline_at, *details, listed=listed), watch)
+                    submitted = Submitted(kind, request, deadline_at, *details, listed=listed)
+                    # A second submission may reuse the ID, so a late answer to the first one could be taken for its own.
+                    if not stale and may_hand_off(self._storage, name.key, submitted):
+                        submitted = replace(submitted, may_hand_off=True)
+                    outcome = await replica.submit(submitted, watch)
                     if outcome.reason != LABELED_MEANWHILE or admit is always:
                         break
             except RepositoryAbsent:

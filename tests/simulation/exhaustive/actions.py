@@ -4,9 +4,11 @@ from dataclasses import dataclass
 from enum import Enum
 
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.events import Returned
 from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
+    Delegate,
     Enrol,
     Enrolment,
     HistoryEntry,
@@ -34,7 +36,7 @@ class Cost(Enum):
     LEAVE = "leaves"
 
 
-TaggedMessage = TransportRequest | TransportReply | Enrol | AcceptorRecords | Enrolment | AcceptorPage
+TaggedMessage = TransportRequest | TransportReply | Enrol | AcceptorRecords | Enrolment | AcceptorPage | Delegate | Returned
 """The messages between nodes that the search covers."""
 
 

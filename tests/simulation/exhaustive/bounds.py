@@ -40,7 +40,8 @@ class Bound:
     voters: int
     pushes: tuple[tuple[int, str], ...]
     """Pairs of (node number, transaction name). Each push may arrive at any time. A name that ends in "p" has a pack, a name
-    that begins with "c" is a creation, and "h124" is a handover to nodes 1, 2 and 4."""
+    that begins with "c" is a creation, and "h124" is a handover to nodes 1, 2 and 4. A push whose name ends in "s"
+    arrives while its node is in doubt, and may be handed off (C9)."""
     budget: Budget
     crashers: tuple[int, ...] = (1,)
     """The nodes that may crash, at any point. If ``restarts`` is set, each may restart at any time."""
@@ -270,6 +271,25 @@ _TABLE = (
         ((1, "t1"),),
         Budget(crashes=1, timers=1, claims=2),
         settlers=(1, 2),
+        prompt=True,
+    ),
+    Bound(
+        "hand-off",
+        "1 pushes; 2 hands it a push, and may recall that by a takeover; any losses and copies, none between 1 and 3",
+        3,
+        ((1, "t1"), (2, "t2s")),
+        Budget(claims=2),
+        apart=(1, 3),
+        prompt=True,
+    ),
+    Bound(
+        "hand-off-crash",
+        "the same, and 1 crashes at any point and may start again; one timer of 2",
+        3,
+        ((1, "t1"), (2, "t2s")),
+        Budget(crashes=1, timers=1, claims=2),
+        settlers=(2,),
+        apart=(1, 3),
         prompt=True,
     ),
     Bound(

@@ -29,6 +29,7 @@ from node.protocol.consensus.acceptor import (
     WriteVerdict,
 )
 from node.protocol.consensus.coordinator import Coordinator
+from node.protocol.consensus.outcome import Outcome
 from node.protocol.consensus.voter import Voter
 from node.protocol.effects import (
     Aborted,
@@ -42,6 +43,7 @@ from node.protocol.effects import (
     Decide,
     Discard,
     Effect,
+    HandOff,
     KeepAside,
     Note,
     Reply,
@@ -60,6 +62,7 @@ from node.protocol.events import (
     Ready,
     Received,
     Requested,
+    Returned,
     SettleNow,
     Submitted,
     Tick,
@@ -71,6 +74,7 @@ from node.protocol.messages import (
     AcceptorRecords,
     Claim,
     Commit,
+    Delegate,
     Enrol,
     Enrolment,
     HeldRecord,
@@ -101,7 +105,7 @@ from tests.simulation.exhaustive import actions
 from tests.simulation.exhaustive.copying import FAR, NOW, Keys, copied
 from tests.simulation.exhaustive.timers import fire, fire_at
 from tests.simulation.scenarios.invariants import Broken
-from tests.simulation.scenarios.values import REPOSITORY, file, genuine, pack, sign, update
+from tests.simulation.scenarios.values import REPOSITORY, delegate, file, genuine, handed_in, pack, sign, try_of, update
 
 TIMING = Timing(hold_s=0.0, turn_s=0.0, grace_s=0.0)
 """All delays are zero. Delaying a claim equals a slow network (C7), and waiting for more votes only postpones an answer."""
@@ -161,6 +165,8 @@ class Local:
         self.history = self.history[: self.register.position.version]
         self.writes: tuple[RunningWrite, ...] = ()
         self.staging: tuple[Change, ...] = ()
+        self.handed_in: tuple[tuple[TxnId, NodeId, TxnId], ...] = ()
+        """The ID, the sender and the try of each request that was handed to this node and has no answer yet."""
         self.catch_to = 0
         self.known_committed: tuple[Position, ...] = ()
 
@@ -237,7 +243,7 @@ class Local:
             self.voter_key,
             self.coordinator_key,
             (self.rejoin_key, self.incarnation, self.enrolled, self.rejoining, self.tried, self.restoring),
-            (self.departure, self.unrestored, self.pages),
+            (self.departure, self.unrestored, self.pages, self.handed_in),
         )
 
 
@@ -355,6 +361,12 @@ class Step:
         if isinstance(message, Enrolment | AcceptorPage):
             self._feed_rejoin(Answered(sender, message))
             return
+        if isinstance(message, Delegate):
+            self._take_hand_off(sender, message)
+            return
+        if isinstance(message, Returned):
+            self._feed(message)
+            return
         local = self.local
         if not isinstance(message, Claim | Prepare | Abort | Commit):
             self._feed(Received(sender, message, known))
@@ -366,6 +378,26 @@ class Step:
         number = len(self.senders) + 1
         self.senders[number] = sender
         self._feed(Requested(number, sender, message))
+
+    def _take_hand_off(self, sender: NodeId, message: Delegate) -> None:
+        """Submits the request, unless this node is behind the sender or another try of the request is still waiting."""
+        local, txn = self.local, message.request.txn
+        if local.register.position.version < message.committed.version or any(each[0] == txn for each in local.handed_in):
+            self._leave(actions.Packet(local.me, sender, Returned(try_of(message), None)))
+        else:
+            local.handed_in = (*local.handed_in, (txn, sender, try_of(message)))
+            self._feed(handed_in(message, FAR))
+
+    def _answer(self, submitted: TxnId, outcome: Outcome) -> None:
+        """Answers the node that handed the request in, or else the client."""
+        local = self.local
+        waiter = next((each for each in local.handed_in if each[0] == submitted), None)
+        if waiter is None:
+            self._leave(actions.Answered(submitted, outcome.kind, outcome.position, outcome.txn, outcome.quorum))
+            return
+        local.handed_in = tuple(each for each in local.handed_in if each != waiter)
+        told = Outcome(outcome.kind, outcome.txn, outcome.quorum, position=outcome.position) if outcome.settled else None
+        self._leave(actions.Packet(local.me, waiter[1], Returned(waiter[2], told)))
 
     def _submit(self, txn: TxnId) -> None:
         if txn.startswith("h"):
@@ -382,7 +414,7 @@ class Step:
             return
         packs: tuple[PackRef, ...] = (pack(txn),) if txn.endswith("p") else ()
         request = Request(txn, "alice", self.local.me, 0, (update(txn, "-", txn),), packs=packs)
-        self._feed(Submitted(ChangeKind.UPDATE, request, FAR))
+        self._feed(Submitted(ChangeKind.UPDATE, request, FAR, may_hand_off=txn.endswith("s")))
 
     def _start(self) -> None:
         local = self.local
@@ -634,7 +666,9 @@ class Step:
             case Aborted(change, _):
                 self.facts.append(actions.Aborted(change.position))
             case Answer(submitted, outcome):
-                self._leave(actions.Answered(submitted, outcome.kind, outcome.position, outcome.txn, outcome.quorum))
+                self._answer(submitted, outcome)
+            case HandOff(owner):
+                self._leave(actions.Packet(local.me, owner, delegate(effect, local.register.position)))
             case Settle():
                 later.append(("settle", None))
             case Alarm() | KeepAside():

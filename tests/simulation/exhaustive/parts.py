@@ -190,7 +190,8 @@ class Parts:
         if self.bound.first:  # submit in order, and only to a voter, because any other node refuses at once
             inputs = inputs[:1] if local.voter and not local.voter.abstains else ()
         for txn in inputs if not local.rejoining else ():
-            yield Transition(actions.Submit(txn), None)
+            if not txn.endswith("s") or local.voter.record.in_doubt:  # other bounds cover the pushes that meet no change
+                yield Transition(actions.Submit(txn), None)
         if n in self._timed and budget.timers:
             yield from (
                 Transition(timer, actions.Cost.TIMER) for timer in self.timers(local) if timer.name not in self.bound.unsettled

@@ -5,6 +5,7 @@ Every undelivered message doubles the number of states. These messages are remov
 * claims, prepares and aborts to which the voter can only send a refusal or repeat an earlier answer, if the coordinator has
   permanently abandoned that ballot;
 * commits that the voter has already stored together with their certificate, or that belong to an earlier voter set;
+* answers to a hand-off that has ended. The next try has another ID;
 * all messages to or for a node that is permanently down.
 
 Each removal is verified by delivering the message to a copy of the node. The delivery must change nothing and cause no relevant
@@ -12,6 +13,7 @@ answer. Otherwise the message is kept, and the search reports it.
 """
 
 from node.protocol.consensus.coordinator_states import State
+from node.protocol.events import Returned
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Refused, TransportReply, TransportRequest, Vote
 from tests.simulation.exhaustive.local import Local
 from tests.simulation.exhaustive.parts import Parts
@@ -39,7 +41,7 @@ class Pruner:
         message, receiver = parts.packets[packet].message, parts.locals[to]
         if not receiver.up:
             return not self._restarts
-        if receiver.rejoining or not isinstance(message, TransportRequest | TransportReply):
+        if receiver.rejoining or not isinstance(message, TransportRequest | TransportReply | Returned):
             return False
         request = isinstance(message, Claim | Prepare | Abort)
         if isinstance(message, Claim | Prepare | Abort):
@@ -77,6 +79,8 @@ def _over(message: object, receiver: Local) -> bool:
         return version <= len(receiver.history) and receiver.history[version - 1].certificate is not None
     coordinator = receiver.coordinator
     assert coordinator is not None
+    if isinstance(message, Returned):
+        return all(each.pending.txn != message.txn for each in coordinator._hand_offs._handed)
     if isinstance(message, Promise):
         return message.ballot != coordinator._ballot or coordinator.state is not State.CLAIMING
     if isinstance(message, Vote):

@@ -48,6 +48,11 @@ def pending(voter: Voter, coordinator: Coordinator) -> Iterable[Timer]:
     doubted = clients.doubt.pendings if clients.doubt is not None else []
     if any(not one.answered for one in doubted) or clients._queue:
         yield Timer("give up")
+    handed = coordinator._hand_offs._handed
+    if any(not one.recalled for one in handed):
+        yield Timer("recall")
+    if any(one.recalled and not one.pending.answered for one in handed):
+        yield Timer("recall too late")
 
 
 def pending_at(rejoin: Rejoin) -> Iterable[Timer]:
@@ -96,6 +101,11 @@ def fire(timer: Timer, voter: Voter, coordinator: Coordinator) -> Voter | Coordi
             _expire(clients._queue, PAST)
             if clients.doubt is not None:
                 _expire(clients.doubt.pendings, PAST)
+        case "recall":
+            for one in coordinator._hand_offs._handed:
+                one.recall_at = PAST
+        case "recall too late":
+            _expire([one.pending for one in coordinator._hand_offs._handed if one.recalled], PAST)
         case _:
             raise ValueError(f"no timer is called {timer.name!r}")
     return coordinator

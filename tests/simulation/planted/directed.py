@@ -481,6 +481,117 @@ SCENARIOS: dict[str, str] = {
         run 3
         answered t1
     """,
+    # node-1 waits for a promise. Meanwhile node-2 commits t2 in a later round, and deletes its branch. node-1 catches up, and
+    # then gets the promise. If t2 had been handed to node-1, it would be proposed on a version that no recall has blocked.
+    "hand-off during a claim": """
+        cluster 3
+        handing
+        drop commit node-3 node-2
+        push node-3 t9 main - a
+        run 0.4
+        drop claim node-1 node-3 2
+        drop refused node-2 node-1
+        hold promise node-2 node-1
+        drop claim node-2 node-1
+        drop abort node-2 node-1
+        drop prepare node-2 node-1 2
+        push node-1 t1 other - a
+        run 0.02
+        push node-2 t2 topic - b
+        run 0.41
+        push node-2 t3 topic b -
+        run 0.1
+        read node-1
+        run 0.3
+        release
+    """,
+    # node-2 recalls t2 and commits it itself. The hand-off arrives when node-1 owns a later round and has deleted the branch.
+    "late hand-off": """
+        cluster 3
+        handing
+        hold delegate node-2 node-1
+        push node-1 t1 main - a
+        run 0.04
+        push node-2 t2 topic - b
+        run 1.5
+        answered t2
+        push node-1 t3 topic b -
+        run 0.2
+        release
+    """,
+    # node-1 commits t2, and deletes its branch in the same round. A duplicate of the hand-off then arrives.
+    "hand-off repeated": """
+        cluster 3
+        handing
+        echo delegate node-2 node-1
+        push node-1 t1 main - a
+        run 0.04
+        push node-2 t2 topic - b
+        run 0.1
+        answered t2
+        push node-1 t3 topic b -
+        run 0.1
+        release
+    """,
+    # node-2 hears nothing of t2's commit. A repack then makes it catch up from a snapshot, which skips that version.
+    "hand-off skipped": """
+        cluster 3
+        handing
+        push node-1 t1 main - a pack
+        run 0.045
+        push node-2 t2 topic - b pack
+        cut node-2
+        run 0.1
+        push node-1 t3 other - c pack
+        run 0.1
+        join node-1 j1
+        run 1
+        heal
+    """,
+    # node-1 proposes t2 and restarts. A duplicate of the hand-off then arrives, while t2 can still commit.
+    "hand-off repeated after a restart": """
+        cluster 3
+        handing
+        double delegate node-2 node-1
+        push node-1 t1 main - a
+        run 0.04
+        push node-2 t2 topic - b
+        run 0.015
+        crash node-1
+        start node-1
+        run 1.5
+        answered t2
+    """,
+    # Only node-1 has accepted t2. The recall does not find t2, and only node-2 accepts the next try. Without "no change",
+    # node-1 would find t2 when it claims with node-3.
+    "recall misses the proposal": """
+        cluster 3
+        handing
+        push node-1 t1 main - a
+        run 0.04
+        drop prepare node-1 node-2
+        drop prepare node-1 node-3
+        drop prepare node-2 node-3 99
+        push node-2 t2 topic - b
+        run 0.02
+        crash node-1
+        run 0.7
+        cut node-2
+        start node-1
+        push node-1 t3 other - c
+        run 0.5
+    """,
+    # node-1 commits t2, and its answer is lost. node-2 must take the outcome from history.
+    "answer to a hand-off lost": """
+        cluster 3
+        handing
+        drop returned node-1 node-2
+        push node-1 t1 main - a
+        run 0.04
+        push node-2 t2 topic - b
+        run 0.7
+        answered t2
+    """,
 }
 
 

@@ -70,8 +70,10 @@ def named(name: str) -> Mutation:
 
 
 def run_schedule(mutation: Mutation, seed: int) -> None:
-    """Runs a schedule from the mutation's profiles. It does not plant the mutation."""
-    Schedule(seed, profiles=tuple(profile for profile in PROFILES if mutation.profile in ("", profile.name))).run()
+    """Runs a schedule from the mutation's profiles. It does not plant the mutation. The recorded seeds are those
+    of schedules without hand-offs, whose bugs have directed scenarios."""
+    profiles = tuple(profile for profile in PROFILES if mutation.profile in ("", profile.name))
+    Schedule(seed, profiles=profiles, hand_offs=False).run()
 
 
 def search_with(options: argparse.Namespace, name: str) -> Result:

@@ -25,6 +25,7 @@ from node.protocol.effects import (
     Decide,
     Discard,
     Effect,
+    HandOff,
     KeepAside,
     Note,
     Reply,
@@ -41,6 +42,7 @@ from node.protocol.events import (
     ObjectsStaged,
     Received,
     Requested,
+    Returned,
     SettleNow,
     Submitted,
     Suspected,
@@ -51,6 +53,7 @@ from node.protocol.messages import (
     Abort,
     Claim,
     Commit,
+    Delegate,
     HistoryEntry,
     Moved,
     Prepare,
@@ -71,6 +74,7 @@ from node.protocol.replica import Replica, machines
 from tests.simulation.scenarios.backfill import Backfill
 from tests.simulation.scenarios.bounded import BoundedReader
 from tests.simulation.scenarios.conditions import Fault, Occasion
+from tests.simulation.scenarios.delegation import Delegation
 from tests.simulation.scenarios.descriptions import describe, describe_answer, describe_op, names
 from tests.simulation.scenarios.disk import SNAPSHOT, Disk, Pending, new_epoch
 from tests.simulation.scenarios.envelope import Envelope, Message
@@ -161,6 +165,7 @@ class Node:
         """The version at which the fetched history deletes the repository. The packs of earlier versions are not needed."""
         self.learner, self.reader = Learner(self), Reader(self)
         self.backfill, self.mover, self.bounded = Backfill(self), Mover(self), BoundedReader(self)
+        self.delegation = Delegation(self)
         self.backfill.wake()
         self.feed(Tick())
 
@@ -243,7 +248,9 @@ class Node:
         deadline_at = self.clock() + sim.timing.of(request).prepare_s
         listed = sim.invariants.judged[txn] = register.labeled
         patient_until = deadline_at + PATIENCE_S
-        self.feed(Submitted(kind, request, deadline_at, name=name, patient_until=patient_until, after=after, listed=listed))
+        submitted = Submitted(kind, request, deadline_at, name=name, patient_until=patient_until, after=after, listed=listed)
+        small = kind is ChangeKind.UPDATE and head is None and len(updates) == 1
+        self.feed(replace(submitted, may_hand_off=True) if sim.hand_offs and small else submitted)
 
     def join(self, txn: TxnId, replaces: Iterable[str]) -> None:
         """Submits a repack (K1). As in git, joining the same packs always produces the same pack."""
@@ -316,7 +323,10 @@ class Node:
     def feed(self, event: Event, now: float = -math.inf) -> None:
         epoch, sim = self.epoch, self.sim
         before = self.coordinator.state
+        handed = list(self.delegation.handed)
         effects = self.replica.handle(event, max(now, self.clock()))
+        if handed:
+            self.delegation.count(handed, event)
         if self.voter.record.committed.version < self.voter.register.position.version:
             raise Broken(
                 f"{self.name} has committed {self.voter.register.position}, and would tell {self.voter.record.committed}"
@@ -381,11 +391,16 @@ class Node:
             self.sim.log(self.name, f"certainly aborted: {names(effect.change)}")
 
     def _perform_answer(self, effect: Answer, *_: object) -> None:
-        if self.sim.on_log is not None:
-            self.sim.log(self.name, describe_answer(effect.submitted, effect.outcome))
         if effect.outcome.kind is not OutcomeKind.UNKNOWN:
             self.disk.stage.pop(effect.submitted, None)
+        if self.delegation.returns(effect):
+            return
+        if self.sim.on_log is not None:
+            self.sim.log(self.name, describe_answer(effect.submitted, effect.outcome))
         self.sim.invariants.answered(effect.submitted, effect.outcome)
+
+    def _perform_hand_off(self, effect: HandOff, *_: object) -> None:
+        self.delegation.send(effect)
 
     def _perform_settle(self, *_: object) -> None:
         self.sim.log(self.name, "in doubt for too long: asks a majority")
@@ -552,6 +567,8 @@ class Node:
         if skips and doubt is not None and doubt.change.position.version < record.committed.version:
             self.sim.invariants.skipped.update(map(stem, doubt.change.txns))
             self.sim.occasions[Occasion.DOUBT_SKIPPED] += 1
+        if skips:
+            self.sim.invariants.skipped.update(stem(each.pending.txn) for each in self.delegation.handed)
         self.feed(written)
         if self.epoch == epoch and then is not None:
             then()
@@ -652,6 +669,10 @@ class Node:
                 continue
             if isinstance(message, Claim | Prepare | Abort | Commit):
                 receiver.request(self.name, message)
+            elif isinstance(message, Delegate):
+                receiver.delegation.receive(self.name, message)
+            elif isinstance(message, Returned):
+                receiver.feed(message)
             else:
                 receiver.feed(Received(self.name, message, receiver.membership.known))
 
@@ -743,6 +764,7 @@ PERFORM: dict[type[Effect], Callable[..., None]] = {
     Discard: Node._perform_discard,
     Aborted: Node._perform_aborted,
     Answer: Node._perform_answer,
+    HandOff: Node._perform_hand_off,
     Settle: Node._perform_settle,
     Wake: Node._perform_wake,
     Alarm: Node._perform_alarm,

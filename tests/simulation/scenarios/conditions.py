@@ -36,7 +36,7 @@ class Lie(Enum):
 
 
 class Occasion(Enum):
-    """Notable events involving packs, snapshots and handovers. ``Simulator.occasions`` counts them."""
+    """Notable events involving packs, snapshots, handovers and hand-offs. ``Simulator.occasions`` counts them."""
 
     JOINED = "packs joined"
     SWEPT = "objects swept"
@@ -66,6 +66,10 @@ class Occasion(Enum):
     RESTORED = "repository restored after a handover"
     RESTORE_WAITS = "restore waits for a handover in doubt"
     LABELED = "label committed"
+    HANDED_COMMITTED = "push handed off and committed"
+    HANDED_BACK = "push handed off and returned"
+    RECALLED_FOUND = "push recalled and found in history"
+    RECALLED_RETRIED = "push recalled and retried"
 
 
 class Conditions:

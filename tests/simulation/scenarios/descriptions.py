@@ -2,10 +2,12 @@
 
 from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp
 from node.protocol.consensus.outcome import Outcome
+from node.protocol.events import Returned
 from node.protocol.messages import (
     Abort,
     Claim,
     Commit,
+    Delegate,
     Prepare,
     Promise,
     Refused,
@@ -35,7 +37,7 @@ def describe_op(op: Op) -> str:
             return repr(op)
 
 
-def describe(message: TransportRequest | TransportReply) -> str:
+def describe(message: TransportRequest | TransportReply | Delegate | Returned) -> str:
     """Describes a message in one line."""
     match message:
         case Claim():
@@ -54,6 +56,10 @@ def describe(message: TransportRequest | TransportReply) -> str:
             return f"promise {message.ballot}; committed version {message.committed.version}; accepted {what}{where}{staged}"
         case Refused():
             return f"refused {message.ballot}: promised {message.promised}" + (f" ({message.reason})" if message.reason else "")
+        case Delegate():
+            return f"hand-off of {message.request.txn}, try {message.tries}, for round {message.in_round}"
+        case Returned():
+            return f"hand-off of {message.txn} returns {message.outcome.kind.value if message.outcome else 'no outcome'}"
         case Vote():
             what = "no change" if message.none else f"version {message.position.version}"
             reason = f" ({message.reason})" if message.reason else ""

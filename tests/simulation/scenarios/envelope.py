@@ -3,12 +3,13 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from node.protocol.messages import TransportReply, TransportRequest
+from node.protocol.events import Returned
+from node.protocol.messages import Delegate, TransportReply, TransportRequest
 from node.protocol.recovery.epochs import JournalEpoch
 from node.protocol.recovery.incarnations import Incarnations
 from tests.simulation.scenarios.descriptions import describe
 
-Message = TransportRequest | TransportReply
+Message = TransportRequest | TransportReply | Delegate | Returned
 
 
 @dataclass(frozen=True, slots=True, eq=False)

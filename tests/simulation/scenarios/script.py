@@ -7,6 +7,7 @@ comments. A message takes 10 ms, a journal write 1 ms, and a direct query 5 ms. 
     placed 5 3 [all] [amnesia]    like "cluster", but with five members, of which the first three vote
     handover NODE TXN 1 2 4       make node-1, node-2 and node-4 the voters
     leave NODE                    the node drops its copy, if that is allowed (P13)
+    handing                       from now on, pushes may be handed to the owner of the round (C9)
     wipe NODE                     the node dies and its disk is lost; after a start it has to rejoin (R4)
     snapshot NODE / restore NODE  copy the node's disk / kill the node and roll its disk back to that copy
     push NODE TXN BRANCH OLD NEW [pack]     a, b … stand for git commits, and - stands for no commit
@@ -18,6 +19,7 @@ comments. A message takes 10 ms, a journal write 1 ms, and a direct query 5 ms. 
     spoil NODE                    corrupt the value in the node's memory by adding a branch that is not in the history
     run SECONDS                   let time pass
     drop|hold|double KIND FROM TO [COUNT]   lose, hold back or duplicate the next COUNT (default 1) messages of that kind
+    echo KIND FROM TO             deliver the next message of that kind, and hold back a duplicate
     release [reversed]            deliver the messages that were held back
     crash NODE [before WHAT]      crash now, or just before the next effect named WHAT (decide, send commit, reply vote …)
     start NODE / cut NODE / heal  start a crashed node / cut a node off from all others / reconnect all nodes
@@ -75,10 +77,10 @@ class ScriptedConditions(Conditions):
         for rule in self.rules:
             if (rule.kind, rule.sender, rule.to) == (kind, sender, to) and rule.left > 0:
                 rule.left -= 1
-                if rule.what == "hold":
+                if rule.what in ("hold", "echo"):
                     self.held.append((sender, to, envelope))
                     sim.log(sender, f"kept back on the way to {to}: {describe(message)}")
-                    return [float("inf")]
+                    return [float("inf") if rule.what == "hold" else self.network_s]
                 return [] if rule.what == "drop" else [self.network_s, self.network_s * 2]
         return super().deliveries(sim, sender, to, envelope)
 
@@ -174,6 +176,9 @@ class Script:
         self._record(self.sim.now, NodeId(node), f"handover {txn}: to {', '.join(numbers)}")
         self.sim.nodes[NodeId(node)].mover.hand_over(TxnId(txn), (NodeId(f"node-{n}") for n in numbers))
 
+    def _do_handing(self) -> None:
+        self.sim.hand_offs = True
+
     def _do_leave(self, node: str) -> None:
         self.sim.nodes[NodeId(node)].mover.leave()
 
@@ -245,6 +250,9 @@ class Script:
 
     def _do_double(self, kind: str, sender: str, to: str, count: str = "1") -> None:
         self._rule("double", kind, sender, to, count)
+
+    def _do_echo(self, kind: str, sender: str, to: str) -> None:
+        self._rule("echo", kind, sender, to, "1")
 
     def _do_release(self, order: str = "") -> None:
         held, self._conditions.held = self._conditions.held, []

@@ -56,6 +56,8 @@ class Simulator:
         self.occasions: Counter[Occasion] = Counter()
         self.invariants = Invariants(self)
         self.on_log = on_log
+        self.hand_offs = False
+        """Whether pushes may be handed to the owner of the round, as from level 3 (C9)."""
         self.forgers = False
         """Whether messages may be forged. If so, an invalid certificate is refused instead of failing the test."""
         self.amnesia = amnesia

@@ -1,4 +1,4 @@
-"""Clients push continuously to one repository through all nodes, and each node must get its turn (C7)."""
+"""Clients push continuously to one repository through all nodes, and each node must get its turn (C7) or hand off (C9)."""
 
 import random
 from collections import Counter
@@ -52,6 +52,8 @@ class Crowd:
     clients: int
     hop_s: float
     seed: int = 0
+    hand_offs: bool = False
+    hops: int = HOPS
     waits_s: list[float] = field(default_factory=list)
     refused: int = 0
 
@@ -59,11 +61,12 @@ class Crowd:
         self.uneven = Uneven(self.hop_s, self.seed)
         voters = VoterSet.of(NodeId(f"node-{n + 1}") for n in range(self.nodes))
         self._sim = sim = Simulator(self.nodes, self.uneven, history=[creation(voters)])
+        sim.hand_offs = self.hand_offs
         self._waiting: dict[TxnId, tuple[int, int, float]] = {}
         self._judge, sim.invariants.answered = sim.invariants.answered, self._answered  # type: ignore[method-assign, assignment]
         for client in range(self.clients):
             self._think(client, 0)
-        sim.run(HOPS * self.hop_s)
+        sim.run(self.hops * self.hop_s)
         self.waits_s.sort()
         return self
 
@@ -94,3 +97,12 @@ def test_every_push_is_accepted_within_a_few_turns(nodes: int, clients: int, hop
     assert crowd.refused == 0
     assert crowd.waits_s[len(crowd.waits_s) * 95 // 100] < 10 * nodes * hop_s, "a turn takes five or six hops"
     assert crowd.uneven.sent["Abort"] < len(crowd.waits_s) / 50
+
+
+@pytest.mark.slow
+def test_a_crowd_that_hands_off_settles_on_one_owner() -> None:
+    crowd = Crowd(5, 10, 0.06, hand_offs=True, hops=300).run()
+    pushes, sent = len(crowd.waits_s), crowd.uneven.sent
+    assert crowd.refused == 0
+    assert sent["Delegate"] > pushes / 2
+    assert sent["Claim"] < pushes / 5, "a claim is four messages"

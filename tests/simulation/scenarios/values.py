@@ -2,9 +2,12 @@
 
 from hashlib import sha1, sha256
 
+from node.protocol.effects import HandOff
+from node.protocol.events import Submitted
+from node.protocol.messages import Delegate
 from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
 from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
-from node.protocol.model.ids import ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
+from node.protocol.model.ids import ZERO_OID, Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
@@ -66,3 +69,36 @@ POINTERS = {pack(word).name: file(word).sha256 for word in FILES}
 def stem(txn: str) -> str:
     """Strips the attempt number. For example, ``t1.2`` is the second attempt of ``t1``."""
     return txn.partition(".")[0]
+
+
+def delegate(effect: HandOff, committed: Position) -> Delegate:
+    """Returns the message of a hand-off."""
+    asked = effect.submitted
+    return Delegate(
+        REPOSITORY,
+        committed,
+        asked.kind,
+        asked.request,
+        tries=asked.tries,
+        after=asked.after,
+        listed=asked.listed,
+        in_round=effect.in_round,
+    )
+
+
+def handed_in(message: Delegate, deadline_at: float, patient_until: float = 0.0) -> Submitted:
+    """Returns what the owner submits when it receives a hand-off."""
+    return Submitted(
+        message.kind,
+        message.request,
+        deadline_at,
+        patient_until=patient_until,
+        after=message.after,
+        listed=message.listed,
+        tries=message.tries,
+        in_round=message.in_round or None,
+    )
+
+
+def try_of(message: Delegate) -> TxnId:
+    return TxnId(f"{message.request.txn}.{message.tries}") if message.tries > 1 else message.request.txn

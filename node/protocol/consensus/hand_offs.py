@@ -1,0 +1,169 @@
+"""Hand-offs: at a busy repository, a voter passes its requests to the owner of the round instead of taking turns (C9–C11).
+
+``HandOffs`` is the sender's side, and ``Intake`` the owner's. A request is proposed by one node at a time. It comes back to the
+sender only if the owner reports that it will never commit there, or if the sender has recalled it by ending the owner's round.
+"""
+
+from dataclasses import dataclass, field, replace
+
+from node.protocol.consensus.batch import Pending
+from node.protocol.consensus.clients import QUEUE_MAX, Clients
+from node.protocol.consensus.outcome import Outcome, OutcomeKind, VoterReport
+from node.protocol.consensus.proposal import refusal
+from node.protocol.consensus.reach import Reach
+from node.protocol.effects import Answer, HandOff
+from node.protocol.events import Committed, Returned
+from node.protocol.model.change import Request
+from node.protocol.model.ids import Ballot, NodeId, TxnId
+from node.protocol.timing import Timing
+
+INTAKE_MAX = 2048
+"""The number of requests that an owner remembers. It returns further ones, so that another node claims the next round."""
+
+
+@dataclass(slots=True)
+class Intake:
+    """The requests that were handed to this process since it claimed ``first_round``."""
+
+    first_round: int
+    taken: set[TxnId] = field(default_factory=set)
+
+
+@dataclass(slots=True)
+class Handed:
+    """A request that ``owner`` may propose."""
+
+    pending: Pending
+    owner: NodeId
+    recall_at: float
+    recall_by: float
+    """The latest time to which the owner's progress can postpone ``recall_at``."""
+    recalled: bool = False
+    committed: Outcome | None = None
+    """The outcome according to history. The owner's answer is preferred, because it also has the votes and the reasons."""
+
+    @property
+    def due_at(self) -> float:
+        """The time of the recall, unless the owner answers first."""
+        return min(self.recall_at, self.pending.submitted.deadline_at)
+
+
+class HandOffs:
+    """The requests that one coordinator has handed off. Methods return the effects that are due, in order."""
+
+    def __init__(self, clients: Clients, reach: Reach, timing: Timing) -> None:
+        self._clients = clients
+        self._reach = reach
+        self._timing = timing
+        self._handed: list[Handed] = []
+
+    @property
+    def waiting(self) -> bool:
+        return bool(self._handed)
+
+    @property
+    def recalling(self) -> bool:
+        """Whether a request waits for this node to end the owner's round."""
+        return any(each.recalled for each in self._handed)
+
+    def send(self, owner: Ballot, now: float) -> list[HandOff]:
+        """Hands the queued requests to the owner of this ballot's round, unless that round has already returned them (C9)."""
+        if self.recalling or len(self._handed) >= QUEUE_MAX:
+            return []
+        taken = self._clients.take(lambda each: each.submitted.may_hand_off and each.handed_to < owner.round and not each.alone)
+        for pending in taken:
+            pending.handed_to = owner.round
+            self._handed.append(Handed(pending, owner.node, now + self._timing.recall_s, now + self._timing.prepare_s))
+        return [HandOff(owner.node, owner.round, each.txn, replace(each.submitted, tries=each.tries)) for each in taken]
+
+    def on_progress(self, now: float) -> None:
+        """Postpones the recalls, because another node is still proposing changes."""
+        for each in self._handed:
+            if not each.committed:
+                each.recall_at = min(now + self._timing.recall_s, each.recall_by)
+
+    def on_returned(self, event: Returned) -> list[Answer]:
+        """Handles the owner's answer. Without a certain outcome for this very try, the request must be recalled."""
+        handed = next((each for each in self._handed if each.pending.txn == event.txn), None)
+        if handed is None:
+            return []
+        outcome, pending = event.outcome, handed.pending
+        if outcome is None or not outcome.settled or outcome.txn != pending.txn:
+            handed.recalled = True
+            return []
+        self._handed.remove(handed)
+        if outcome.kind is not OutcomeKind.ABORTED or pending.answered:
+            return [Answer(pending.submitted.request.txn, outcome)]
+        return self._clients.retry(pending.again(alone=any(vote.vote == "refused" for vote in outcome.votes)))
+
+    def on_committed(self, event: Committed, now: float) -> None:
+        """Looks for the requests in a committed change."""
+        if self._handed:
+            self.on_progress(now)
+            self._clients.grant_time([each.pending for each in self._handed], now)
+            requests = {request.txn: request for request in event.change.requests}
+            for each in self._handed:
+                if request := requests.get(each.pending.txn):
+                    each.committed = self._from_history(each.pending, request, event)
+
+    def on_skipped(self) -> list[Answer]:
+        """Gives up on the requests, because a snapshot has skipped versions that may contain them (K9)."""
+        handed, self._handed = self._handed, []
+        reason = "this node has skipped the versions that determine the outcome"
+        return [
+            self._answer(each, OutcomeKind.UNKNOWN, reason) for each in handed if each.committed or not each.pending.answered
+        ]
+
+    def on_round_ended(self) -> list[Answer]:
+        """Takes the requests back, because no change of an earlier round can commit any more (C11)."""
+        handed, self._handed, answers = self._handed, [], list[Answer]()
+        for each in handed:
+            if each.committed or each.pending.answered:
+                answers.append(self._answer(each, OutcomeKind.ABORTED, "its round has ended"))
+            else:
+                each.pending.submitted = replace(each.pending.submitted, may_hand_off=False)
+                answers += self._clients.retry(each.pending.again())
+        return answers
+
+    def on_time(self, now: float) -> list[Answer]:
+        """Recalls requests from a slow or suspected owner, and returns the answers that are due."""
+        answers = []
+        for each in list(self._handed):
+            if now >= each.due_at or each.owner in self._reach.suspected:
+                each.recalled = True
+            if each.recalled and each.committed:
+                self._handed.remove(each)
+                answers.append(Answer(each.pending.submitted.request.txn, each.committed))
+            elif each.recalled and not each.pending.answered and now >= self._unknown_at(each):
+                each.pending.answered = True
+                answers.append(self._answer(each, OutcomeKind.UNKNOWN, "no majority has settled it yet"))
+        return answers
+
+    @property
+    def deadlines(self) -> list[float]:
+        """Returns the times at which ``on_time`` has work to do."""
+        return [self._unknown_at(each) if each.recalled else each.due_at for each in self._handed if not each.pending.answered]
+
+    def _unknown_at(self, handed: Handed) -> float:
+        return handed.pending.submitted.deadline_at + self._timing.abort_s
+
+    def _answer(self, handed: Handed, kind: OutcomeKind, reason: str) -> Answer:
+        """Returns the answer for a request that history is known to contain, or else an answer of this kind."""
+        pending, reach = handed.pending, self._reach
+        told = refusal(kind, pending, f"it was handed to {handed.owner}, and {reason}", reach.voters, reach.quorum)
+        return Answer(pending.submitted.request.txn, handed.committed or replace(told, sent=True))
+
+    def _from_history(self, pending: Pending, request: Request, event: Committed) -> Outcome:
+        certificate, applied = event.certificate, {update.ref for update in request.updates}
+        refused = [update.ref for update in pending.submitted.request.updates if update.ref not in applied]
+        return Outcome(
+            OutcomeKind.COMMITTED,
+            pending.txn,
+            certificate.quorum if certificate else self._reach.quorum,
+            len(self._reach.voters.nodes),
+            tuple(VoterReport(vote.node, "yes") for vote in certificate.votes) if certificate else (),
+            position=event.change.position,
+            change=event.change,
+            certificate=certificate,
+            rejections=tuple((ref, "it conflicts with another change; fetch, and push again") for ref in refused),
+        )

@@ -1,0 +1,111 @@
+"""At a busy repository, nodes hand their pushes to the owner of the round (C9–C11)."""
+
+import asyncio
+
+import pytest
+
+from node.access.rules import Credential
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.messages import Delegate, Prepare
+from node.protocol.model.ids import RefName
+from node.protocol.timing import Timing
+from node.replica.transactions.recorder import first_try
+from tests.support.in_process.levels import at_level_1
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
+
+HOP_S = 0.01
+PUSHES = 8
+
+
+async def crowd(cluster):
+    """Pushes through all three nodes at once, with two clients each. Returns the node and the outcome of every push."""
+
+    async def client(node, branch):
+        ref = RefName(f"refs/heads/{branch}")
+        return [(node, await cluster.push(node, n + 1, n, ref=ref, content=f"{branch} {n}".encode())) for n in range(PUSHES)]
+
+    await cluster.create()
+    await cluster.settle(1)
+    cluster.network.rule = lambda *_: HOP_S
+    clients = await asyncio.gather(*(client(node, f"{node}-{n}") for node in (A, B, C) for n in range(2)))
+    await cluster.settle(1)
+    return [push for pushes in clients for push in pushes]
+
+
+def handed(cluster):
+    return {message.request.txn for *_, message in cluster.network.log if isinstance(message, Delegate) and message.in_round}
+
+
+async def committed(box):
+    """Returns the first ID of every push in the node's history."""
+    return [first_try(txn) for entry in await box.journal.history(NAME.key, 1, 999) for txn in entry.change.txns]
+
+
+@simulated
+async def test_concurrent_pushes_are_handed_off_and_recorded_once_at_the_receiving_node():
+    async with InProcessCluster() as cluster:
+        pushes = await crowd(cluster)
+        assert {outcome.kind for _, outcome in pushes} == {OutcomeKind.COMMITTED}
+        assert sorted(await committed(cluster[A])) == sorted(first_try(outcome.txn) for _, outcome in pushes)
+        assert len(handed(cluster)) > len(pushes) / 2
+        for node, outcome in pushes:
+            assert [box.node for box in cluster.boxes.values() if await box.journal.transaction(outcome.txn)] == [node]
+            record = await cluster[A].service.outcomes.transaction(outcome.txn, by=Credential())
+            assert [(vote.vote, vote.after_ms is not None) for vote in record.votes] == [("yes", True)] * 3
+            assert record.phases_ms["prepare"] >= 2 * HOP_S * 1000 - 1
+        for box in cluster.boxes.values():
+            counted = {txn for txn, *_ in box.runtime.activity.transactions.recent_commits}
+            assert all((outcome.txn in counted) == (node == box.node) for node, outcome in pushes)
+
+
+@pytest.mark.parametrize("fault", ["dies", "freezes"])
+@pytest.mark.parametrize("sent", [False, True], ids=["before its prepare", "after its prepare"])
+@simulated
+async def test_a_push_commits_once_and_soon_if_the_owner_fails_after_accepting_it(fault, sent):
+    async with InProcessCluster() as cluster:
+        await cluster.create()
+        await cluster.push(A, 1)
+        await cluster.settle(1)
+        owner, sender = await cluster[A].replica(), await cluster[B].replica()
+        cluster.network.rule = lambda *_: HOP_S
+        first = asyncio.create_task(cluster.push(A, 2, 1))
+        await until(lambda: sender.in_doubt, 1, 0.001)
+        txn, began_at, failed = cluster[B].next_txn, cluster[B].clock.now(), asyncio.Event()
+
+        def rule(source, to, message):
+            """From the prepare of the handed push on, the owner's messages wait for three seconds in both directions."""
+            if isinstance(message, Prepare) and source == A and txn in message.change.txns:
+                failed.set()
+                return HOP_S if sent else 3.0
+            return 3.0 if failed.is_set() and A in (source, to) else HOP_S
+
+        cluster.network.rule = rule
+        pushing = asyncio.create_task(cluster.push(B, 7, ref=RefName("refs/heads/topic"), content=b"handed"))
+        await asyncio.wait_for(failed.wait(), 1)
+        assert txn in handed(cluster)
+        assert txn in owner.voter.record.in_doubt.txns
+        if fault == "dies":
+            await until(lambda: (sender.in_doubt and txn in sender.voter.record.in_doubt.txns) or not sent, 1, 0.001)
+            await cluster[A].crash()
+        outcome = await pushing
+        assert (outcome.kind, outcome.txn) == (OutcomeKind.COMMITTED, txn if sent else f"{txn}.2")
+        assert cluster[B].clock.now() - began_at < Timing().recall_s + Timing().hold_s + 15 * HOP_S
+
+        await cluster.push(B, 0, 7, ref=RefName("refs/heads/topic"))  # the push would now be valid a second time
+        cluster.network.rule = lambda *_: HOP_S
+        if fault == "dies":
+            await cluster[A].start()
+        await cluster.settle(10)
+        await first
+        assert (await cluster.push(A, 3, 2)).kind is OutcomeKind.COMMITTED
+        await cluster.settle(2)
+        for box in cluster.boxes.values():
+            assert (await committed(box)).count(txn) == 1
+
+
+@simulated
+async def test_nothing_is_handed_off_below_level_3():
+    async with at_level_1(upgraded=False) as cluster:
+        assert {outcome.kind for _, outcome in await crowd(cluster)} == {OutcomeKind.COMMITTED}
+        assert not handed(cluster)
