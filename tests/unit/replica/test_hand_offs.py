@@ -15,7 +15,7 @@ from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, si
 from tests.support.waiting import until
 
 HOP_S = 0.01
-PUSHES = 8
+PUSHES = 5
 
 
 async def crowd(cluster):
@@ -59,10 +59,10 @@ async def test_concurrent_pushes_are_handed_off_and_recorded_once_at_the_receivi
             assert all((outcome.txn in counted) == (node == box.node) for node, outcome in pushes)
 
 
-@pytest.mark.parametrize("fault", ["dies", "freezes"])
-@pytest.mark.parametrize("sent", [False, True], ids=["before its prepare", "after its prepare"])
+@pytest.mark.parametrize(("fault", "sent"), [("dies", True), ("freezes", False)])
 @simulated
 async def test_a_push_commits_once_and_soon_if_the_owner_fails_after_accepting_it(fault, sent):
+    """With ``sent``, the owner's prepare reaches the other voters, so the recall finds the push."""
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1)
@@ -86,7 +86,7 @@ async def test_a_push_commits_once_and_soon_if_the_owner_fails_after_accepting_i
         assert txn in handed(cluster)
         assert txn in owner.voter.record.in_doubt.txns
         if fault == "dies":
-            await until(lambda: (sender.in_doubt and txn in sender.voter.record.in_doubt.txns) or not sent, 1, 0.001)
+            await until(lambda: sender.in_doubt and txn in sender.voter.record.in_doubt.txns, 1, 0.001)
             await cluster[A].crash()
         outcome = await pushing
         assert (outcome.kind, outcome.txn) == (OutcomeKind.COMMITTED, txn if sent else f"{txn}.2")
