@@ -140,11 +140,12 @@ class Restorer:
         return {each: listing.voters if (listing := catalog.get(each)) else unlisted for each in repositories}
 
     def _needs_no_write(self, verdict: Restore | Wait) -> bool:
-        """Whether restoring would write nothing to a journal that has no row for the repository."""
+        """Whether restoring would write nothing to a journal that has no row for the repository. If an operator has accepted
+        a loss, a voter always restores, because its folder may have the only copy of pushes and must be kept aside (K4)."""
         if isinstance(verdict, Wait) or verdict.voters.number:
             return False
         blank = verdict.committed == ORIGIN and verdict.promised == NO_BALLOT and verdict.accepted is None
-        return blank or self._env.config.me not in verdict.voters.nodes
+        return (blank and self.sources is None) or self._env.config.me not in verdict.voters.nodes
 
     async def _mark_all(self, repositories: Collection[RepoId]) -> None:
         """Marks the repositories as restored, except for those that a request is restoring at this moment."""

@@ -8,6 +8,7 @@ import pytest
 from broker.kinds import BY_MESSAGE
 from node.catalog.repositories import Entry, Listing, entry_tag
 from node.membership.record_survey import NAMED_MAX
+from node.membership.restore import Restoring
 from node.ports.errors import NotAMember, RejoinRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import AcceptorRecords, Ping
@@ -136,6 +137,25 @@ async def test_names_without_a_repository_are_restored_in_bulk(monkeypatch):
         await until(lambda: not box.journal.epochs.unrestored, 2, 0.05)
         assert sorted(marks) == [1, 100, 100]
         assert await main_on(box, name) == 1
+
+
+@simulated
+async def test_an_accepted_loss_keeps_the_folder_of_a_repository_that_no_source_knows(monkeypatch):
+    async with InProcessCluster(replicas=3) as cluster:
+        await created_on(cluster, A, B, C)
+        tags = {entry_tag("bob/unknown"): msgspec.json.encode(Entry(Listing((A, B, C))))}
+        await cluster[A].service.names._writer.change("operator", lambda _: tags)
+        cluster.network.rule = lambda _, to, message: (
+            None
+            if isinstance(message, AcceptorRecords) and to == C and "bob/unknown" in (message.repositories or ())
+            else 0.001
+        )
+        kept, keep = [], Restoring._keep_copy
+        monkeypatch.setattr(Restoring, "_keep_copy", lambda own: kept.append(own._repository) or keep(own))
+        await lose_disk(cluster[B])
+        await cluster[B].runtime.membership.rejoin_from(frozenset({A}))
+        await restored(cluster[B])
+        assert "bob/unknown" in kept
 
 
 @pytest.mark.parametrize("old_copy", [False, True])
