@@ -23,7 +23,8 @@ from node.recovery.reports import Stored
 class Availability:
     """Interprets the ``node_status`` of each node. It queries a working node for further details when they are needed."""
 
-    def __init__(self, statuses: Mapping[ClusterNode, Mapping[str, Any]]) -> None:
+    def __init__(self, statuses: Mapping[ClusterNode, Mapping[str, Any]], *, every: bool = False) -> None:
+        self._every = every
         self.by_id = {node.id: node for node in statuses}
         self._statuses = {node.id: state for node, state in statuses.items()}
         self._health = {name: state["health"] or {} for name, state in self._statuses.items()}
@@ -89,7 +90,8 @@ class Availability:
         if self.working:
             with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list stranded repositories
                 all_work = self.members and self.members.keys() <= {*self.working} and not self.restoring
-                pages = list(islice(stranded_pages(self.by_id[self.working[0]].url), HEALTHY_PAGES_MAX if all_work else None))
+                limit = HEALTHY_PAGES_MAX if all_work and not self._every else None
+                pages = list(islice(stranded_pages(self.by_id[self.working[0]].url), limit))
                 found, self.is_sampled = in_order(pages), pages[-1].next is not None
         return [each for each in found if len(self.intact(each)) < majority(len(each.voters))]
 

@@ -3,32 +3,39 @@
 import time
 from contextlib import suppress
 from functools import partial
+from itertools import islice
+from math import inf
 
 from node.command.client import NodeSilent, at_once, get
 from node.command.doctor.check import Check, Statuses
 from node.command.output import CommandError
-from node.command.repo.repositories import LIST_MAX, list_repos, path_of, repository_name
+from node.command.repo.repositories import LIST_MAX, each_listed, path_of, repository_name
 
 SEARCH_S, REQUEST_S = 5.0, 2.0
 """The time limits for checking all repositories, and for a single request."""
 REPOSITORIES_SHOWN = 50
 
 
-def repositories_complete(statuses: Statuses) -> list[Check]:
-    """Reports incomplete repositories as notes, since the restore or import may still be running. Needs all nodes ready."""
+def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Check]:
+    """Reports incomplete repositories as notes, since the restore or import may still be running. Needs all nodes ready.
+    Unless ``every`` is set, the search stops after ``LIST_MAX`` repositories or ``SEARCH_S``."""
     if not statuses or not all(state["ready"] for state in statuses.values()):
         return []
     url = next(iter(statuses)).url
+    names, found, missed = (each["repo_id"] for each in each_listed(url)), list[Check](), False
     try:
-        listed, more = list_repos(url, LIST_MAX)
+        while page := list(islice(names, LIST_MAX)):
+            commands = at_once(partial(_unfinished_command, url, inf if every else time.monotonic() + SEARCH_S), page)
+            found += (_incomplete(name, command) for name, command in zip(page, commands, strict=True) if command)
+            missed = missed or None in commands
+            if not every:
+                missed = missed or next(names, None) is not None
+                break
     except (NodeSilent, CommandError):
-        return []
-    names = [each["repo_id"] for each in listed]
-    commands = at_once(partial(_unfinished_command, url, time.monotonic() + SEARCH_S), names)
-    found = [_incomplete(name, command) for name, command in zip(names, commands, strict=True) if command]
-    if more or None in commands or len(found) > REPOSITORIES_SHOWN:
+        missed = missed or every
+    if missed or (len(found) > REPOSITORIES_SHOWN and not every):
         detail = "other repositories may be half restored or half imported: not all were checked or shown"
-        return [*found[:REPOSITORIES_SHOWN], Check("incomplete", "note", detail, "see 'unfinished' in: gitquorum repo show")]
+        return [*found[: None if every else REPOSITORIES_SHOWN], Check("incomplete", "note", detail, "gitquorum doctor --all")]
     return found
 
 

@@ -80,7 +80,6 @@ _NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
     lfs.large_files,
     lfs.bucket_works,
     outposts.outposts_reconciled,
-    incomplete.repositories_complete,
 )
 
 
@@ -92,7 +91,12 @@ def _cluster_or_folder(context: typer.Context, node: At) -> Home:
         return home_of(context)
 
 
-def doctor(home: Annotated[Home, From(_cluster_or_folder)], output: Output) -> None:
+def doctor(
+    home: Annotated[Home, From(_cluster_or_folder)],
+    output: Output,
+    *,
+    every: Annotated[bool, typer.Option("--all", help="Check every repository, however long that takes.")] = False,
+) -> None:
     """Check the cluster for problems, and show how to fix them."""
     remote, removed = isinstance(home, RemoteHome), list[ClusterNode]()
     findings = [] if remote else [finding for check in _MACHINE for finding in check()]
@@ -123,7 +127,7 @@ def doctor(home: Annotated[Home, From(_cluster_or_folder)], output: Output) -> N
         findings += settings.copies_of_messages(cluster) + alerts.alerts_delivered(home) + lfs.large_bodies(home, cluster)
         findings += journals.journals_moved_aside(cluster) + founding.data_kept_aside(cluster)
         findings += [] if remote else rotation.shared_keys(home)
-        findings += _of_nodes(home, cluster, findings)
+        findings += _of_nodes(home, cluster, findings, every=every)
     healthy = all(each.state != "problem" for each in findings)
     findings += [nodes.removed(node, healthy=healthy) for node in removed]
     findings = [replace(each, commands=tuple(_for_folder(home, line) for line in each.commands)) for each in findings]
@@ -141,7 +145,7 @@ def _without_removed(cluster: Cluster) -> tuple[Cluster, list[ClusterNode]]:
     return replace(cluster, nodes=members), removed
 
 
-def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check]) -> list[Check]:
+def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: bool = False) -> list[Check]:
     """Runs the checks that query the nodes. The recovery advice depends on the findings before it."""
     link_down = any(each.check == "link" for each in earlier)
     statuses = _statuses(home, cluster, link_down=link_down)
@@ -151,16 +155,17 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check]) -> list[Ch
     if any(each.state == "problem" for each in found):
         return found
     found += [each for check in _NODES for each in check(statuses) if not (link_down and each.check == "peers")]
+    found += incomplete.repositories_complete(statuses, every=every)
     problems = [each for each in (*earlier, *found) if each.state == "problem"]
     full = {node.id: state["reason"] for node, state in statuses.items() if nodes.is_full(state)}
-    available = Availability(statuses)
+    available = Availability(statuses, every=every)
     blocked = any(each.commands or each.check == "peers" for each in problems if each.check not in ("outposts", "rotation"))
     found += (way_out := recovery.way_out(available, blocked=blocked or bool(full)))
     may_drain = len(full) == 1 and not (problems or way_out)
     found += [recovery.full_disk(available, name, reason, may_drain=may_drain) for name, reason in full.items()]
     if available.is_sampled:
         detail = "all nodes work, so only the first repositories were checked for a majority"
-        found.append(Check("repositories", "note", detail, "to compare the replicas of all: gitquorum verify"))
+        found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))
     return found + lfs.never_uploaded(statuses) + webhooks.secrets_readable(statuses)  # these must not delay a recovery
 
 

@@ -1,5 +1,6 @@
 """``gitquorum repo rename | trash | undelete | purge``."""
 
+from collections.abc import Iterator
 from typing import Annotated, Any
 
 import typer
@@ -12,7 +13,7 @@ from node.command.writes import settled, write
 
 TRASH = "/-/trash"
 LIST_COMMAND = "gitquorum repo trash"
-SHOWN_MAX = 10
+PAGE, SHOWN_MAX = 1000, 10
 WRITE_S = 60.0
 """The timeout is long because a cluster's first write of this kind also adds every repository to the list of repositories."""
 
@@ -50,13 +51,18 @@ def trash(
         answer = write(url, "PATCH", TRASH, {"days": days}, check_with=LIST_COMMAND, timeout_s=WRITE_S)
         output.result(settled(answer, "the trash was not configured"), f"from now on, {_policy(days)}")
         return
-    found = _trash(url)
-    rows = [
-        (each["repo_id"], each["id"], _minute(each["deleted_at"]), each["deleted_by"], _minute(each["expires_at"]))
-        for each in found["repositories"]
-    ]
-    columns = "repository", "id", "deleted (UTC)", "by", "kept until"
-    output.result(found, table(columns, rows) if rows else f"the trash is empty; {_policy(found['days'])}")
+    if output.as_json:
+        pages = list(_trash_pages(url))
+        output.result({"days": pages[-1]["days"], "repositories": [each for page in pages for each in page["repositories"]]})
+        return
+    is_empty = True
+    for page in _trash_pages(url):
+        if rows := [_trash_row(each) for each in page["repositories"]]:
+            shown = table(("repository", "id", "deleted (UTC)", "by", "kept until"), rows)
+            shown.show_header, is_empty = is_empty, False
+            output.result(None, shown)
+    if is_empty:
+        output.result(None, f"the trash is empty; {_policy(page['days'])}")
 
 
 def undelete(
@@ -110,17 +116,20 @@ def _find(url: str, name: str, *, by_id: bool) -> dict[str, Any]:
     return found[0]
 
 
-def _trash(url: str) -> dict[str, Any]:
-    found: list[dict[str, Any]] = []
+def _trash_pages(url: str) -> Iterator[dict[str, Any]]:
     cursor = ""
     while True:
-        answer = get(url, f"{TRASH}?limit=1000{cursor}")
+        answer = get(url, f"{TRASH}?limit={PAGE}{cursor}")
         if not answer.ok:
             raise refuse(answer, "the trash cannot be listed")
-        found += answer.body["repositories"]
+        yield dict(answer.body)
         if answer.body["next"] is None:
-            return {"days": answer.body["days"], "repositories": found}
+            return
         cursor = f"&cursor={answer.body['next']}"
+
+
+def _trash_row(each: dict[str, Any]) -> tuple[str, ...]:
+    return each["repo_id"], each["id"], _minute(each["deleted_at"]), each["deleted_by"], _minute(each["expires_at"])
 
 
 def _policy(days: int) -> str:

@@ -81,6 +81,7 @@ async def test_every_reader_pages_through_a_list_on_disk(tmp_path, capsys, monke
         assert {each["repo_id"] for each in verified["repositories"]} == {*NAMES, "bob/gone", "gitquorum/access"}
         await shell.run("verify")
         assert "only the first repositories were checked" in (await shell.run("doctor --json")).out
+        assert "were checked" not in (await shell.run("doctor --all --json")).out
 
 
 async def check_lists(here, shell, bob, monkeypatch):
@@ -95,6 +96,9 @@ async def check_lists(here, shell, bob, monkeypatch):
     await shell.run("repo list --owner a/b", code=2)
     assert "owner=acme" in (await shell.rest("GET", "/repos?owner=acme&limit=1")).link
     assert [(await listed("trash", token))[0] for token in (None, bob)] == [["acme/gone", "bob/gone"], ["bob/gone"]]
+    monkeypatch.setattr("node.command.repo.names.PAGE", 1)
+    lines = (await shell.run("repo trash")).out.splitlines()
+    assert [line.split()[0] for line in lines] == ["repository", "acme/gone", "bob/gone"]
     assert (await shell.rest("GET", "/-/trash?owner=acme", token=bob)).body["repositories"] == []
 
     catalog, scans = here.cluster[A].runtime.cluster.catalog, []
