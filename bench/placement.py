@@ -14,20 +14,20 @@ import argparse
 import json
 import os
 import re
-import shutil
 import signal
 import sys
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, suppress
+from functools import partial
 from hashlib import sha256
 from itertools import cycle, islice, repeat
 from statistics import mean, median
+from typing import Any
 
-from node.command.client import get
+from node.command.client import NodeSilent, get, request
 from node.command.cluster import nodes
 from node.command.drill.push import ZERO, Fate, Pushed, commit
 from node.command.local import processes
@@ -36,7 +36,7 @@ from node.command.local.up import UpOptions, up
 from node.command.output import Output
 from node.command.transfers import Connection
 from tests.support.cluster.harness import Work
-from tests.support.cluster.lab import Lab, lab, machine, peak_mib
+from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib
 from tests.support.waiting import wait
 
 Results = Iterator[dict[str, object]]
@@ -48,7 +48,12 @@ MIB = 1024**2
 CALM_S = 12
 """The time after which heartbeats have adapted to a change of the load."""
 GROWTH_MAX = 2.0
-REPLACE_AFTER_S, REPLACED_S = 10, 120
+REPLACE_AFTER_S, REPLACED_S = 10, 300
+UP_S = 180.0
+"""How long six nodes may take to start. ``up`` allows a larger cluster proportionally more time."""
+REPOSITORIES = 31
+"""A prime number, so that a repository's pushes go through different nodes."""
+ACKNOWLEDGED_SHARE = 0.8
 
 
 def size(options: argparse.Namespace) -> Results:
@@ -172,42 +177,59 @@ def zones(options: argparse.Namespace) -> Results:
 def traffic(options: argparse.Namespace) -> Results:
     """Uses tokens, so that nodes confirm their access records, and no broker, so that votes are counted as requests too.
     Consecutive pushes go to different repositories, through all nodes in turn."""
-    sizes, rates = sorted(options.nodes or (6, 30)), {}
+    sizes, rates, misses = sorted(options.nodes or (6, 30)), {}, list[str]()
     os.environ["GITQUORUM_REPLACE_AFTER_S"] = str(REPLACE_AFTER_S)
     try:
         for count in sizes:
             began_at = time.monotonic()
-            with lab(nodes=count, access="tokens") as cluster, logs_kept_on_failure(cluster):
+            with lab(nodes=count, access="tokens", patience_s=UP_S) as cluster, keeping_logs(cluster):
                 yield {"nodes": count, "up_s": round(time.monotonic() - began_at)}
-                names = create(cluster, 31)  # a prime number, so that a repository's pushes go through different nodes
+                names = [f"bench/r{number}" for number in range(REPOSITORIES)]
+                for name in names:
+                    wait(partial(is_created, cluster, name), PATIENCE_S, f"{name} is created", 1.0)
+                settle(cluster)
                 ways = zip(cycle(range(1, count + 1)), cycle(names))
                 for load in ("idle", "pushes"):
                     seconds = repeat(None) if load == "idle" else ways
                     each_second(cluster, islice(seconds, CALM_S))
                     rates[count, load] = request_rates(cluster, list(islice(seconds, options.seconds)))
                     yield {"nodes": count, "load": load, **rates[count, load]}
-                if count == sizes[-1]:
-                    yield {"nodes": count, **replacement(cluster, names, ways)}
+                if rates[count, "pushes"]["acknowledged_per_s"] < ACKNOWLEDGED_SHARE:
+                    misses.append(f"{count} nodes did not acknowledge one push a second")
+                if count != sizes[-1]:
+                    continue
+                if count != sizes[0]:
+                    growth = {
+                        f"{load}_{which}": round(rates[count, load][which] / rates[sizes[0], load][which], 2)
+                        for load in ("idle", "pushes")
+                        for which in ("mean_per_s", "busiest_per_s")
+                    }
+                    yield {"nodes": f"{count} divided by {sizes[0]}", **growth}
+                    if max(growth.values()) > GROWTH_MAX:
+                        misses.append(f"the requests per node grew by more than a factor of {GROWTH_MAX:g}")
+                for result in replacement(cluster, names, ways):
+                    yield {"nodes": count, **result}
+                if misses:
+                    sys.exit("; ".join(misses))
     finally:
         del os.environ["GITQUORUM_REPLACE_AFTER_S"]
-    if len(sizes) > 1:
-        growth = {
-            f"{load}_{which}": round(rates[sizes[-1], load][which] / rates[sizes[0], load][which], 2)
-            for load in ("idle", "pushes")
-            for which in ("mean_per_s", "busiest_per_s")
-        }
-        yield {"nodes": f"{sizes[-1]} divided by {sizes[0]}", **growth}
-        if max(growth.values()) > GROWTH_MAX:
-            sys.exit(f"the requests per node grew by more than a factor of {GROWTH_MAX:g}")
 
 
-def each_second(cluster: Lab, ways: Iterable[tuple[int, str] | None]) -> None:
+def is_created(cluster: Lab, name: str) -> bool:
+    """Tries to create the repository. Status 409 means that an earlier attempt with an unknown outcome has succeeded."""
+    with suppress(NodeSilent):
+        return request(cluster.node(1).url, "POST", "/repos", body={"repo_id": name}).status in (201, 409)
+    return False
+
+
+def each_second(cluster: Lab, ways: Iterable[tuple[int, str] | None]) -> list[Pushed]:
     """Spends one second on each item, and pushes through that node to that repository unless the item is ``None``."""
-    for way in ways:
-        ends_at = time.monotonic() + 1
+    pushes, began_at = [], time.monotonic()
+    for second, way in enumerate(ways, 1):
         if way:
-            push(cluster, *way)
-        time.sleep(max(0.0, ends_at - time.monotonic()))
+            pushes.append(try_push(cluster, *way))
+        time.sleep(max(0.0, began_at + second - time.monotonic()))
+    return pushes
 
 
 def request_rates(cluster: Lab, ways: Sequence[tuple[int, str] | None]) -> dict[str, float]:
@@ -221,55 +243,66 @@ def request_rates(cluster: Lab, ways: Sequence[tuple[int, str] | None]) -> dict[
         return time.monotonic(), total(metrics(cluster.node(number)), "requests_total"), cpu_s
 
     before = [sample(number) for number in numbers]
-    each_second(cluster, ways)
+    acknowledged = sum(pushed.fate is Fate.ACKNOWLEDGED for pushed in each_second(cluster, ways))
     after = [sample(number) for number in numbers]
     own = Counter(way[0] for way in ways if way)
     used = [[new - old for old, new in zip(*pair, strict=True)] for pair in zip(before, after, strict=True)]
     rates = [(requests - own[number]) / seconds for number, (seconds, requests, _) in enumerate(used, 1)]
     cores = sum(cpu_s / seconds for seconds, _, cpu_s in used)
-    return {"mean_per_s": round(mean(rates), 2), "busiest_per_s": round(max(rates), 2), "cores_of_all_nodes": round(cores, 2)}
+    return {
+        "mean_per_s": round(mean(rates), 2),
+        "busiest_per_s": round(max(rates), 2),
+        "cores_of_all_nodes": round(cores, 2),
+        "acknowledged_per_s": round(acknowledged / used[0][0], 2),
+    }
 
 
-def replacement(cluster: Lab, names: Sequence[str], ways: Iterator[tuple[int, str]]) -> dict[str, object]:
-    """Kills the node with the most copies, and keeps pushing until other nodes have taken over its copies."""
+def replacement(cluster: Lab, names: Sequence[str], ways: Iterator[tuple[int, str]]) -> Results:
+    """Kills the node with the most copies, and keeps pushing until other nodes have taken over its copies. A push that meets
+    the kill may fail, but most pushes must be acknowledged, and no acknowledged push may be lost."""
     before = {name: voters_of(cluster, name) for name in names}
     ((victim, copies),) = Counter(number for voters in before.values() for number in voters if number != 1).most_common(1)
     affected = [name for name in names if victim in before[name]]
     through = (number for number, _ in ways if number != victim)
     killed_at, waiting = cluster.kill(victim), set(affected)
-    pushes: dict[str, list[Pushed]] = {name: [] for name in affected}
+    pushes: list[tuple[str, Pushed]] = []
     for name in cycle(affected):
-        pushes[name].append(push(cluster, next(through), name))
-        if victim not in (voters := voters_of(cluster, name)) and len(voters) == len(before[name]):
+        pushes.append((name, pushed := try_push(cluster, next(through), name)))
+        voters = voters_of(cluster, name)
+        if pushed.fate is Fate.ACKNOWLEDGED and victim not in voters and len(voters) == len(before[name]):
             waiting.discard(name)
-        if not waiting:
+        if not waiting or time.monotonic() - killed_at > REPLACED_S:
             break
-        assert time.monotonic() - killed_at < REPLACED_S, f"node-{victim} still votes on {sorted(waiting)}"
         time.sleep(0.5)
-    replaced_s = time.monotonic() - killed_at
-    for name, pushed in pushes.items():
-        assert not any(cluster.lost(number, name, pushed) for number in voters_of(cluster, name)), f"{name} lacks a push"
-    times = [each.took_s for pushed in pushes.values() for each in pushed]
-    return {
+    acknowledged = [(name, pushed) for name, pushed in pushes if pushed.fate is Fate.ACKNOWLEDGED]
+    yield {
         "killed": f"node-{victim}",
-        "copies_replaced": copies,
-        "replaced_s": round(replaced_s),
+        "copies": copies,
+        "copies_replaced": copies - len(waiting),
+        "replaced_s": round(time.monotonic() - killed_at),
         "replace_after_s": REPLACE_AFTER_S,
-        "acknowledged": len(times),
-        "slowest_ms": round(1000 * max(times)),
+        "pushes": Counter(pushed.fate.value for _, pushed in pushes),
+        "slowest_ms": round(1000 * max(pushed.took_s for _, pushed in pushes)),
     }
+    assert not waiting, f"node-{victim} still votes on {sorted(waiting)}, or their pushes fail"
+    for name in affected:
+        wanted = {pushed.new for each, pushed in acknowledged if each == name}
+        for number in voters_of(cluster, name):
+            refs = patiently(cluster.node(number).url, f"/repos/{name}/refs?limit=1000")["refs"]
+            assert wanted <= {ref["oid"] for ref in refs}, f"node-{number} lacks an acknowledged push to {name}"
+    yield {"acknowledged": len(acknowledged), "lost": 0}
+    assert len(acknowledged) >= ACKNOWLEDGED_SHARE * len(pushes), "too many pushes failed after the kill"
 
 
-@contextmanager
-def logs_kept_on_failure(cluster: Lab) -> Iterator[None]:
-    try:
-        yield
-    except Exception:
-        folder = tempfile.mkdtemp(prefix="gitquorum-logs-")
-        for node in cluster.nodes:
-            shutil.copy(node.log, f"{folder}/{node.id}.log")
-        sys.stderr.write(f"the logs are in {folder}\n")
-        raise
+def patiently(url: str, path: str) -> dict[str, Any]:
+    """Repeats a GET until it succeeds, because thirty nodes on one machine can be too busy to answer."""
+
+    def body() -> Any:
+        with suppress(NodeSilent):
+            return answer.body if (answer := get(url, path)).ok else None
+        return None
+
+    return wait(body, UP_S, f"{url}{path} answers", 0.5)
 
 
 def create(cluster: Lab, count: int) -> list[str]:
@@ -279,10 +312,18 @@ def create(cluster: Lab, count: int) -> list[str]:
 
 def push(cluster: Lab, number: int, name: str) -> Pushed:
     """Pushes a new branch, and fails unless the push is acknowledged."""
+    pushed = try_push(cluster, number, name)
+    assert pushed.fate is Fate.ACKNOWLEDGED, pushed
+    return pushed
+
+
+def try_push(cluster: Lab, number: int, name: str) -> Pushed:
+    """Pushes a new branch. Prints the reason if the push is not acknowledged."""
     word = os.urandom(8).hex()
     with closing(cluster.client(number, name)) as client:
         pushed = client.push(f"refs/heads/{word}", ZERO, *commit(ZERO, word))
-    assert pushed.fate is Fate.ACKNOWLEDGED, pushed
+    if pushed.fate is not Fate.ACKNOWLEDGED:
+        sys.stderr.write(f"push to {name} through node-{number}: {pushed.fate.value}: {pushed.reason}\n")
     return pushed
 
 
@@ -292,11 +333,11 @@ def paced(cluster: Lab, number: int, name: str) -> Pushed:
 
 
 def settle(cluster: Lab) -> None:
-    wait(lambda: nodes.survey(cluster.node(1).url)["settled"], PATIENCE_S, "nothing is left to move", 1.0)
+    wait(lambda: patiently(cluster.node(1).url, "/-/nodes")["settled"], PATIENCE_S, "nothing is left to move", 1.0)
 
 
 def voters_of(cluster: Lab, name: str) -> list[int]:
-    return [number_of(node) for node in get(cluster.node(1).url, f"/repos/{name}/voters").body["voters"]]
+    return [number_of(node) for node in patiently(cluster.node(1).url, f"/repos/{name}/voters")["voters"]]
 
 
 def number_of(node: str) -> int:

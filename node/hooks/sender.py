@@ -74,9 +74,9 @@ class Sender:
         self._hooks: Mapping[str, Hook] = {}
         self._by_pattern: Mapping[str, list[Backlog]] = {}
         self._voters: dict[RepoId, VoterSet] = {}
+        """The voters of each waiting repository."""
         self._handed_over = False
         """Whether a repository with waiting events got new voters. A former voter may have delivered those events."""
-        """The voters of each waiting repository."""
         self._read = 0, 0
         """The journal's incarnation and the last sequence number read. Both are needed, as a rejoin reuses sequence numbers."""
 

@@ -43,6 +43,8 @@ log = structlog.get_logger()
 
 HELLO_S = 1.0
 """How long a starting node waits for each peer to report what it has seen of this node."""
+HELLOS_AT_ONCE = 6
+"""With more peers than this, a founder waits longer for its second round, because all founders ask each other at once."""
 RELAY_S = 0.5
 """How long a peer waits for the nodes that it queries on a starting node's behalf."""
 AGAIN_S = 5.0
@@ -217,9 +219,10 @@ class Membership:
         if (left_s := self._grace_ends_at - self._env.clock.now()) > 0:
             await asyncio.sleep(left_s)
 
-    async def _hello_all(self) -> dict[NodeId, Pong | None]:
+    async def _hello_all(self, timeout_s: float = HELLO_S) -> dict[NodeId, Pong | None]:
         ping, peers = self._cluster.peers.heartbeats.ping, self._others
-        return dict(zip(peers, await asyncio.gather(*(self._hello(peer, ping(peer)) for peer in peers)), strict=True))
+        pongs = await asyncio.gather(*(self._hello(peer, ping(peer), timeout_s) for peer in peers))
+        return dict(zip(peers, pongs, strict=True))
 
     async def _hello(self, peer: NodeId, ping: Ping, timeout_s: float = HELLO_S) -> Pong | None:
         try:
@@ -279,7 +282,7 @@ class Membership:
     async def _confirmed(self, verdict: Found) -> bool:
         """Queries all members again, because a cluster may have been founded and lost since the first answers (I2)."""
         await self._grace()
-        pongs = await self._hello_all()
+        pongs = await self._hello_all(HELLO_S * max(1.0, len(self._others) / HELLOS_AT_ONCE))
         fresh = {peer: (pong.journal, pong.member_record) for peer, pong in pongs.items() if pong and pong.member_record}
         return founding(self._epochs.epoch.journal, self._identity.founders, self._others, fresh) == verdict
 

@@ -33,6 +33,7 @@ from node.ports.errors import PeerUnreachable, TransportError
 from node.ports.journal import Journal
 from node.ports.system import Clock
 from node.ports.transport import Direct
+from node.protocol.levels import Levels
 from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.protocol.reads.staleness import Instant
@@ -97,6 +98,8 @@ class _Peer:
     pinged_at: float = -math.inf
     asked_at: Instant = _NEVER
     """The same moment as ``pinged_at``, by the clocks that measure the age of a confirmation (B2)."""
+    told: tuple[Levels, int] | None = None
+    """The levels and the version of the list of nodes in the latest heartbeat to this peer."""
     watched_until: float = -math.inf
     resting: bool = False
     """Whether the peer's next heartbeat waits for its turn in the rotation."""
@@ -275,6 +278,12 @@ class Heartbeats:
             if peer.resting:
                 self._hurry[node].set()
 
+    def reconsider(self) -> None:
+        """Pings the peers that were waiting for the rotation, and have since become neighbors or troubled."""
+        for node in (*self.neighbors, *self._troubled()):
+            if (peer := self._table.get(node)) is not None and peer.resting:
+                self._hurry[node].set()
+
     def check(self, node: NodeId) -> None:
         """Pings ``node`` in a large cluster, unless that was done within the last heartbeat interval. A caller that waits for
         the peer calls this repeatedly, and so learns of the peer's death as early as in a small cluster."""
@@ -305,6 +314,8 @@ class Heartbeats:
     def _pause_s(self, node: NodeId) -> float:
         if node in self.neighbors:
             return self._neighbor_pause_s(node)
+        if self._table[node].told != (self._journal.levels.current, self._nodes.version if self._nodes else 0):
+            return self._heartbeat_s  # the change happened while the last heartbeat was under way
         now = self._clock.now()
         watched = {each for each, peer in self._table.items() if peer.suspected or now < peer.watched_until}
         watched.update(self._troubled())
@@ -372,6 +383,7 @@ class Heartbeats:
         peer, began_at = self._table[node], self._clock.now()
         peer.pinged_at, peer.asked_at, peer.resting = began_at, self._clock.instant(), False
         ping, self.sent = self.ping(node), self.sent + 1
+        peer.told = ping.levels, ping.nodes_version
         if ping.nodes_version:
             ping = replace(ping, since=self.since(node), lost=self._lost() or UNSET)
         try:

@@ -236,6 +236,7 @@ class Peers:
     def _changed(self) -> None:
         log.info("suspected peers changed", suspected=sorted(self.suspected))
         self.heartbeats.mark_active()
+        self.heartbeats.reconsider()
         self.on_change()
 
     async def watch_transport(self) -> None:

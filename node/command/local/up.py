@@ -260,10 +260,21 @@ def _slowdown(nodes: tuple[ClusterNode, ...]) -> float:
 def _wait_listed(nodes: tuple[ClusterNode, ...], timeout_s: float) -> None:
     """Waits until a new cluster has written its lists. All nodes must stay up until then, as the write needs all of them."""
     node, give_up_at = nodes[0], time.monotonic() + timeout_s
-    while (listed := get(node.url, "/-/nodes").body).get("version") == 0 or listed.get("settled") is False:
+    while _is_founding(node):
         if time.monotonic() >= give_up_at:
             raise CommandError(f"the nodes have not finished founding the cluster; see {node.log}", Exit.UNAVAILABLE)
         time.sleep(POLL_S * _slowdown(nodes))
+
+
+def _is_founding(node: ClusterNode) -> bool:
+    """Whether the lists are still being written. A running node that is too busy to answer is asked again."""
+    try:
+        listed = get(node.url, "/-/nodes").body
+    except NodeSilent:
+        if processes.running(node) is None:
+            raise
+        return True
+    return bool(listed.get("version") == 0 or listed.get("settled") is False)
 
 
 def check_ports(nodes: list[ClusterNode], or_else: str = "") -> None:

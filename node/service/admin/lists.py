@@ -51,6 +51,8 @@ RACING_MAX = 7
 """More founders than this take turns to record their steps, because each competing claim goes to all of them."""
 LAST_STEP_S = 5.0
 """How long those founders leave the completion of the lists to the last of them."""
+FIRST_STEP_S = 10.0
+"""How long each of those founders leaves the beginning of the lists to the founder before it."""
 
 log = structlog.get_logger()
 
@@ -215,13 +217,24 @@ class ListWriter:
                 if self._catalog.enabled:
                     await self._contribute()
                 elif self._wanted:
-                    await self._begin(SYSTEM)
+                    await self._begin_in_turn()
             except (NodeError, UpgradeRefused) as error:
                 if self._catalog.enabled and told != (told := str(error)):
                     log.info("repositories not listed yet", reason=told)
                 await asyncio.sleep(RETRY_S)
             else:
                 await self._changed.wait()
+
+    async def _begin_in_turn(self) -> None:
+        founders = self._catalog.founders.nodes
+        if len(founders) > RACING_MAX and (earlier := sum(node < self._env.config.me for node in founders)):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(earlier * FIRST_STEP_S):
+                    while not self._catalog.enabled:  # noqa: ASYNC110 - once in a cluster's life
+                        await asyncio.sleep(POLL_S)
+                self._changed.set()  # the caller continues with this founder's steps
+                return
+        await self._begin(SYSTEM)
 
     async def _contribute(self) -> None:
         me = self._env.config.me

@@ -26,7 +26,7 @@ from node.command.local import brokers, docker, processes
 from node.command.local.down import down
 from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.local.init import port_offset
-from node.command.local.up import UpOptions, up, why_not_ready
+from node.command.local.up import READY_TIMEOUT_S, UpOptions, up, why_not_ready
 from node.command.output import Output
 from tests.support.cluster.harness import free_port_range
 from tests.support.waiting import wait
@@ -131,7 +131,11 @@ class Lab:
 
 @contextmanager
 def lab(
-    broker: str = "direct", nodes: int = 3, image: str = docker.IMAGE, access: Literal["tokens", "open"] = "open"
+    broker: str = "direct",
+    nodes: int = 3,
+    image: str = docker.IMAGE,
+    access: Literal["tokens", "open"] = "open",
+    patience_s: float = READY_TIMEOUT_S,
 ) -> Iterator[Lab]:
     """Yields a new cluster, and removes it afterwards. ``image`` is the RabbitMQ image, if the broker runs in Docker. If
     ``tokens`` is set, requests inside the block are made as an operator."""
@@ -139,9 +143,14 @@ def lab(
         home, output = Home(Path(folder) / "state"), Output(as_json=True)
         try:
             with acting_with(CredentialStore(home)):
-                up(home, UpOptions(nodes, free_port_range(port_offset(nodes) + 1), broker, image, access=access), output)
-                made = Lab(home, home.load())
-                made.wait_well()
+                options = UpOptions(nodes, free_port_range(port_offset(nodes) + 1), broker, image, access=access)
+                try:
+                    up(home, options, output, patience_s)
+                    made = Lab(home, home.load())
+                    made.wait_well(patience_s)
+                except BaseException:
+                    _keep_logs(home.load().nodes if home.exists else ())
+                    raise
                 yield made
         finally:
             for node in home.load().nodes if home.exists else ():
@@ -156,11 +165,16 @@ def keeping_logs(cluster: Lab) -> Iterator[None]:
     try:
         yield
     except BaseException:
-        folder = tempfile.mkdtemp(prefix="gitquorum-logs-")
-        for node in cluster.nodes:
-            shutil.copy(node.log, f"{folder}/{node.id}.log")
-        sys.stderr.write(f"the logs are in {folder}\n")
+        _keep_logs(cluster.nodes)
         raise
+
+
+def _keep_logs(nodes: Iterable[ClusterNode]) -> None:
+    folder = tempfile.mkdtemp(prefix="gitquorum-logs-")
+    for node in nodes:
+        with suppress(FileNotFoundError):
+            shutil.copy(node.log, f"{folder}/{node.id}.log")
+    sys.stderr.write(f"the logs are in {folder}\n")
 
 
 def spread(values: Sequence[float]) -> dict[str, float]:

@@ -67,6 +67,12 @@ async def test_heartbeats_follow_the_work_and_a_dead_voter_is_noticed_in_time():
         assert lost["Ping"]
         assert (await cluster.push(cluster.first, 3, 2)).kind is OutcomeKind.COMMITTED
 
+        await cluster.settle(2)
+        for node in others:
+            heartbeats = peers_of(cluster, node).heartbeats
+            ages = [peer.last_seen_s for peer in heartbeats.states() if peer.node in heartbeats.neighbors]
+            assert max(ages) <= 2 * BEAT_S, "the next node replaces a dead neighbor at once"
+
         await cluster[dead].crash()
         cluster.heal()
         await cluster.settle(QUIET_S)
@@ -88,6 +94,18 @@ async def test_a_report_causes_only_a_check_and_a_neighbor_exposes_a_rollback():
         await cluster.settle(0.1)
         assert heartbeats.asked_at(reported) > before
         assert not heartbeats.suspected
+
+        await cluster.settle(QUIET_S)
+        cluster.network.rule = lambda sender, to, message: 0.1
+        heartbeats.doubt(reported)
+        await cluster.settle(0.1)
+        levels, before = cluster[A].journal.levels, heartbeats.asked_at(reported)
+        original, levels.current = levels.current, replace(levels.current, supported=levels.current.supported + 1)
+        heartbeats.doubt(reported)
+        await cluster.settle(BEAT_S + 0.2)
+        assert heartbeats.asked_at(reported) > before, "a change during a heartbeat does not wait for the rotation"
+        levels.current = original
+        cluster.heal()
 
         voters = {cluster.first, cluster.second, cluster.leaver}
         victim = next(node for node in sorted(voters) if set(peers_of(cluster, node).heartbeats.neighbors) - voters)
