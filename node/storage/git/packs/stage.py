@@ -111,10 +111,15 @@ class SmallPacks:
         return held.inline if held else None
 
     def release(self, sha256: Digest) -> None:
-        """Marks the pack as no longer needed. It is evicted when memory runs short or ``drop_released`` is called."""
+        """Marks the pack as no longer needed. It is evicted when memory runs short or ``drop_released`` is called. Older packs
+        are evicted first, because the pack of a change that was just aborted is likely to be proposed again."""
         if sha256 in self._held:
             self._held[sha256].released = True
-            self._held.move_to_end(sha256, last=False)
+
+    def retain(self, sha256: Digest) -> None:
+        """Makes the pack pending again, so that it is not evicted before its change has been written to the journal (O4)."""
+        if held := self._held.get(sha256):
+            held.released, held.since = False, self._now()
 
     def drop_released(self, sha256: Digest) -> None:
         if (held := self._held.get(sha256)) and held.released:
@@ -169,6 +174,7 @@ class DiskStage:
             self._holders.setdefault(pack.sha256, set()).add(position.digest)
             self._held[pack.sha256, position.digest] = change.repository, position.version, pack.name
             self._condemned.pop(pack.sha256, None)
+            self.small.retain(pack.sha256)
             if self.leaving is not None:
                 self.leaving.spared.add(pack.name)
 

@@ -173,6 +173,19 @@ def test_memory_is_bounded_and_pending_packs_are_never_dropped() -> None:
     assert packs.get(a.sha256) is None
 
 
+def test_the_pack_of_an_aborted_change_stays_in_memory_for_the_retry() -> None:
+    packs = SmallPacks(200)
+    old, retried, third, fourth = (InlinePack(Digest(letter * 64), bytes(50), bytes(50)) for letter in "abcd")
+    packs.add([old, retried])
+    packs.release(old.sha256)
+    packs.release(retried.sha256)
+    packs.add([third])
+    assert (packs.get(old.sha256), packs.get(retried.sha256)) == (None, retried)
+    packs.retain(retried.sha256)
+    with pytest.raises(Busy):
+        packs.add([fourth])
+
+
 async def test_a_large_pack_is_downloaded_and_verified_only_once(
     objects: DiskObjects, source: DiskObjects, tmp_path: Path
 ) -> None:
