@@ -17,6 +17,7 @@ from pathlib import Path
 from urllib.request import Request, urlopen
 
 from tests.support.cluster.harness import Cluster, Work, free_port_range, git
+from tests.support.values.git import LARGE_BYTES
 from tests.support.values.lfs import file_of
 from tests.support.waiting import wait
 
@@ -32,7 +33,7 @@ class Repository:
     def __init__(self, cluster, node):
         self.cluster, self.name = cluster, cluster.create(node)
         self.work = Work.init(cluster.folder / self.name.replace("/", "-"))
-        assert not self.push(node, 200_000)
+        assert not self.push(node, LARGE_BYTES)
         self.file = file_of(content := os.urandom(100_000)).sha256
         urlopen(
             Request(f"{cluster.url(node, self.name)}/info/lfs/objects/{self.file}", content, method="PUT"), timeout=60

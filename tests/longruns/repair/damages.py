@@ -33,6 +33,7 @@ from typing import Any
 from node.command.client import request
 from tests.support.cluster.harness import NODES, Cluster, Work, git
 from tests.support.cluster.remote import Branch, Remote
+from tests.support.values.git import LARGE_BYTES
 from tests.support.values.history import long_history
 from tests.support.waiting import wait
 
@@ -122,7 +123,7 @@ class Damages:
                 work.git("tag", "-a", "-m", "tagged", f"v{number}")
             work.git("push", "--quiet", self.cluster.url(2, name), "--tags")
             for number in range(8):
-                work.commit(f"more {number}", 20_000 if number % 4 else 400_000)
+                work.commit(f"more {number}", 20_000 if number % 4 else LARGE_BYTES)
                 work.git("push", "--quiet", self.cluster.url(1 + number % 3, name), "HEAD:refs/heads/main")
         for name in self.names:
             self.cluster.agree(name, timeout_s=60)

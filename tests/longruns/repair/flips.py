@@ -33,6 +33,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.cluster.harness import NODES, Cluster, Work, git
+from tests.support.values.git import LARGE_BYTES
 from tests.support.waiting import wait
 
 FAST = {"GITQUORUM_SCRUB_BYTES_PER_S": "1000000000"}
@@ -83,7 +84,7 @@ class Flips:
         cluster = self.cluster
         self.folder = folder
         cluster.up()
-        for label, commits, size, branches in (("small", 6, 300, 3), ("many", 3, 500, 30), ("large", 2, 400_000, 2)):
+        for label, commits, size, branches in (("small", 6, 300, 3), ("many", 3, 500, 30), ("large", 2, LARGE_BYTES, 2)):
             name = cluster.create(1, label)
             work = Work.init(folder / label)
             work.commit("first", size)
