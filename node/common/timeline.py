@@ -62,7 +62,15 @@ def picture(body: Body) -> Iterator[Row]:
 def _own_and_peers(body: Body) -> tuple[list[Body], list[Body]]:
     """Returns the coordinator's votes and the peers' votes that have timings. The peers' votes are in order of arrival."""
     timed = sorted((vote for vote in body.get("votes", ()) if vote.get("after_ms") is not None), key=lambda v: v["after_ms"])
-    return [v for v in timed if v["node_id"] == body["node_id"]], [v for v in timed if v["node_id"] != body["node_id"]]
+    coordinator = _coordinator(body)
+    return [v for v in timed if v["node_id"] == coordinator], [v for v in timed if v["node_id"] != coordinator]
+
+
+def _coordinator(body: Body) -> str:
+    """Returns the node that timed the votes, whose own vote has no transit time. After a hand-off, this is the owner of the
+    round instead of the node that received the push (C9)."""
+    local = [v["node_id"] for v in body.get("votes", ()) if v.get("after_ms") is not None and v["after_ms"] == v["held_ms"]]
+    return str(local[0] if len(local) == 1 else body["node_id"])
 
 
 def _bar(at_ms: float, ms: float, total_ms: float) -> str:
@@ -95,7 +103,7 @@ def _parts(vote: Body, body: Body) -> dict[str, float]:
     if vote["held_ms"] is None:
         return {}
     disk_ms = vote["disk_ms"] or 0.0
-    transit = {} if vote["node_id"] == body["node_id"] else {"transit": max(0.0, vote["after_ms"] - vote["held_ms"])}
+    transit = {} if vote["node_id"] == _coordinator(body) else {"transit": max(0.0, vote["after_ms"] - vote["held_ms"])}
     return {**transit, "disk": disk_ms, "work": max(0.0, vote["held_ms"] - disk_ms)}
 
 

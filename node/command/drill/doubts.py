@@ -4,7 +4,8 @@ A push is settled when a node without a fault confirms it: the change is in that
 on that node returns an outcome. A client that was cut off has no id. Its push counts as "never committed" once history has
 advanced too far to include it: the killed coordinator has forgotten the push, and its changes in flight were at most two
 versions ahead of the other nodes. A coordinator that is only paused or cut off may still continue the push. That case
-is decided at the end of the round, when all replicas are equal and none is in doubt.
+is decided at the end of the round, when all replicas are equal and none is in doubt. History is then searched once more for
+every "never committed" push, because the killed node may have handed the push to another node (C9).
 """
 
 import threading
@@ -126,6 +127,11 @@ class Doubts(threading.Thread):
         for doubt in self.all():
             if doubt.settled_at is None and equal and not doubt.pushed.txn:
                 doubt.outcome, doubt.settled_at = "never committed", time.monotonic()
+        if lost := [doubt for doubt in self.all() if doubt.outcome == "never committed"]:
+            oids = set().union(*(history.oids for history in self._histories if history.read()))
+            for doubt in lost:
+                if doubt.pushed.new in oids:
+                    doubt.outcome = "committed"
         return self.all()
 
     def _reported_outcome(self, txn: str) -> str:

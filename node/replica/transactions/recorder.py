@@ -145,6 +145,8 @@ class Transactions:
         if self._running:
             for request in requests:
                 if (running := self._running.get(first_try(request.txn))) is not None:
+                    if running.handed_off:  # the owner has decided, but the record must have the usual phases
+                        running.watch.enter("decide", self._clock.now())
                     running.watch.enter("answer", self._clock.now())
 
     def last_try(self, submitted: TxnId) -> tuple[TxnId, int | None] | None:

@@ -54,6 +54,7 @@ async def test_concurrent_pushes_are_handed_off_and_recorded_once_at_the_receivi
             record = await cluster[A].service.outcomes.transaction(outcome.txn, by=Credential())
             assert [(vote.vote, vote.after_ms is not None) for vote in record.votes] == [("yes", True)] * 3
             assert record.phases_ms["prepare"] >= 2 * HOP_S * 1000 - 1
+            assert {"queue", "prepare", "decide", "answer"} <= record.phases_ms.keys()
         for box in cluster.boxes.values():
             counted = {txn for txn, *_ in box.runtime.activity.transactions.recent_commits}
             assert all((outcome.txn in counted) == (node == box.node) for node, outcome in pushes)

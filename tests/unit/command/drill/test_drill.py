@@ -298,6 +298,18 @@ def test_a_push_through_a_dead_node_is_resolved_once_it_can_no_longer_commit(mon
         assert doubts.all()[0].outcome == expected
 
 
+def test_a_push_that_a_dead_node_had_handed_off_is_reported_as_committed(monkeypatch: pytest.MonkeyPatch) -> None:
+    ledger, doubts, push = Ledger(monkeypatch), Doubts(OTHERS, "a/b", "n"), pushed(fate=Fate.UNKNOWN)
+    doubts.add(push)
+    for version in (5, 7):
+        ledger.version = version
+        doubts.poll()
+    assert doubts.all()[0].outcome == "never committed"
+    ledger.version, ledger.oids = 8, {push.new}
+    doubts.start()
+    assert [doubt.outcome for doubt in doubts.close(True)] == ["committed"]
+
+
 def test_a_missing_push_counts_as_never_committed_only_if_all_replicas_are_equal(monkeypatch: pytest.MonkeyPatch) -> None:
     Ledger(monkeypatch)
     for equal, expected in ((True, "never committed"), (False, "")):
