@@ -187,7 +187,7 @@ def _kill_while_building(cluster: Lab) -> int:
 def _answers(cluster: Lab, number: int, names: list[str]) -> dict[str, list[object]]:
     """Returns every id with its name and state, the trash, and what each of ``names`` resolves to, through one node."""
     url, after = cluster.node(number).url, ""
-    wait(lambda: request(url, "GET", "/-/trash", timeout_s=PATIENCE_S).ok, PATIENCE_S, "the node has the list", 0.5)
+    _wait_for_list(url)
     found: dict[str, list[object]] = {"ids": [], "trash": get(url, "/-/trash?limit=1000").body["repositories"]}
     while after is not None:
         page = get(url, f"/-/copies?after={after}").body
@@ -210,8 +210,13 @@ def _while_stopped(cluster: Lab, python: str, write: Callable[[list[Path], Path]
     for node in cluster.nodes:
         processes.start(node, [python, *processes.node_command(node)[1:]])
     cluster.wait_well(PATIENCE_S)
-    wait(lambda: all(request(node.url, "GET", "/-/trash").ok for node in cluster.nodes), PATIENCE_S, "the list is read", 0.5)
+    for node in cluster.nodes:
+        _wait_for_list(node.url)
     cluster.create("bench/last")
+
+
+def _wait_for_list(url: str) -> None:
+    wait(lambda: request(url, "GET", "/-/trash", timeout_s=PATIENCE_S).ok, PATIENCE_S, "the node has the list", 0.5)
 
 
 def _try_push(cluster: Lab, number: int, name: str) -> Pushed:

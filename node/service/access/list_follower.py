@@ -42,6 +42,9 @@ CHANGES_MAX = 20_000
 """If more changes or tags than this separate the file from the register, a new file is built, which needs less memory."""
 HISTORY_PAGE = 128
 BUILD_PAGE = 10_000
+BUILD_WAIT_S = 10.0
+"""Requests wait for a build only during its first seconds. Later ones are refused at once, so that clients try another node."""
+BEING_BUILT = "its index is being built; try again, or ask another node"
 DECODED_MAX = 4096
 """How many decoded blobs are cached. Repositories with the same first voters share one blob until they are renamed."""
 
@@ -103,6 +106,7 @@ class ListFollower:
         self._list: _IndexedList | None = None
         self._tasks = Tasks()
         self._building: asyncio.Task[None] | None = None
+        self._build_began_at = 0.0
         self._saving: asyncio.Task[None] | None = None
         self._checking: asyncio.Task[None] | None = None
         self._opened = False
@@ -127,24 +131,27 @@ class ListFollower:
             file = await self._folder.open()
             self._list, self._opened = self._list or (_IndexedList(file) if file else None), True
         if self._building is not None and not self._building.done():
-            await self._build_once(register)
+            await self._build_once(register, BUILD_WAIT_S)
         known = self._list
         moves = None if known is None or known.damaged else await self._moves(known, register, continuous)
         if moves is None:
-            await self._build_once(register)
+            await self._build_once(register, BUILD_WAIT_S)
             known = self._list
             if known is None or known.position != register.position:
-                raise ListUnreadable("its index is being built; try again")
+                raise ListUnreadable(BEING_BUILT)
         assert known is not None
         self._checking = self._checking or self._tasks.spawn(self._check_regularly())
         return await self._advance(known, register, moves or {})
 
-    async def _build_once(self, register: Register) -> None:
-        """Builds a new file for ``register``, or waits for the build that is running. Cancelling the call does not cancel the
-        build. Raises ``ListUnreadable``."""
+    async def _build_once(self, register: Register, limit_s: float | None = None) -> None:
+        """Builds a new file for ``register``, or waits for the build that is running. The build continues if the call is
+        cancelled, or if it has run for ``limit_s``. Raises ``ListUnreadable``."""
+        now = self._env.clock.now()
         if self._building is None or self._building.done():
-            self._building = self._tasks.spawn(self._build_or_report(register))
-        await asyncio.shield(self._building)
+            self._building, self._build_began_at = self._tasks.spawn(self._build_or_report(register)), now
+        left_s = None if limit_s is None else max(0.0, self._build_began_at + limit_s - now)
+        if not (await asyncio.wait([self._building], timeout=left_s))[0]:
+            raise ListUnreadable(BEING_BUILT)
         if self._failure:
             raise ListUnreadable(self._failure)
 
