@@ -1,13 +1,8 @@
-"""``python -m bench.placement [PART…]``: measures a cluster with more nodes than copies. Prints one JSON line per result.
+"""``python -m bench.placement``: counts the requests that each node gets from other nodes, idle and with one push a second, on
+6 and 30 nodes. It then kills a node of the largest cluster, and waits until its copies are replaced.
 
-    size      messages and disk space for each push, on 3, 6 and 12 nodes
-    forward   a push through a node without a copy, and that node's memory while it forwards a large file
-    grow      the share of copies that move to a new node, and the pushes made during the move
-    zones     pushes while one of three zones is down
-    traffic   requests that each node gets from other nodes, idle and with one push a second, on 6 and 30 nodes; then a node
-              of the largest cluster is killed. Exits with 1 if the mean or the busiest node more than doubles
-
-All nodes share this machine's processors, so work on one node also slows the others.
+Prints one JSON line per result, and exits with 1 if the rate of the average or the busiest node more than doubles. All nodes
+share this machine's processors, so work on one node also slows the others.
 """
 
 import argparse
@@ -22,29 +17,21 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
-from hashlib import sha256
 from itertools import cycle, islice, repeat
-from statistics import mean, median
+from statistics import mean
 from typing import Any
 
 from node.command.client import NodeSilent, get, request
-from node.command.cluster import nodes
 from node.command.drill.push import ZERO, Fate, Pushed, commit
 from node.command.local import processes
 from node.command.local.home import ClusterNode
-from node.command.local.up import UpOptions, up
-from node.command.output import Output
 from node.command.transfers import Connection
-from tests.support.cluster.harness import Work
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib
 from tests.support.waiting import wait
 
 Results = Iterator[dict[str, object]]
 
 PATIENCE_S = 600.0
-PLACED_S = 3.0
-"""The time within which the files of a push are written."""
-MIB = 1024**2
 CALM_S = 12
 """The time after which heartbeats have adapted to a change of the load."""
 GROWTH_MAX = 2.0
@@ -56,128 +43,10 @@ REPOSITORIES = 31
 ACKNOWLEDGED_SHARE = 0.8
 
 
-def size(options: argparse.Namespace) -> Results:
-    """Each push goes to a voter. Heartbeats do not follow the number of pushes, so they are reported separately."""
-    for count in options.nodes or (3, 6, 12):
-        with lab(nodes=count) as cluster:
-            voters = {name: voters_of(cluster, name)[0] for name in create(cluster, 12)}
-            settle(cluster)
-            for name, number in voters.items():
-                push(cluster, number, name)
-            time.sleep(PLACED_S)
-            stored, before, began_at = stored_bytes(cluster), counters(cluster), time.monotonic()
-            pushes = [push(cluster, number, name) for _ in range(options.pushes // 12) for name, number in voters.items()]
-            after, busy_s = counters(cluster), time.monotonic() - began_at
-            time.sleep(PLACED_S)
-            used = after - before
-            yield {
-                "nodes": count,
-                "pushes": len(pushes),
-                "median_ms": median_ms(pushes),
-                "prepares_and_votes": round((used["prepares"] + used["votes"]) / len(pushes), 2),
-                "peer_requests": round((used["requests"] - used["heartbeats"]) / len(pushes), 2),
-                "heartbeats_per_s": round(used["heartbeats"] / busy_s),
-                "repository_bytes": (stored_bytes(cluster) - stored) // len(pushes),
-            }
-
-
-def forward(options: argparse.Namespace) -> Results:
-    with lab(nodes=4) as cluster:
-        (name,) = create(cluster, 1)
-        (outsider,) = {1, 2, 3, 4} - set(voters_of(cluster, name))
-        shown = cluster.local(outsider, f"/transactions/{push(cluster, outsider, name).txn}")
-        ways = {"direct": number_of(shown["node_id"]), "forwarded": outsider}
-        work = Work.init(cluster.home.folder.with_name("work"))
-        seconds: dict[str, list[float]] = {way: [] for way in ways}
-        raw: dict[str, list[Pushed]] = {way: [] for way in ways}
-        for _ in range(options.pushes // 6):
-            for way, number in ways.items():
-                work.commit()
-                seconds[way].append(work.git("push", f"{cluster.node(number).url}/{name}.git", "main").seconds)
-                raw[way].append(push(cluster, number, name))
-        for client, (direct_ms, forwarded_ms) in {
-            "git push": [round(1000 * median(each), 2) for each in seconds.values()],
-            "one POST": [median_ms(each) for each in raw.values()],
-        }.items():
-            yield {
-                "client": client,
-                "direct_ms": direct_ms,
-                "forwarded_ms": forwarded_ms,
-                "ratio": round(forwarded_ms / direct_ms, 2),
-            }
-        before_mib = node_mib(cluster, outsider)
-        yield {
-            **transfer(cluster.node(outsider).url, name, options.mib),
-            "before_mib": before_mib,
-            "peak_mib": node_mib(cluster, outsider),
-        }
-
-
-def transfer(url: str, name: str, mib: int) -> dict[str, object]:
-    """Uploads a large file, and downloads it again."""
-    block, sent, received = os.urandom(MIB), sha256(), sha256()
-    for _ in range(mib):
-        sent.update(block)
-    path, began_at = f"/{name}.git/info/lfs/objects/{sent.hexdigest()}", time.monotonic()
-    with closing(Connection(url, PATIENCE_S)) as connection:
-        with connection.request("PUT", path, {"Content-Length": str(mib * MIB)}, repeat(block, mib)) as answer:
-            assert answer.status == 200, answer.read()
-        uploaded_at = time.monotonic()
-        with connection.request("GET", path, {}) as answer:
-            while piece := answer.read(MIB):
-                received.update(piece)
-    assert sent.digest() == received.digest()
-    return {"mib": mib, "upload_s": round(uploaded_at - began_at, 1), "download_s": round(time.monotonic() - uploaded_at, 1)}
-
-
-def grow(options: argparse.Namespace) -> Results:
-    with lab(nodes=5) as cluster:
-        before = {name: voters_of(cluster, name) for name in create(cluster, options.repositories)}
-        ways = cycle([(number, name) for name in list(before)[:20] for number in before[name][:1]])
-        calm, moving = [paced(cluster, *next(ways)) for _ in range(options.pushes // 6)], []
-        up(cluster.home, UpOptions(6), Output(as_json=True))
-        began_at = time.monotonic()
-        with ThreadPoolExecutor(1) as pool:
-            settling = pool.submit(settle, cluster)
-            while not (moving and settling.done()):
-                moving.append(paced(cluster, *next(ways)))
-            settling.result()
-        took_s = time.monotonic() - began_at
-        moved = sum(len({*voters_of(cluster, name)} - {*voters}) for name, voters in before.items())
-        time.sleep(PLACED_S)
-        after = [paced(cluster, *next(ways)) for _ in range(options.pushes // 6)]
-        yield {
-            "nodes": "5 to 6",
-            "repositories": len(before),
-            "moved_percent": round(100 * moved / (3 * len(before)), 1),
-            "ideal_percent": round(100 / 6, 1),
-            "moving_s": round(took_s, 1),
-            "median_ms": {"before": median_ms(calm), "meanwhile": median_ms(moving), "after": median_ms(after)},
-            "copies": [len(list(node.data.glob("bench/*.git"))) for node in cluster.home.load().nodes],
-        }
-
-
-def zones(options: argparse.Namespace) -> Results:
-    with lab(nodes=6) as cluster:
-        for node, zone in zip(cluster.nodes, "aabbcc", strict=True):
-            nodes.update(cluster.node(1).url, node.id, {"zone": zone})
-        settle(cluster)
-        ways = [(number, name) for name in create(cluster, 20) for number in (1, 2, 3, 4)]
-        before = [push(cluster, *way) for way in ways]
-        cluster.kill(5)
-        cluster.kill(6)
-        after = [push(cluster, *way) for way in ways]
-        yield {
-            "acknowledged": len(after),
-            "median_ms": {"before": median_ms(before), "after": median_ms(after)},
-            "slowest_ms": round(1000 * max(each.took_s for each in after)),
-        }
-
-
 def traffic(options: argparse.Namespace) -> Results:
     """Uses tokens, so that nodes confirm their access records, and no broker, so that votes are counted as requests too.
     Consecutive pushes go to different repositories, through all nodes in turn."""
-    sizes, rates, misses = sorted(options.nodes or (6, 30)), {}, list[str]()
+    sizes, rates, misses = sorted(options.nodes), {}, list[str]()
     os.environ["GITQUORUM_REPLACE_AFTER_S"] = str(REPLACE_AFTER_S)
     try:
         for count in sizes:
@@ -344,26 +213,6 @@ def number_of(node: str) -> int:
     return int(node.removeprefix("node-"))
 
 
-def median_ms(pushes: Sequence[Pushed]) -> float:
-    return round(1000 * median(each.took_s for each in pushes), 2)
-
-
-def counters(cluster: Lab) -> Counter[str]:
-    """Returns the message counters, summed over all nodes."""
-    series = {
-        "prepares": "asked_total",
-        "votes": "votes_total",
-        "heartbeats": "heartbeats_total",
-        "requests": 'requests_total{route="peer"',
-    }
-    found = Counter[str]()
-    for node in cluster.nodes:
-        text = metrics(node)
-        for name, start in series.items():
-            found[name] += total(text, start)
-    return found
-
-
 def metrics(node: ClusterNode) -> str:
     with closing(Connection(f"http://127.0.0.1:{node.metrics_port}", 10)) as port, port.request("GET", "/metrics", {}) as got:
         return got.read().decode()
@@ -374,34 +223,26 @@ def total(text: str, start: str) -> int:
     return round(sum(map(float, re.findall(rf"^gitquorum_{re.escape(start)}.* (\S+)$", text, re.MULTILINE))))
 
 
-def stored_bytes(cluster: Lab) -> int:
-    return sum(path.stat().st_size for node in cluster.nodes for path in (node.data / "bench").rglob("*") if path.is_file())
-
-
 def node_mib(cluster: Lab, number: int) -> int:
     process = processes.running(cluster.node(number))
     assert process is not None
     return peak_mib(process.pid)
 
 
+if __name__ == "__main__":
+    main()
+
+
 def main() -> None:
-    parts = {part.__name__: part for part in (size, forward, grow, zones, traffic)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("parts", nargs="*", metavar="PART")
-    parser.add_argument("--nodes", type=int, nargs="+", help="cluster sizes for size and traffic")
-    parser.add_argument("--seconds", type=int, default=20, help="length of each measurement of traffic")
-    parser.add_argument("--pushes", type=int, default=600)
-    parser.add_argument("--repositories", type=int, default=1000)
-    parser.add_argument("--mib", type=int, default=1024, help="size of the forwarded file")
+    parser.add_argument("--nodes", type=int, nargs="+", default=(6, 30), help="the cluster sizes")
+    parser.add_argument("--seconds", type=int, default=20, help="the length of each measurement")
     options = parser.parse_args()
-    if unknown := set(options.parts) - parts.keys():
-        parser.error(f"no such part: {min(unknown)}")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    os.environ["GITQUORUM_JOIN_PACKS"] = "0"  # repacks would be counted as the pushes' messages and bytes
-    for name in options.parts or parts:
-        for result in parts[name](options):
-            sys.stdout.write(json.dumps({"part": name, **result, **machine()}) + "\n")
-            sys.stdout.flush()
+    os.environ["GITQUORUM_JOIN_PACKS"] = "0"  # repacks would be counted as the pushes' messages
+    for result in traffic(options):
+        sys.stdout.write(json.dumps({**result, **machine()}) + "\n")
+        sys.stdout.flush()
 
 
 if __name__ == "__main__":
