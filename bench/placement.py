@@ -229,10 +229,6 @@ def node_mib(cluster: Lab, number: int) -> int:
     return peak_mib(process.pid)
 
 
-if __name__ == "__main__":
-    main()
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--nodes", type=int, nargs="+", default=(6, 30), help="the cluster sizes")
