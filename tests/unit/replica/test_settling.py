@@ -1,4 +1,4 @@
-"""Every ``unknown`` outcome can be resolved, even if the coordinator loses its disk. ``aborted`` is always certain."""
+"""An ``unknown`` outcome with a base can be resolved, even if the coordinator loses its disk. ``aborted`` is always certain."""
 
 import asyncio
 import random
@@ -27,7 +27,9 @@ def lose(cluster: InProcessCluster, lost: Callable[[NodeId, NodeId, Message], bo
     cluster.network.rule = lambda sender, to, message: None if lost(sender, to, message) else QUICK
 
 
-async def ask(cluster: InProcessCluster, node: NodeId, told: Outcome) -> TransactionRecord:
+async def ask(cluster: InProcessCluster, node: NodeId, told: Outcome) -> TransactionRecord | None:
+    if told.base is None:  # the push was handed to another node
+        return await cluster[node].service.outcomes.transaction(told.txn, by=Credential())
     return await cluster[node].service.outcomes.at(told.txn, told.base, by=Credential())
 
 
@@ -239,11 +241,11 @@ async def _random_faults(cluster: InProcessCluster, chance: random.Random, seen:
 
     async def note(ref: RefName, node: NodeId) -> None:
         try:
-            outcome = (await ask(cluster, node, unknown[ref])).outcome
+            record = await ask(cluster, node, unknown[ref])
         except NodeError:  # the node is rejoining, or has crashed in the meantime
             assert not calm
         else:
-            answers.append((ref, outcome))
+            answers.append((ref, (record and record.outcome) or UNKNOWN))
 
     unknown: dict[RefName, Outcome] = {}
     answers: list[tuple[RefName, OutcomeKind | None]] = []
@@ -265,12 +267,16 @@ async def _random_faults(cluster: InProcessCluster, chance: random.Random, seen:
     await cluster.settle(15)
     calm = True
     await asyncio.gather(*pushes)
-    for ref in unknown:
+    open_ended = set()
+    for ref, told in unknown.items():
         for node in cluster.nodes:
             await note(ref, node)
-            assert answers[-1][1] in (COMMITTED, ABORTED)
+            if answers[-1][1] is UNKNOWN:
+                assert told.base is None
+                open_ended.add(ref)
     await cluster.push(victim, 99, ref=OTHER)
     refs = (await cluster.read(victim)).refs
+    assert not open_ended.intersection(refs), "a lookup must find every committed push"
     for ref, outcome in answers:
         assert outcome in (UNKNOWN, COMMITTED if ref in refs else ABORTED), (ref, unknown[ref], answers)
         seen[outcome.value] += 1

@@ -52,10 +52,10 @@ def test_the_outcome_is_always_shown_but_progress_only_at_a_terminal(server: Ser
     work = server.work()
     said = {}
     for name, option in (("loud", "--progress"), ("quiet", "--quiet")):
-        (work / "noise").write_bytes(os.urandom(300_000))
+        (work / "noise").write_bytes(os.urandom(600_000))
         server.commit(work, name)
         said[name] = server.git("push", option, "origin", f"main:{name}", cwd=work).err
-    assert "remote: gitquorum: staging 0.3 MB on no peer" in said["loud"]
+    assert "remote: gitquorum: staging 0.6 MB on no peer" in said["loud"]
     assert "staging" not in said["quiet"]
     assert "committed on 1/1" in said["loud"]
     assert "committed on 1/1" in said["quiet"]
