@@ -9,6 +9,7 @@ import re
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from io import BytesIO
 from itertools import count
 from typing import Any, Self
 
@@ -163,15 +164,18 @@ class Client:
         via: str = "rest",
         updates: tuple[Update, ...] = (),
         to: str = "",
+        data: bytes = b"",
         **request: Any,
     ) -> Operation:
         start = self._recorder.now()
+        if data:
+            request["data"] = BytesIO(data)  # aiohttp warns about a large body that is passed as bytes
         try:
             async with self._session.request(method, self._urls[node] + path, **request) as answer:
-                data = await answer.read()
-                told = understand(answer.status, answer.headers, data)
+                body = await answer.read()
+                told = understand(answer.status, answer.headers, body)
                 if answer.status == 500:
-                    self._recorder.odd.append(f"node-{node} {method} {path}: {data[:300]!r}")
+                    self._recorder.odd.append(f"node-{node} {method} {path}: {body[:300]!r}")
         except aiohttp.ClientConnectorError as error:
             told = ParsedResponse(Outcome.UNSENT, str(error))
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
@@ -179,9 +183,7 @@ class Client:
         except (AssertionError, ValueError, KeyError) as error:
             told = ParsedResponse(Outcome.UNKNOWN, f"not understood: {error!r}")
             self._recorder.odd.append(f"node-{node} {method} {path}: {error!r}")
-        return self._recorder.add(
-            self.name, kind, repository, node, start, told, via, updates, to, len(request.get("data", b""))
-        )
+        return self._recorder.add(self.name, kind, repository, node, start, told, via, updates, to, len(data))
 
 
 def _refused(status: int, data: bytes) -> ParsedResponse:
