@@ -169,7 +169,8 @@ def each_listed(url: str, path: str = "/repos", owner: str = "", cursor: str = "
             continue
         if not answer.ok:
             raise refuse(answer, "repositories cannot be listed" if path == "/repos" else "the trash cannot be listed")
-        yield from (each for each in answer.body["repositories"] if each["repo_id"].lower().startswith(owner and f"{owner}/"))
+        page = answer.body.get("repositories", [])
+        yield from (each for each in page if each["repo_id"].lower().startswith(owner and f"{owner}/"))
         if not (cursor := answer.body.get("next")):
             return
 
