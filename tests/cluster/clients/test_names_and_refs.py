@@ -11,6 +11,7 @@ from tests.support.cluster.harness import git, refs_of
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
+@pytest.mark.long
 def test_unusual_names_and_refs_survive_gc_fork_mirror_import_and_restore(ssh, work, tmp_path):
     name, logo = "ada/.GitHub", os.urandom(1000)
     assert ssh.post(1, "/repos", {"repo_id": name}).ok

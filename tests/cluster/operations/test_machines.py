@@ -71,6 +71,8 @@ def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machin
         made.close()
 
 
+@pytest.mark.long
+@pytest.mark.slow
 def test_nodes_on_three_machines_vote_catch_up_and_forward_over_tls(machines: Machines, tmp_path: Path) -> None:
     assert request(machines.urls[0], "POST", "/repos", body={"repo_id": "alice/project"}).status == 201
     machines.stop(2)

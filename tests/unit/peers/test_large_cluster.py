@@ -126,6 +126,7 @@ async def test_a_report_causes_only_a_check_and_a_neighbor_exposes_a_rollback():
 
 @simulated
 async def test_confirmations_of_access_records_spread_through_heartbeats_and_keep_their_age():
+    """Passing a confirmation on must not extend the life of a revoked token (B6)."""
     async with Placed(7) as cluster:
         await cluster.rebalanced()
         voters = cluster[A].service.access.voters.nodes

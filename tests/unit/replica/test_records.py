@@ -231,8 +231,9 @@ async def test_a_retry_is_reported_under_both_ids() -> None:
 
 
 @simulated
-async def test_a_retried_push_can_be_looked_up_by_its_first_id_after_a_crash() -> None:
-    """A retry gets a new ID, but the client knows only the first one (C6)."""
+async def test_a_retried_push_can_be_looked_up_by_its_first_id_after_a_crash(monkeypatch) -> None:
+    """A retry gets a new ID, but the client knows only the first one (C6). A must not hand the retry to B."""
+    monkeypatch.setattr("node.replica.delegation.HAND_OFF_UPDATES_MAX", 0)
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)

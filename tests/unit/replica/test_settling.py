@@ -207,7 +207,7 @@ async def test_many_concurrent_lookups_cause_few_proposals() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.long)])
 @simulated
 async def test_reported_outcomes_stay_consistent_under_random_faults(nodes: int) -> None:
     """Messages are lost or late while pushes compete, coordinators crash or lose their disks, and all nodes are queried."""
