@@ -63,7 +63,7 @@ class Lab:
         answer = request(self.node(number).url, "GET", f"/repos/{repository}")
         assert answer.ok, answer
         history = NodeHistory(self.target(number), repository)
-        assert history.read(), f"node-{number} does not tell its history"
+        wait(history.read, 60, f"node-{number} has its whole history", 0.5)  # after a snapshot, it follows in the background
         return len({each.new for each in pushed if each.fate is Fate.ACKNOWLEDGED} - history.oids)
 
     def local(self, number: int, path: str) -> dict[str, Any]:
