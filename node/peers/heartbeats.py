@@ -14,12 +14,14 @@ size of the cluster. The neighbors witness the node's journal epoch (R4). The ot
     a lost peer                     the first node to notice pings all others once, and each of them checks for itself
 
 The rotation and the reports follow Das, Gupta and Motivala, "SWIM", 2002. A report alone never makes a peer suspected.
+``ping_limiter.py`` limits all of these pings while the machine is overloaded.
 """
 
 import asyncio
 import math
 from collections import deque
 from collections.abc import Callable, Container, Iterable
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
@@ -29,6 +31,7 @@ import structlog
 from node.common.tasks import Supervisor
 from node.peers.epochs import SeenEpochs
 from node.peers.nodes import Nodes
+from node.peers.ping_limiter import PingLimiter
 from node.ports.errors import PeerUnreachable, TransportError
 from node.ports.journal import Journal
 from node.ports.system import Clock
@@ -157,6 +160,7 @@ class Heartbeats:
         self._hurry: dict[NodeId, asyncio.Event] = {}
         self._watchers: dict[NodeId, asyncio.Task[None]] = {}
         self._peers_changed = asyncio.Event()
+        self._limiter = PingLimiter(heartbeat_s)
         self.set_peers(urls)
 
     def set_peers(self, urls: Iterable[tuple[NodeId, str]]) -> None:
@@ -287,12 +291,13 @@ class Heartbeats:
     def check(self, node: NodeId) -> None:
         """Pings ``node`` in a large cluster, unless that was done within the last heartbeat interval. A caller that waits for
         the peer calls this repeatedly, and so learns of the peer's death as early as in a small cluster."""
-        if self.large and (peer := self._table.get(node)) and self._clock.now() - peer.pinged_at >= self._heartbeat_s:
+        if self.large and (peer := self._table.get(node)) and self._clock.now() - peer.pinged_at >= self._interval_s:
+            self._limiter.expedite(node)
             self._hurry[node].set()
 
     def announce(self) -> None:
         """Pings all peers of a large cluster once. An overloaded node loses peers all the time, so the rate is limited."""
-        if self.large and self._clock.now() - self._announced_at >= IDLE_SLOWER * self._heartbeat_s:
+        if self.large and self._clock.now() - self._announced_at >= IDLE_SLOWER * self._interval_s:
             self._announced_at = self._clock.now()
             for hurry in self._hurry.values():
                 hurry.set()
@@ -308,6 +313,11 @@ class Heartbeats:
                 self._hurry[node].set()
 
     @property
+    def _interval_s(self) -> float:
+        """The heartbeat interval for peers other than the neighbors. It grows while the machine is overloaded."""
+        return self._heartbeat_s * self._limiter.backoff
+
+    @property
     def _turn_s(self) -> float:
         return IDLE_SLOWER * self._heartbeat_s / FULL_RATE_PEERS
 
@@ -315,12 +325,12 @@ class Heartbeats:
         if node in self.neighbors:
             return self._neighbor_pause_s(node)
         if self._table[node].told != (self._journal.levels.current, self._nodes.version if self._nodes else 0):
-            return self._heartbeat_s  # the change happened while the last heartbeat was under way
+            return self._interval_s  # the change happened while the last heartbeat was under way
         now = self._clock.now()
         watched = {each for each, peer in self._table.items() if peer.suspected or now < peer.watched_until}
         watched.update(self._troubled())
         if node in watched:
-            return self._heartbeat_s * max(1.0, len(watched) / FULL_RATE_PEERS)
+            return self._interval_s * max(1.0, len(watched) / FULL_RATE_PEERS)
         self._table[node].resting = True
         return 2 * len(self._table) * self._turn_s  # the rotation comes first, unless a jump of the clock skips the peer's turn
 
@@ -351,7 +361,9 @@ class Heartbeats:
         while self.large:
             turns = self.wall_ms() / 1000 / self._turn_s
             self.check(self._ring[round(turns) % len(self._ring)])
-            await asyncio.sleep((round(turns) + 1 - turns) * self._turn_s)
+            pause_s, began_at = (round(turns) + 1 - turns) * self._turn_s, self._clock.now()
+            await asyncio.sleep(pause_s)
+            self._limiter.on_timer(self._clock.now() - began_at - pause_s)
 
     async def _keep_pinging(self, node: NodeId) -> None:
         while True:
@@ -373,11 +385,12 @@ class Heartbeats:
             await asyncio.sleep(0.05)  # at most 20 pings a second, however often ``doubt`` is called
 
     async def _send_ping(self, node: NodeId) -> None:
-        try:
-            await self._ping_once(node)
-        except _Suspended:
-            log.info("process was suspended", peer=node)
-            await self._ping_once(node, again=True)
+        async with nullcontext() if node in self.neighbors else self._limiter.slot(node):
+            try:
+                await self._ping_once(node)
+            except _Suspended:
+                log.info("process was suspended", peer=node)
+                await self._ping_once(node, again=True)
 
     async def _ping_once(self, node: NodeId, *, again: bool = False) -> None:
         peer, began_at = self._table[node], self._clock.now()

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from node.access.records import REGISTER
 from node.peers.heartbeats import IDLE_BEATS, IDLE_SLOWER, NEIGHBORS
+from node.peers.ping_limiter import PingLimiter
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import HookMarks, Ping, Pong, Query
 from node.protocol.model.names import RepositoryName
@@ -80,6 +81,44 @@ async def test_heartbeats_follow_the_work_and_a_dead_voter_is_noticed_in_time():
         assert most_sent(polled) <= (NEIGHBORS / BEAT_S + 1) * 5 + 1, "a dead node and /health speed up only the neighbors"
         await cluster[dead].start()
         await cluster.wait_for(lambda: not any(peers_of(cluster, node).suspected for node in cluster.nodes), 2)
+
+
+@simulated
+async def test_an_overloaded_node_pings_less_often_and_then_recovers():
+    async with Placed(9) as cluster:
+        await cluster.rebalanced()
+        heartbeats, clock = peers_of(cluster, A).heartbeats, cluster[A].runtime.env.clock
+        watched = set(cluster.nodes) - {A, *heartbeats.neighbors}
+
+        async def watched_pings():
+            counts = await pings(cluster, 8, lambda: [heartbeats.watch(node) for node in watched])
+            return sum(counts[A, node] for node in watched)
+
+        usual, punctual = await watched_pings(), clock.now
+        clock.now = lambda began_at=punctual(): punctual() + 0.1 * (punctual() - began_at)  # every timer seems late
+        await cluster.settle(5)
+        assert await watched_pings() < usual / 3
+        clock.now = lambda offset=clock.now() - punctual(): punctual() + offset
+        await cluster.settle(40)
+        assert await watched_pings() >= 0.9 * usual
+
+
+@simulated
+async def test_few_pings_are_in_flight_but_an_urgent_one_does_not_wait():
+    limiter, sent_at, began_at = PingLimiter(BEAT_S), {}, now()
+
+    async def ping(node, takes_s):
+        async with limiter.slot(node):
+            sent_at[node] = round(now() - began_at, 2)
+            await asyncio.sleep(takes_s)
+
+    takes_s = {"dead": SUSPECT_S, "quick": 0.2, "also dead": SUSPECT_S, "cancelled": 0, "last": 0, "urgent": 0}
+    tasks = {node: asyncio.create_task(ping(node, seconds)) for node, seconds in takes_s.items()}
+    await asyncio.sleep(0.1)
+    limiter.expedite("urgent")
+    tasks["cancelled"].cancel()
+    await asyncio.wait(tasks.values())
+    assert sent_at == {"dead": 0, "quick": 0, "urgent": 0.1, "also dead": 0.2, "last": BEAT_S}
 
 
 @simulated
