@@ -8,6 +8,7 @@ of a cluster must be visible even without a majority. If the cluster is down, th
 from typing import Any
 
 from rich.console import Group
+from rich.table import Table
 from rich.text import Text
 
 from node.command.client import NodeSilent, at_once, get
@@ -22,6 +23,8 @@ from node.command.repo.repositories import counted, list_repos
 
 REQUEST_TIMEOUT_S = 3.0
 REPOSITORIES_MAX = 50
+COLUMNS_MAX = 15
+"""A cluster with more nodes does not get a column for each of them."""
 
 
 def status(home: PartialCluster, output: Output) -> dict[str, Any]:
@@ -167,7 +170,7 @@ def _human(state: dict[str, Any]) -> Group:
     if state["repositories"]:
         listed = [replica["node_id"] for repo in state["repositories"] for replica in repo["replicas"]]
         names = [node["id"] for node in state["nodes"]] if state["cluster"] else sorted(set(listed))
-        parts += ["", table(("repository", *names), [_replica_row(repo, names) for repo in state["repositories"]])]
+        parts += ["", _versions_table(state["repositories"], names)]
     if state["more_repositories"]:
         parts.append("… and more: gitquorum repo list")
     return Group(*parts)
@@ -196,6 +199,17 @@ def _word(node: dict[str, Any]) -> str:
     if node["serving"]:
         return "not ready to write"
     return "silent" if node["running"] else "down"
+
+
+def _versions_table(repositories: list[dict[str, Any]], names: list[str]) -> Table:
+    if len(names) <= COLUMNS_MAX:
+        return table(("repository", *names), [_replica_row(repo, names) for repo in repositories])
+    return table(("repository", "copies"), [(repo["repo_id"], _copies(repo)) for repo in repositories])
+
+
+def _copies(repo: dict[str, Any]) -> str:
+    names = [replica["node_id"] for replica in repo["replicas"]]
+    return ", ".join(f"{name} {cell}" for name, cell in zip(names, _replica_row(repo, names)[1:], strict=True)) or "?"
 
 
 def _replica_row(repo: dict[str, Any], names: list[str]) -> list[str]:

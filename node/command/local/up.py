@@ -35,6 +35,9 @@ READY_TIMEOUT_S = 60.0
 POLL_S = 0.1
 NODES_AT_ONCE = 6
 """The timeout and the polling interval suit this many nodes. Both grow in a larger cluster, whose nodes share one machine."""
+FOUNDERS, FOUNDERS_MAX = 5, 15
+"""A cluster of more than ``FOUNDERS_MAX`` nodes is founded by ``FOUNDERS`` of them, and then grows. All founders vote on the
+first changes, which would overload a small machine."""
 WRITE_PROBE = "/readyz?role=write"
 OTHER_PORTS = "gitquorum up --base-port 3101"
 
@@ -169,8 +172,11 @@ def _find_or_make(home: Home, options: UpOptions, counts: dict[str, int], output
         nodes, base_port = sum(counts.values()) or options.nodes or 3, options.base_port or PORT
         numbers = range(1, min(nodes, NODES_MAX) + 1)
         check_ports([home.local_node(f"node-{number}", base_port + port_offset(number)) for number in numbers], OTHER_PORTS)
-        cluster = init(home, nodes=nodes, base_port=base_port, access=options.access, regions=counts)
-        output.progress(f"made {home.folder}: {nodes} nodes, ports {base_port} to {cluster.nodes[-1].port}")
+        founders = FOUNDERS if not counts and FOUNDERS_MAX < nodes <= NODES_MAX else nodes
+        cluster = init(home, nodes=founders, base_port=base_port, access=options.access, regions=counts)
+        output.progress(f"made {home.folder}: {founders} nodes, ports {base_port} to {cluster.nodes[-1].port}")
+        if founders < nodes:
+            output.progress(f"{nodes - founders} more nodes will join them, which can take several minutes")
         return cluster
     cluster = home.load()
     fewer = options.nodes is not None and options.nodes < len(cluster.nodes)

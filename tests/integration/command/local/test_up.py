@@ -9,8 +9,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from node.command.cluster.status import status
-from node.command.local import faults, processes
+from node.command.cluster.status import _versions_table, status
+from node.command.local import faults, grow, processes
 from node.command.local.down import down
 from node.command.local.home import Home
 from node.command.local.up import UpOptions, next_steps, up
@@ -40,6 +40,32 @@ def test_up_creates_and_starts_three_nodes_and_reports_the_broker(home: Home, op
     assert any(line.startswith("broker: no broker: direct transport") for line in output.said)
     assert all(pids(home).values())
     assert f":{options.base_port}/alice/project.git" in next_steps(result, "gitquorum")
+
+
+def test_a_large_cluster_is_founded_by_five_nodes_and_then_grows(home: Home, options: UpOptions, monkeypatch) -> None:
+    started = []
+
+    def start(home, cluster, *_):
+        started.append(len(cluster.nodes))
+        return cluster, []
+
+    monkeypatch.setattr("node.command.local.up.check_ports", lambda *_: None)
+    monkeypatch.setattr("node.command.local.up._start_missing", start)
+    monkeypatch.setattr("node.command.local.account.first", lambda home, cluster, _: cluster)
+    monkeypatch.setattr("node.command.cluster.nodes.survey", lambda url: {"nodes": []})
+    up(home, UpOptions(nodes=30, base_port=3001, broker="direct"), Recorder())
+    assert started == [5, 30]
+    assert [grow.is_new(node) for node in home.load().nodes] == [False] * 5 + [True] * 25
+
+
+def test_status_of_a_large_cluster_lists_the_copies_instead_of_a_column_for_each_node() -> None:
+    replicas = [{"node_id": "node-2", "version": 7, "state": "current"}, {"node_id": "node-29", "state": "unreachable"}]
+    repositories = [{"repo_id": "ada/web", "replicas": replicas}, {"repo_id": "ada/api", "replicas": []}]
+    shown = _versions_table(repositories, [f"node-{number}" for number in range(1, 31)])
+    assert [[str(cell) for cell in column.cells] for column in shown.columns] == [
+        ["ada/web", "ada/api"],
+        ["node-2 v7 current, node-29 unreachable", "?"],
+    ]
 
 
 def test_up_starts_nothing_if_the_cluster_is_already_running(home: Home, options: UpOptions) -> None:
