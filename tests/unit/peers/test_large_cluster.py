@@ -95,10 +95,12 @@ async def test_an_overloaded_node_pings_less_often_and_then_recovers():
             return sum(counts[A, node] for node in watched)
 
         usual, punctual = await watched_pings(), clock.now
-        clock.now = lambda began_at=punctual(): punctual() + 0.1 * (punctual() - began_at)  # every timer seems late
+        began_at = now()
+        clock.now = lambda: punctual() + 0.1 * (now() - began_at)  # every timer seems to fire late
         await cluster.settle(5)
         assert await watched_pings() < usual / 3
-        clock.now = lambda offset=clock.now() - punctual(): punctual() + offset
+        offset = clock.now() - punctual()
+        clock.now = lambda: punctual() + offset
         await cluster.settle(40)
         assert await watched_pings() >= 0.9 * usual
 
