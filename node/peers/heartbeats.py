@@ -263,10 +263,12 @@ class Heartbeats:
             nodes=self._nodes.update_for(peer) if self._nodes else b"",
         )
 
-    def doubt(self, node: NodeId) -> None:
-        """Pings ``node`` now instead of at the next heartbeat, for example because a request to it failed."""
+    def doubt(self, node: NodeId, *, urgent: bool = False) -> None:
+        """Pings ``node`` now instead of at the next heartbeat. An ``urgent`` ping does not wait for other pings."""
         self.mark_active()
         if node in self._hurry:
+            if urgent:
+                self._limiter.expedite(node)
             self._hurry[node].set()
 
     def mark_active(self) -> None:

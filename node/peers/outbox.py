@@ -248,7 +248,7 @@ class Outbox:
             if request.to == to and not request.failed:
                 request.failed = True
                 self._breakers.ended(to)
-        self._heartbeats.doubt(to)
+        self._heartbeats.doubt(to, urgent=True)
 
     def _watch(self) -> None:
         if self._timer is None and self._waiting:
@@ -268,7 +268,7 @@ class Outbox:
             elif request.doubted or now - request.sent_at < DOUBT_S:
                 continue
             request.doubted = True
-            self._heartbeats.doubt(request.to)
+            self._heartbeats.doubt(request.to, urgent=True)
         self._router.hedge(now)
         self._watch()
 

@@ -104,6 +104,16 @@ async def test_an_overloaded_node_pings_less_often_and_then_recovers():
         await cluster.settle(40)
         assert await watched_pings() >= 0.9 * usual
 
+        voter, *dead = sorted(watched)
+        cluster.lose(lambda sender, to, _: sender == A and to in dead)
+        for node in (*dead, voter):
+            heartbeats.doubt(node)
+        await cluster.settle(0.1)
+        before = heartbeats.asked_at(voter)
+        heartbeats.doubt(voter, urgent=True)
+        await cluster.settle(0.1)
+        assert heartbeats.asked_at(voter) > before, "the ping to an overdue voter does not wait for those to dead peers"
+
 
 @simulated
 async def test_few_pings_are_in_flight_but_an_urgent_one_does_not_wait():

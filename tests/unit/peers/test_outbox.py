@@ -82,7 +82,9 @@ class Desk:
         self.doubted: list[NodeId] = []
         epochs: Any = SimpleNamespace(epoch=JournalEpoch(1, "journal", 1, "start", 1), incarnations=(), seen={})
         self.breakers = Breakers([TWO, THREE], needed=2, suspected=frozenset, on_change=lambda: None)
-        detector = SimpleNamespace(mark_active=lambda: None, watch=lambda node: None, doubt=self.doubted.append)
+        detector = SimpleNamespace(
+            mark_active=lambda: None, watch=lambda node: None, doubt=lambda node, urgent: self.doubted.append(node)
+        )
         clock, heartbeats = LoopClock(), cast(Heartbeats, detector)
         router = Router(clock, [TWO, THREE], self.post, None)
         self.outbox = Outbox(clock, router, SeenEpochs(epochs), self.breakers, RetryBudget(clock), heartbeats)
