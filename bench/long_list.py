@@ -152,17 +152,28 @@ def upgrade(options: argparse.Namespace) -> dict[str, object]:
         assert len(before["trash"]) == len(names[2::3])
         assert before["names"][1 : len(names) : 3] == before["names"][len(names) :] == [(200, name) for name in renamed]
         _tell("upgrading")
-        for number in (1, 2, 3):
-            processes.stop([cluster.node(number)], PATIENCE_S)
-            pushed.append(paced(cluster, number % 3 + 1, names[0]))
-            cluster.start(number)
-            cluster.wait_well(PATIENCE_S)
-        with ThreadPoolExecutor(2) as pool:
-            pool.submit(_gitquorum, sys.executable, home, "upgrade", "finalize")
-            killing = pool.submit(_kill_while_building, cluster)
-            while not killing.done():
-                pushed.append(_try_push(cluster, 1, names[0]))
-            interrupted = killing.result()
+        running, ended = [1, 2, 3], Event()
+
+        def push_until_ended(client: int) -> None:
+            while not ended.is_set():
+                pushed.append(_try_push(cluster, running[client], names[0]))
+
+        with ThreadPoolExecutor(3) as pool:
+            clients = [pool.submit(push_until_ended, client) for client in (0, -1)]
+            try:
+                for number in (1, 2, 3):
+                    running.remove(number)
+                    processes.stop([cluster.node(number)], PATIENCE_S)
+                    pushed.append(paced(cluster, running[0], names[0]))
+                    cluster.start(number)
+                    cluster.wait_well(PATIENCE_S)
+                    running.append(number)
+                pool.submit(_gitquorum, sys.executable, home, "upgrade", "finalize")
+                interrupted = _kill_while_building(cluster)
+            finally:
+                ended.set()
+            for client in clients:
+                client.result()
         assert interrupted, "no node was killed while it built its index: use more --names"
         _tell("starting the killed nodes, and comparing their answers")
         for number in (1, 2, 3):
