@@ -5,7 +5,7 @@ Scripts may rely on the exit codes (``docs/command.md``) and on the JSON; the te
 
 import json
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, MappingView, Sequence
 from contextlib import contextmanager
 from enum import IntEnum
 from typing import Any
@@ -80,10 +80,31 @@ class Output:
     def result(self, data: Any, human: RenderableType | None = None) -> None:
         """Prints ``data`` as JSON if that was requested. Otherwise it prints ``human``, if given."""
         if self.as_json:
-            sys.stdout.write(json.dumps(data, indent=2) + "\n")
+            sys.stdout.writelines(json_pieces(data, indent=2))
+            sys.stdout.write("\n")
             sys.stdout.flush()
         elif human is not None:
             self._out.print(human)
+
+
+def json_pieces(data: Any, indent: int | None = None) -> Iterator[str]:
+    """Encodes ``data`` piece by piece. The keys or values of a mapping become an array, without being loaded all at once."""
+    return json.JSONEncoder(indent=indent, default=_Array).iterencode(data)
+
+
+class _Array(list[Any]):
+    """Presents a view of a mapping to ``iterencode``, which only tests a list's length and iterates over it."""
+
+    def __init__(self, view: Collection[Any]) -> None:
+        if not isinstance(view, MappingView):
+            raise TypeError(f"{type(view).__name__} cannot be encoded as JSON")
+        self._view: Collection[Any] = view
+
+    def __len__(self) -> int:
+        return len(self._view)
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self._view)
 
 
 def table(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Table:

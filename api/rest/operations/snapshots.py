@@ -7,6 +7,7 @@ With ``X-Gitquorum-Consistency: local``, a repository's routes also answer from 
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
+from itertools import islice
 from typing import Annotated
 
 import msgspec
@@ -18,7 +19,8 @@ from api.rest.parameters import HistoryLimit, Name, Since, only
 from api.streams import ByteStream
 from node.ports.large_files import truncated_on_error
 from node.protocol.model.ids import Digest, NodeId
-from node.protocol.recovery.snapshot import Snapshot
+from node.protocol.model.refs import RefTable
+from node.protocol.recovery.snapshot import REFS_PER_PAGE, Snapshot
 from node.service.read.reads import Consistency
 from node.service.routing import require_local
 from node.services import Service
@@ -69,7 +71,7 @@ class SnapshotRoutes:
     async def stored_refs(self, name: Name) -> Response:
         """The refs of this node's own copy."""
         refs = (await self._service.snapshots.stored(name.key)).refs
-        return await asyncio.to_thread(lambda: _json({ref: value.oid for ref, value in refs.items()}))
+        return _stream(_object_ids(refs), "application/json")
 
     async def known(self, member: str, since: Since = 0) -> Response:
         """Returns a page of all repository ids. Without a repository list, the ids come from ``member``'s journal."""
@@ -111,6 +113,16 @@ async def _pages(snapshot: Snapshot) -> AsyncIterator[bytes]:
         page = await asyncio.to_thread(snapshot.page, number)
         yield msgspec.json.encode(page) + b"\n"
         number, more = number + 1, page.more
+
+
+async def _object_ids(refs: RefTable) -> AsyncIterator[bytes]:
+    """Streams one JSON object with a page of members per line, so that neither side holds a long list of repositories."""
+    rest, separator = iter(refs.items()), b""
+    yield b"{"
+    while page := await asyncio.to_thread(lambda: {ref: value.oid for ref, value in islice(rest, REFS_PER_PAGE)}):
+        yield separator + msgspec.json.encode(page)[1:-1] + b"\n"
+        separator = b","
+    yield b"}"
 
 
 async def _lines(values: Iterable[object]) -> AsyncIterator[bytes]:

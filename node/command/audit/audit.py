@@ -25,9 +25,11 @@ from node.catalog.repositories import Event
 from node.command.access.log import words
 from node.command.access.records import owner_name, repository_key
 from node.command.audit.cluster import elsewhere, ids_with_name, list_blobs, settings_changed
-from node.command.audit.proof import Checked, Proofs, ReadBlobs, gaps
+from node.command.audit.proof import Checked, Proofs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Csv, Json, Line, Text, Writer
+from node.command.disk_lists import ReadBlobs
+from node.command.disk_map import disk_set
 from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError, Exit, Output
 from node.command.recovery.journals import copied
@@ -129,7 +131,7 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
     rights, flaws = Rights(), 0
     proofs.read_lists(db, read)
     wanted = replace(wanted, ids=ids_with_name(proofs.lists, wanted.repository))
-    absent = [each for each in elsewhere(db, proofs.lists) if not wanted.repository or each in wanted.ids]
+    absent = disk_set(each for each in elsewhere(db, proofs.lists) if not wanted.repository or each in wanted.ids).keys()
     rows = chain(proofs.changes(db), gaps(db))
     while page := list(islice(rows, PAGE)):
         records = [row.change for row in page if row.change and _changes_rights(row.change)]
@@ -154,8 +156,8 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
                         for line in _of_request(row.change, request):
                             writer.line(line)
     writer.end(rights.accounts(), rights.tokens(time.time_ns() // 1_000_000), {**disk, "elsewhere": absent} if absent else disk)
-    if absent:
-        some = ", ".join(map(proofs.lists.name_of, absent[:3])) + (f" and {len(absent) - 3:,} more" if absent[3:] else "")
+    if count := len(absent):
+        some = ", ".join(map(proofs.lists.name_of, islice(absent, 3))) + (f" and {count - 3:,} more" if count > 3 else "")
         Output().warning(f"{disk['node']} does not store {some}: audit other nodes too; see: gitquorum repo where")
     return flaws
 

@@ -38,10 +38,10 @@ def _settings(key: str, blob: bytes | None) -> dict[str, str]:
     return found | {"cluster replicas": str(listed.replicas or "all")}
 
 
-def elsewhere(db: sqlite3.Connection, lists: Lists) -> list[str]:
-    """Returns the ids of the listed repositories, including deleted ones, whose history is not in this journal."""
+def elsewhere(db: sqlite3.Connection, lists: Lists) -> Iterator[str]:
+    """Yields the ids of the listed repositories, including deleted ones, whose history is not in this journal."""
     stored = "SELECT 1 FROM registers WHERE repository = ? AND version > 0"
-    return sorted(key for key, entry in lists.entries.items() if entry.listing and not db.execute(stored, (key,)).fetchone())
+    return (key for key, entry in lists.entries.items() if entry.listing and not db.execute(stored, (key,)).fetchone())
 
 
 def ids_with_name(lists: Lists, name: str) -> frozenset[str]:

@@ -10,7 +10,7 @@ The checks cannot detect a forger who removes the newest changes and also their 
 """
 
 import sqlite3
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import count
 
@@ -20,16 +20,16 @@ from node.access.records import REGISTER
 from node.catalog.nodes import NODES_KEY, NodeList, decode_nodes
 from node.catalog.repositories import Lists, cluster_tag
 from node.command.audit.cluster import list_updates
+from node.command.disk_lists import ReadBlobs, lists_of
+from node.command.disk_map import DiskMap
 from node.config import Config
 from node.crypto.keys import read_public, verify_by
 from node.ports.errors import JournalRefused
 from node.protocol.model.change import Change
-from node.protocol.model.ids import NodeId, Oid, Position
+from node.protocol.model.ids import NodeId, Oid, Position, RefName
 from node.protocol.model.quorum import VoterSet
 from node.storage.journal.codec import read_certificate, read_change
 from node.storage.journal.tables.versions import all_packed
-
-ReadBlobs = Callable[[Collection[Oid]], Mapping[Oid, bytes]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class Proofs:
         sets = [config.voters, *(VoterSet.of(map(NodeId, names)) for names in earlier)]
         self.lists = Lists()
         self._founders = sets
-        self._handed_to: dict[str, VoterSet] = {}
+        self._handed_to: DiskMap[str, VoterSet] = DiskMap(VoterSet)
         """The voters of each repository after the last handover checked so far."""
         self._keys: dict[NodeId, list[VerifyKey]] = {
             NodeId(member.id): [read_public(key) for key in (*member.public_keys, *member.retired_keys)]
@@ -68,14 +68,13 @@ class Proofs:
     def read_lists(self, db: sqlite3.Connection, read: ReadBlobs) -> None:
         """Reads the repository lists. Call it before ``changes``: the journal may record a repository before its list entry."""
         _unpack(db)
-        oids = {}
+        oids: DiskMap[RefName, Oid] = DiskMap(Oid)
         for row in self._checked(db, db.execute(_VERSIONS, (REGISTER.key,))):
             for update in list_updates(row.change) if row.change and row.change.value else ():
                 oids[update.ref] = update.new
                 if update.ref == cluster_tag(NODES_KEY) and (blob := read([update.new]).get(update.new)):
                     self.trust(decode_nodes(blob))
-        blobs = read(set(oids.values())) if oids else {}
-        self.lists = Lists().updated({tag: blobs[oid] for tag, oid in oids.items() if oid in blobs})
+        self.lists = lists_of(oids.items(), read)
 
     def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
         """Yields the changes in the order this node learned of them, but each one after its base. Memory use is constant."""
@@ -83,7 +82,7 @@ class Proofs:
         return self._checked(db, db.execute(_ORDER))
 
     def _checked(self, db: sqlite3.Connection, places: Iterable[tuple[str, int]]) -> Iterator[Checked]:
-        self._handed_to.clear()
+        self._handed_to = DiskMap(VoterSet)
         for repository, version, text, certificate in ((*place, *row) for place in places for row in db.execute(_ONE, place)):
             try:
                 change = read_change(text)

@@ -8,9 +8,10 @@ import json
 import re
 import sys
 from collections.abc import Iterable, Mapping
+from itertools import islice
 from typing import Any, Protocol
 
-from node.command.output import Output, table
+from node.command.output import Output, json_pieces, table
 from node.common.text.printable import printable
 
 FIELDS = ("time", "who", "node", "repository", "version", "what", "change", "problem")
@@ -68,7 +69,9 @@ class Json:
     def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None:
         begun = "" if self._before == ",\n" else self._before
         rest = {"accounts": [*accounts], "tokens": [*tokens], "disk": disk}
-        sys.stdout.write(f"{begun}],\n{json.dumps(rest)[1:]}\n")
+        sys.stdout.write(f"{begun}],\n")
+        sys.stdout.writelines(islice(json_pieces(rest), 1, None))  # the first piece is the opening brace
+        sys.stdout.write("\n")
 
 
 class Csv:

@@ -13,10 +13,11 @@ file was never uploaded, because the backup is then as complete as the cluster.
 """
 
 import shutil
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import closing, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
+from itertools import chain, filterfalse
 from typing import Annotated, Any
 
 import typer
@@ -31,6 +32,7 @@ from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
 from node.command.backup.prune import prune
 from node.command.backup.source import Source
+from node.command.disk_map import DiskMap, disk_set
 from node.command.options import BackupFolder, NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.protocol.model.ids import Digest, RepoId
@@ -93,7 +95,7 @@ def backup(
     return result
 
 
-def _latest(folder: Folder, output: Output) -> dict[RepoId, Saved]:
+def _latest(folder: Folder, output: Output) -> Mapping[RepoId, Saved]:
     for number in reversed(folder.numbers()):
         try:
             return folder.backup(number).repositories
@@ -103,9 +105,9 @@ def _latest(folder: Folder, output: Output) -> dict[RepoId, Saved]:
 
 
 class Run:
-    """One backup in progress. It keeps one snapshot in memory at a time, and a small entry for each repository."""
+    """One backup in progress. It keeps one snapshot in memory at a time. What it knows of each repository is on disk."""
 
-    def __init__(self, source: Source, folder: Folder, before: dict[RepoId, Saved], output: Output) -> None:
+    def __init__(self, source: Source, folder: Folder, before: Mapping[RepoId, Saved], output: Output) -> None:
         self.packs = self.files = self.size_bytes = 0
         self.unfinished: set[RepoId] = set()
         """The repositories that were saved while they were half restored or half imported."""
@@ -119,16 +121,17 @@ class Run:
         self._folder = folder
         self._output = output
         self._progress = Progress(output)
-        self._saved = dict(before)
+        self._saved = DiskMap(Saved, before.items())
         self._missed: dict[RepoId, str] = {}
         self._lists, self._lists_version = Lists(), 0
 
     def everything(self) -> Backup:
         at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        known = self._source.repositories()
-        if lost := self._saved.keys() - known:
-            raise self._other_cluster(min(lost))
-        names = due = known - {REGISTER.key}
+        names = disk_set(self._source.repositories())
+        if lost := next((key for key in self._saved if key not in names), None):
+            raise self._other_cluster(lost)
+        names.pop(REGISTER.key, None)
+        due = names
         version = self._save_rights()
         for _ in range(ROUNDS_MAX):
             self._save_all(due)
@@ -136,18 +139,21 @@ class Run:
             changes = self._source.changes(REGISTER.key, since, version)
             moved = {update.ref for change in changes for request in change.requests for update in request.updates}
             relisted = {key: listing for key in map(key_of, moved) if key and (listing := self._lists.get(key))}
-            names |= {key for key, listing in relisted.items() if listing.follows in names}  # successors of those repositories
-            if not (due := {name for name in names if name in relisted or tag_of(self._lists.subject(name)) in moved}):
+            successors = [key for key, listing in relisted.items() if listing.follows in names]
+            names.update(dict.fromkeys(successors, True))
+            examined = names if moved else ()
+            due = disk_set(name for name in examined if name in relisted or tag_of(self._lists.subject(name)) in moved)
+            if not due:
                 break
-            due |= names & {self._lists.home_id(name) for name in due}
-        for name in sorted(due):
+            due.update({home: True for home in map(self._lists.home_id, due) if home in names})
+        for name in due:
             self._output.warning(
                 f"the rights of {self._lists.name_of(name)} keep changing: a restore of this backup leaves them out"
             )
-        unsure = tuple(sorted(due | self._missed.keys()))
+        unsure = tuple(sorted({*due, *self._missed}))
         lists = self._lists
-        saved = {key: each for key, each in sorted(self._saved.items()) if self._is_wanted(key)}
-        named = {key: lists.name_of(key) for key in (*saved, *unsure) if lists.get(key)}
+        saved = DiskMap(Saved, ((key, each) for key, each in self._saved.items() if self._is_wanted(key)))
+        named = DiskMap(str, ((key, lists.name_of(key)) for key in chain(saved, unsure) if lists.get(key)))
         outposts = {key: (lists.home_id(key), outpost.region) for key in saved if (outpost := lists.outpost(key))}
         return Backup(at, self._source.signers, saved, self._missed, unsure, named, outposts)
 
@@ -161,16 +167,18 @@ class Run:
         self._save(REGISTER.key)
         if (saved := self._saved.get(REGISTER.key)) and saved.position.version != self._lists_version:
             try:
-                self._lists = lists_in(self._folder, saved_value(self._folder, REGISTER.key, saved, self._source.signers))
+                self._lists = lists_in(
+                    self._folder, saved, saved_value(self._folder, REGISTER.key, saved, self._source.signers)
+                )
             except Damaged as error:
                 raise CommandError(f"{error}; remove the file from {self._folder.path}, and run the backup again") from error
             self._lists_version = saved.position.version
         return self._lists_version
 
-    def _save_all(self, names: Iterable[RepoId]) -> None:
-        ordered, in_a_row = sorted(names, key=lambda name: (not self._lists.outpost(name), name)), 0
-        for done, name in enumerate(ordered):
-            self._progress.report(f"{done} of {len(ordered)} repositories")
+    def _save_all(self, names: Collection[RepoId]) -> None:
+        total, in_a_row = len(names), 0
+        for done, name in enumerate(chain(filter(self._lists.outpost, names), filterfalse(self._lists.outpost, names))):
+            self._progress.report(f"{done} of {total} repositories")
             try:
                 self._save(name)
             except CommandError as error:
@@ -213,7 +221,7 @@ class Run:
                     self.unfinished.add(name)
                     self._output.warning(f"{self.reference(name)} is saved incomplete: '{command}' has not finished writing it")
                 if content:
-                    self._saved[name] = Saved(register.position, self._folder.put([content], "snapshot"))
+                    self._saved[name] = Saved(register.position, self._folder.put(content, "snapshot"))
                 listed = self._search_pointers(register, had if before and before.pointers_listed else None)
                 self._saved[name] = replace(self._saved[name], pointers_listed=listed)
                 return

@@ -5,6 +5,7 @@
     files/3f/3f9a….snapshot      a repository's value, last change and certificate
     files/c0/c04e….pack, .idx    as git reads them
     files/9d/9d41….lfs           a large file
+    files/52/52b7….table         from format 3, the snapshots or the names of a backup with many repositories
     partial/                     files that are being written
 
 Everything in ``files`` is named by its SHA-256, and gets that name only when it is complete and synced. The backup's own file
@@ -18,15 +19,18 @@ import errno
 import fcntl
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from hashlib import file_digest, sha256
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 
 from node.access.records import REGISTER, SYSTEM
+from node.catalog.repositories import belongs_on_disk
+from node.command.disk_map import DiskMap
 from node.command.output import CommandError, Exit
 from node.protocol.levels import HIGHEST, LOWEST
 from node.protocol.model.change import PackRef
@@ -41,7 +45,9 @@ _JOURNAL = Path(FOLDER_NAME, FILE_NAME)
 
 MARK = "gitquorum-backups-1"
 
-_FILE = re.compile(r"files/[0-9a-f]{2}/[0-9a-f]{64}\.(pack|idx|snapshot|lfs)")
+_FILE = re.compile(r"files/[0-9a-f]{2}/[0-9a-f]{64}\.(pack|idx|snapshot|lfs|table)")
+
+Value = TypeVar("Value")
 
 
 class Damaged(Exception):
@@ -70,7 +76,7 @@ class Backup:
 
     at: str
     signers: Signers
-    repositories: dict[RepoId, Saved]
+    repositories: Mapping[RepoId, Saved]
     """The saved repositories by id."""
     missed: dict[RepoId, str]
     """Maps each unreadable repository to its error. If it has an earlier snapshot, that snapshot stays in ``repositories``."""
@@ -83,10 +89,13 @@ class Backup:
 
     unsure: tuple[RepoId, ...]
     """Repositories whose access records and refs may have been saved at different times. Their records are never restored."""
-    names: dict[RepoId, str] = field(default_factory=dict)
+    names: Mapping[RepoId, str] = field(default_factory=dict)
     """The repository names by id. It is empty if the cluster had no list of repositories, in which case the ids are names."""
     outposts: dict[RepoId, tuple[RepoId, str]] = field(default_factory=dict)
     """Maps each saved outpost to its home repository's id and the outpost's region."""
+    tables: tuple[str, str] | None = None
+    """The SHA-256 of the two files that hold ``repositories`` and ``names``, one row per line. It is ``None`` if the backup's
+    own file holds both."""
 
     def key_of(self, repository: RepoId) -> RepoId:
         """Returns the repository's name in lower case."""
@@ -137,10 +146,22 @@ class Folder:
             if sealed.format > HIGHEST:
                 raise Damaged(file, f"has format {sealed.format}, which needs a newer version of gitquorum")
             if sha256(sealed.backup).hexdigest() == sealed.sha256:
-                return msgspec.json.decode(sealed.backup, type=Backup)
+                backup = msgspec.json.decode(sealed.backup, type=Backup)
+                if not backup.tables:
+                    return backup
+                repositories, names = backup.tables
+                return replace(backup, repositories=self._table(repositories, Saved), names=self._table(names, str))
         except (msgspec.DecodeError, UnicodeError) as error:
             raise Damaged(file, f"cannot be read: {error}") from error
         raise Damaged(file, "does not match its checksum")
+
+    def _table(self, digest: str, kind: type[Value]) -> Mapping[RepoId, Value]:
+        self.check(file := file_of(digest, "table"))
+        with self._reading(file), (self.path / file).open("rb") as lines:
+            return DiskMap(kind, ((key, msgspec.convert(value, kind)) for key, value in map(msgspec.json.decode, lines)))
+
+    def _put_table(self, table: Mapping[RepoId, object]) -> str:
+        return self.put((msgspec.json.encode(row) + b"\n" for row in table.items()), "table")
 
     def files(self) -> Iterator[str]:
         """Yields the files that a backup may have written. Skips symlinked folders, so ``--keep`` deletes nothing else."""
@@ -180,6 +201,11 @@ class Folder:
 
     def add(self, backup: Backup, level: int = LOWEST) -> int:
         """Makes a backup visible, after all its files are durable. Returns its number."""
+        if belongs_on_disk(level, len(backup.repositories)):
+            tables = self._put_table(backup.repositories), self._put_table(backup.names)
+            backup = replace(backup, repositories={}, names={}, tables=tables)
+        else:
+            backup = replace(backup, repositories=dict(backup.repositories.items()), names=dict(backup.names.items()))
         for folder in (*self.path.glob("files/*"), self.path / "files", self.path):
             fsync(folder)
         with suppress(PermissionError):  # if the parent is unreadable, this command cannot have created the folder

@@ -4,13 +4,15 @@ Neither the name nor the ID is proof. A name can be reused after a rename or a d
 for the next repository with the same name. Conversely, a recovery continues a repository under a different ID.
 """
 
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import cached_property
 
 from node.catalog.recovery_edits import may_succeed
 from node.command.backup.folder import Backup, Damaged, Folder
 from node.command.backup.source import Source
-from node.command.recovery.copies import copies
+from node.command.disk_map import DiskMap, disk_set
+from node.command.recovery.copies import all_copies
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.register import Register
@@ -41,8 +43,8 @@ class Identity:
         """Whether the repository with this creation key was restored from another backup of the saved repository."""
         digest = creation_key.removeprefix(RESTORE_KEY_PREFIX).partition("-")[0]
         name = self._backup.key_of(saved_id)
-        return creation_key.startswith(RESTORE_KEY_PREFIX) and not {(saved_id, digest), (name, digest)}.isdisjoint(
-            self._digests
+        return creation_key.startswith(RESTORE_KEY_PREFIX) and any(
+            f"{key} {digest}" in self._digests for key in (saved_id, name)
         )
 
     def renamed(self) -> dict[RepoId, RepoId]:
@@ -63,18 +65,17 @@ class Identity:
         return self._states.get(saved_id, "")
 
     @cached_property
-    def _states(self) -> dict[RepoId, str]:
-        saved = self._backup.repositories
-        listed = copies(self._source.url, lambda each: each.id in saved, fresh=True) if self._same_cluster else None
-        return {each.id: each.state for each in listed or ()}
+    def _states(self) -> Mapping[RepoId, str]:
+        listed = all_copies(self._source.url, fresh=True) if self._same_cluster else None
+        return DiskMap(str, ((each.id, each.state) for each in listed or () if each.id in self._backup.repositories))
 
     @cached_property
-    def _digests(self) -> set[tuple[RepoId, str]]:
+    def _digests(self) -> Mapping[str, bool]:
         """The digests of all snapshots in the folder. Each is listed under both the repository's ID and its name."""
-        found = set[tuple[RepoId, str]]()
+        found: DiskMap[str, bool] = disk_set()
         for number in self._folder.numbers():
             with suppress(Damaged):
                 backup = self._folder.backup(number)
                 for key, each in backup.repositories.items():
-                    found.update(((key, each.position.digest), (backup.key_of(key), each.position.digest)))
+                    found.update({f"{name} {each.position.digest}": True for name in (key, backup.key_of(key))})
         return found

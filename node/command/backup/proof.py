@@ -1,14 +1,23 @@
-"""Verifies snapshots before they are used. A snapshot has one page per line, both in transit and in the folder."""
+"""Verifies snapshots before they are used. A snapshot has one page per line, both in transit and in the folder.
 
-from collections.abc import Iterable
+The list of repositories may not fit into memory. Its tags count towards the verified digest of ``gitquorum/access``, but are
+left out of the returned register. ``names.py`` reads them.
+"""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 
 import msgspec
 
+from node.access.records import REGISTER
+from node.catalog.repositories import ENTRY_PREFIX
 from node.command.backup.folder import Damaged, Folder, Saved, file_of
 from node.crypto.keys import read_public, verify_by
 from node.protocol.messages import SnapshotPage
-from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.ids import NodeId, RefName, RepoId
+from node.protocol.model.refs import Ref, RefTable
 from node.protocol.model.register import Register
+from node.protocol.model.table import MODULUS, entry_hash
 from node.protocol.recovery.catch_up import HistoryRefused
 from node.protocol.recovery.snapshot import proved
 from node.service.repositories.snapshot_reports import Signers
@@ -16,19 +25,35 @@ from node.service.repositories.snapshot_reports import Signers
 _PAGE = msgspec.json.Decoder(SnapshotPage)
 
 
-def value_in(lines: Iterable[bytes], repository: RepoId, signers: Signers) -> Register:
+def value_in(lines: Iterable[bytes], repository: RepoId, signers: Signers, *, with_list: bool = False) -> Register:
     """Returns the snapshot's register. Raises ``HistoryRefused`` unless a quorum of ``signers`` committed that exact value."""
+    pages, list_sum = list[SnapshotPage](), 0
 
     def verify(node: NodeId, message: bytes, signature: bytes) -> bool:
         return verify_by(map(read_public, signers.keys.get(node, ())), message, signature)
 
-    try:
-        pages = [_PAGE.decode(line) for line in lines]
-    except (msgspec.DecodeError, UnicodeError) as error:
-        raise HistoryRefused(f"the data is not a snapshot: {error}") from error
+    def table(refs: dict[RefName, Ref]) -> RefTable:
+        made = RefTable(refs)
+        made.sum = (made.sum + list_sum) % MODULUS
+        return made
+
+    for page in pages_in(lines):
+        if repository == REGISTER.key and not with_list:
+            list_sum += sum(entry_hash(tag, Ref(oid, peeled)) for tag, oid, peeled in page.refs if tag.startswith(ENTRY_PREFIX))
+            pages.append(replace(page, refs=tuple(row for row in page.refs if not row[0].startswith(ENTRY_PREFIX))))
+        else:
+            pages.append(page)
     if not pages:
         raise HistoryRefused("the snapshot is empty")
-    return proved(repository, pages, lambda voters, certificate: certificate.flaw(voters, verify)).register
+    return proved(repository, pages, lambda voters, certificate: certificate.flaw(voters, verify), table=table).register
+
+
+def pages_in(lines: Iterable[bytes]) -> Iterator[SnapshotPage]:
+    """Yields the pages without verifying them. Raises ``HistoryRefused``."""
+    try:
+        yield from map(_PAGE.decode, lines)
+    except (msgspec.DecodeError, UnicodeError) as error:
+        raise HistoryRefused(f"the data is not a snapshot: {error}") from error
 
 
 def saved_value(folder: Folder, repository: RepoId, saved: Saved, signers: Signers) -> Register:

@@ -12,7 +12,7 @@ If a different repository now has a saved repository's name (``identity.py``), t
 
 import secrets
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -33,6 +33,7 @@ from node.command.backup.rights import Rights
 from node.command.backup.source import Source
 from node.command.client import request
 from node.command.cluster import selfcheck
+from node.command.disk_map import DiskMap
 from node.command.lfs import upload_all
 from node.command.options import BackupFolder, NodeUrl
 from node.command.output import CommandError, Exit, Output
@@ -92,7 +93,7 @@ def restore(
             raise CommandError(f"nothing was restored: {error}; choose another backup with --number") from error
         identity = Identity(source, folder, backup, same_cluster=rights.same_cluster)
         run = Run(source, folder, backup, identity, f"gitquorum restore {shlex.quote(str(path))} --number {number}", output)
-        names = sorted(set(map(repository_key, only))) or [name for name in sorted(run.ids) if not _is_system(name)]
+        names = sorted(set(map(repository_key, only))) or [name for name in run.ids if not _is_system(name)]
         if absent := [name for name in names if name not in run.ids or name == REGISTER.key]:
             raise CommandError(f"backup {number} has no {absent[0]} to restore: check the name and --number", Exit.NOT_FOUND)
         if as_ is not None:
@@ -109,7 +110,7 @@ def restore(
         said = "accounts and grants are not restored with --only" if only else rights.restore(run.own, run.other())
         left_out = [*run.left_out, *rights.left_out(run.own, accounts=not only)]
         if not only:
-            skipped = sorted(run.ids.keys() - {REGISTER.key, selfcheck.REPOSITORY, *names})
+            skipped = [name for name in run.ids if _is_system(name) and name not in (REGISTER.key, selfcheck.REPOSITORY)]
             left_out += (f"{name}: its owner's name is reserved; restore it with --only {name}" for name in skipped)
         if run.restored:
             left_out.append("the push history and the reflog: a restored repository starts new ones")
@@ -156,8 +157,9 @@ class Run:
         self, source: Source, folder: Folder, backup: Backup, identity: Identity, command: str, output: Output
     ) -> None:
         """``command`` is the command line that restores from the same backup. Error messages suggest it."""
-        self.ids = {backup.key_of(each): each for each in backup.repositories if each not in backup.outposts}
-        """Maps each name to its ID in the backup. The repository may get a different ID on this cluster."""
+        named = ((backup.key_of(each), each) for each in backup.repositories if each not in backup.outposts)
+        self.ids: Mapping[RepoId, RepoId] = DiskMap(RepoId, named)
+        """Maps each name, in sorted order, to its ID in the backup. The repository may get a different ID on this cluster."""
         self.restored: list[str] = []
         self.existing: list[str] = []
         self.failed: dict[str, str] = {}
@@ -191,7 +193,9 @@ class Run:
             (name, each) for each, name in self._source.names().items() if name not in self._begun and not _is_system(name)
         )
         existing = set(self.existing)
-        return next((name for name, each in sorted(names) if name in existing or self._source.snapshot(each)), "")
+        return next(
+            (name for name, each in DiskMap(RepoId, names).items() if name in existing or self._source.snapshot(each)), ""
+        )
 
     def all(self, names: Sequence[RepoId], rights: Rights) -> None:
         progress = Progress(self._output)

@@ -1,6 +1,6 @@
 """Backs up the data on the surviving nodes of a cluster that has lost its home region. It needs no majority."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from node.access.records import REGISTER
 from node.command.backup.folder import Folder
@@ -27,10 +27,10 @@ class Survivors(Source):
     def _of(self, repository: RepoId) -> Source:
         return self._sources[self._urls[repository]]
 
-    def repositories(self) -> set[RepoId]:
-        return set(self._urls)
+    def repositories(self) -> Iterator[RepoId]:
+        return iter(self._urls)
 
-    def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, bytes] | None:
+    def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, Iterable[bytes]] | None:
         return self._of(repository).snapshot(repository, unless) if repository in self._urls else None
 
     def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:

@@ -1,12 +1,13 @@
 """Reads ``/snapshots`` from one node over one connection, with a few retries if the node is busy or unresponsive."""
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
-from http.client import HTTPException, HTTPResponse
+from http.client import HTTPException, HTTPResponse, IncompleteRead
 from itertools import count
+from tempfile import SpooledTemporaryFile
 from typing import TypeVar
 from urllib.parse import urlsplit
 
@@ -15,8 +16,9 @@ import msgspec
 from node.command.backup.folder import Folder
 from node.command.backup.proof import value_in
 from node.command.client import LOCAL, NodeSilent, answer_of, authorization, connection_to, refuse, silence
+from node.command.disk_map import DiskMap, TemporaryFileFailed
 from node.command.output import CommandError, Exit
-from node.command.recovery.copies import copies
+from node.command.recovery.copies import all_copies, copies
 from node.protocol.levels import LOWEST
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
 from node.protocol.model.change import Change, PackRef
@@ -30,6 +32,8 @@ SILENCE_S = 30.0
 PAUSES_S = (0.0, 0.25, 1.0, 2.0)
 """The delay before each retry. The first retry is immediate, in case the node has merely closed an idle connection."""
 PIECE_BYTES = 256 * 1024
+IN_MEMORY_BYTES_MAX = 4 * 1024**2
+"""A larger snapshot is received into a temporary file."""
 
 Got = TypeVar("Got")
 
@@ -37,8 +41,11 @@ Got = TypeVar("Got")
 class Source:
     """The node to back up or restore to. Methods raise ``CommandError`` on a refusal, and ``NodeSilent`` if no answer comes."""
 
-    def __init__(self, url: str, *, local: bool = False) -> None:
-        """With ``local``, reads the node's own copies, however stale they are."""
+    def __init__(self, url: str, *, local: bool = False, with_list: bool = False) -> None:
+        """With ``local``, reads the node's own copies, however stale they are. Without ``with_list``, the register of
+        ``gitquorum/access`` lacks the list of repositories (``proof.py``)."""
+        self._with_list = with_list
+        self._received = SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)  # noqa: SIM115
         self.url = url
         self._headers = LOCAL if local else {}
         self._connection = connection_to(url, SILENCE_S)
@@ -54,23 +61,24 @@ class Source:
 
     def close(self) -> None:
         self._connection.close()
+        with suppress(OSError):  # a write that has failed fails again here
+            self._received.close()
 
     def level(self) -> int:
         """The highest cluster level of anything that the node has served so far."""
         return int(msgspec.json.decode(self._get("", "cannot read the cluster level", self._all)).get("level", LOWEST))
 
-    def repositories(self) -> set[RepoId]:
-        """Returns the ids of all repositories, even deleted ones. If the cluster has no list, queries a majority of nodes."""
-        found: set[RepoId] = set()
+    def repositories(self) -> Iterator[RepoId]:
+        """Yields each id at least once, also those of deleted repositories. Without a list, queries a majority of nodes."""
         needed, refusals = len(self.signers.keys) // 2 + 1, dict[str, str]()
         for member in self.signers.keys:
             try:
-                found.update(self._known(member))
+                yield from self._known(member)
             except CommandError as error:
                 refusals[member] = str(error)
                 continue
             if self._listed or not (needed := needed - 1):
-                return found
+                return
         said = f"a backup needs a majority of the nodes, and has no list from {', '.join(refusals)}; see: gitquorum status"
         raise CommandError(f"{said}\n{refusals.popitem()[1]}", Exit.UNAVAILABLE)
 
@@ -86,11 +94,11 @@ class Source:
             yield from (each.repository for each in page.summaries)
             since, more = page.sequence, len(page.summaries) == SUMMARY_PAGE
 
-    def names(self) -> dict[RepoId, RepoId]:
+    def names(self) -> Mapping[RepoId, RepoId]:
         """Maps the ID of each repository that may exist to its lower-case name."""
-        if (listed := copies(self.url, fresh=True)) is None:
+        if (listed := all_copies(self.url, fresh=True)) is None:
             return {each: each for each in self.repositories()}
-        return {each.id: RepoId(each.name.lower()) for each in listed if each.state == "live"}
+        return DiskMap(RepoId, ((each.id, RepoId(each.name.lower())) for each in listed if each.state == "live"))
 
     def named(self, name: RepoId) -> Register | None:
         """Returns the repository that currently has this name."""
@@ -99,25 +107,45 @@ class Source:
         found = self.snapshot(ids[0]) if ids else None
         return found[0] if found else None
 
-    def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, bytes] | None:
-        """Returns the verified register and its bytes, or ``None`` if the repository does not exist. If the register still
-        equals ``unless``, the bytes are empty."""
+    def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, Iterable[bytes]] | None:
+        """Returns the verified register and its lines, or ``None`` if the repository does not exist. Read the lines
+        before the next call. If the register still equals ``unless``, an empty tuple takes their place."""
         try:
             query = f"?unless={unless.position.digest}" if unless else ""
-            content = self._get(f"/{repository}{query}", repository, self._all)
+            size = self._get(f"/{repository}{query}", repository, self._receive)
         except CommandError as error:
             if error.code is Exit.NOT_FOUND:
                 return None
             raise
-        if unless and not content:
-            return unless, b""
+        if unless and not size:
+            return unless, ()
         with suppress(HistoryRefused):
-            return value_in(content.splitlines(), repository, self.signers), content
+            return self._verified(repository), self._lines()
         self.signers = self._signers()  # a node may have joined meanwhile
         try:
-            return value_in(content.splitlines(), repository, self.signers), content
+            return self._verified(repository), self._lines()
         except HistoryRefused as error:
             raise CommandError(f"{repository}: {error}; check the node with: gitquorum verify --id {repository}") from error
+
+    def _receive(self, answer: HTTPResponse) -> int:
+        """Replaces the received snapshot with the body of ``answer``, and returns its size."""
+        try:
+            self._received.seek(0)
+            while piece := self._network_call(partial(answer.read, PIECE_BYTES)):
+                self._received.write(piece)
+            if answer.length:  # a read with a size does not report that the body is shorter than announced
+                raise silence(self.url, IncompleteRead(b"", answer.length), sent=True)
+            self._received.truncate()
+        except OSError as error:
+            raise TemporaryFileFailed(error) from error
+        return self._received.tell()
+
+    def _lines(self) -> Iterator[bytes]:
+        self._received.seek(0)
+        yield from iter(self._received.readline, b"")
+
+    def _verified(self, repository: RepoId) -> Register:
+        return value_in(self._lines(), repository, self.signers, with_list=self._with_list)
 
     def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
         """Yields the changes after version ``since`` up to version ``until``, which this node must already have reported."""

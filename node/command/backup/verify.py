@@ -10,6 +10,7 @@ from typing import Any
 from node.command.backup.folder import Backup, Damaged, Folder, needed_by, reading
 from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
+from node.command.disk_map import DiskMap, disk_set
 from node.command.options import BackupFolder
 from node.command.output import CommandError, Output
 from node.protocol.model.ids import RepoId
@@ -48,35 +49,37 @@ class _Verification:
 
     def __init__(self, folder: Folder, progress: Progress) -> None:
         self.damages: dict[str, Damage] = {}
-        self.good: set[str] = set()
+        self.good: DiskMap[str, bool] = disk_set()
         self.size_bytes = 0
         self._folder = folder
         self._progress = progress
-        self._needs: dict[tuple[RepoId, str], list[str]] = {}
-        """The damaged files that each (repository, snapshot) pair needs."""
+        self._needs: DiskMap[str, list[str]] = DiskMap(list[str])
+        """The damaged files that each pair of a repository and a snapshot needs."""
 
     def all_files(self) -> None:
         """Checks all files, including those that no backup refers to, because the next backup would reuse them."""
-        for file in self._folder.files():
-            self._progress.report(f"{len(self.good)} files read, {megabytes(self.size_bytes)}")
+        for done, file in enumerate(self._folder.files()):
+            self._progress.report(f"{done} files read, {megabytes(self.size_bytes)}")
             try:
                 self.size_bytes += self._folder.check(file)
             except Damaged as error:
                 self._note(error)
             else:
-                self.good.add(file)
+                self.good[file] = True
 
     def one_backup(self, number: int) -> dict[str, Any] | None:
         try:
             backup = self._folder.backup(number)
         except Damaged as error:
-            self.damages[error.file] = Damage(error.flaw, {number}, {"all repositories"})
+            damage = self.damages[self._note(error)]  # several backups may share a table
+            damage.backups.add(number)
+            damage.repositories.add("all repositories")
             return None
         for name, saved in backup.repositories.items():
             self._progress.report(f"backup {number}: {name}")
-            if (name, saved.snapshot) not in self._needs:
-                self._needs[name, saved.snapshot] = self._damaged_of(backup, name)
-            for file in self._needs[name, saved.snapshot]:
+            if (pair := f"{name} {saved.snapshot}") not in self._needs:
+                self._needs[pair] = self._damaged_of(backup, name)
+            for file in self._needs[pair]:
                 self.damages[file].backups.add(number)
                 self.damages[file].repositories.add(backup.key_of(name))
         count, keys = len(backup.repositories), backup.signers.keys

@@ -1,11 +1,11 @@
 """Reads ``/-/copies``: the list of repositories by id, and what one node stores of each."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from urllib.parse import urlencode
 
 import msgspec
 
-from node.command.client import get, refuse
+from node.command.client import NodeAnswer, get, refuse
 from node.service.repositories.snapshot_reports import Copy, CopyPage
 
 TIMEOUT_S = 30.0
@@ -14,15 +14,24 @@ TIMEOUT_S = 30.0
 def copies(url: str, wanted: Callable[[Copy], bool] = bool, /, **query: object) -> list[Copy] | None:
     """Returns the ``wanted`` copies, or ``None`` if the cluster has no list of repositories. Raises ``CommandError`` and
     ``NodeSilent``."""
-    found: list[Copy] = []
-    after: str | None = ""
-    while after is not None:
-        answer = get(url, f"/-/copies?{urlencode({**query, 'after': after})}", TIMEOUT_S)
-        if answer.status == 404:
-            return None
-        if not answer.ok:
-            raise refuse(answer, "repositories cannot be listed")
-        page = msgspec.convert(answer.body, CopyPage)
-        found += filter(wanted, page.copies)
-        after = page.next
-    return found
+    found = all_copies(url, **query)
+    return None if found is None else list(filter(wanted, found))
+
+
+def all_copies(url: str, /, **query: object) -> Iterator[Copy] | None:
+    """Like ``copies``, but holds one page at a time. The iterator raises the same errors."""
+
+    def ask(after: str) -> NodeAnswer:
+        return get(url, f"/-/copies?{urlencode({**query, 'after': after})}", TIMEOUT_S)
+
+    def starting_with(answer: NodeAnswer) -> Iterator[Copy]:
+        while answer.ok:
+            page = msgspec.convert(answer.body, CopyPage)
+            yield from page.copies
+            if page.next is None:
+                return
+            answer = ask(page.next)
+        raise refuse(answer, "repositories cannot be listed")
+
+    first = ask("")
+    return None if first.status == 404 else starting_with(first)

@@ -9,13 +9,16 @@ it is listed as undecided. Nothing is known about a node whose disk is elsewhere
 incomplete (rejoining, new, or partly missing). Pushes that only such nodes stored cannot be listed. The command reports
 whether such pushes may exist, which depends on the voters of each repository.
 
-Positions are read first, page by page. To save memory, refs are read only for repositories that would lose something.
+Positions are read first, page by page, into temporary files. Refs are read only for repositories that would lose something.
 """
 
+import json
 import sqlite3
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, replace
+from itertools import chain, islice
 from typing import Any
 from urllib.parse import quote
 
@@ -23,26 +26,35 @@ from rich.console import Group
 
 from node.access.records import REGISTER
 from node.catalog.references import reference
-from node.command.client import NodeSilent, at_once, get, get_even_if_incomplete
+from node.command.client import NodeSilent, answer_of, at_once, authorization, get_even_if_incomplete
+from node.command.disk_map import DiskMap, disk_set
 from node.command.local.home import ClusterNode
 from node.command.options import WholeCluster
 from node.command.output import CommandError, Output, table
-from node.command.recovery.copies import copies
+from node.command.recovery.copies import TIMEOUT_S, all_copies
 from node.command.recovery.journals import copied
 from node.command.repo.repositories import list_repos
+from node.command.transfers import Connection
 from node.ports.errors import StorageError
+from node.ports.journal import Loaded
 from node.protocol.model.change import LFS, MAINTENANCE, Change, ChangeKind
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet, majority
+from node.protocol.model.refs import RefTable
 from node.protocol.recovery.epochs import MemberState
 from node.service.repositories.snapshot_reports import Copy
 from node.storage.journal.integrity.verify import keys
 from node.storage.journal.reads import load
 from node.storage.journal.tables import unrestored
 from node.storage.journal.tables.epochs import read_member_record
+from node.storage.journal.tables.rows import RegisterRow
+from node.storage.journal.tables.stored_list import StoredList
+from node.storage.journal.tables.values import read_refs
 
 PAGE = 1000
 SHOWN_MAX = 20
+ROWS_MAX = 1000
+"""How many repositories the table of versions shows."""
 
 
 @dataclass(slots=True)
@@ -70,12 +82,12 @@ class Source:
     id: str
     how: str
     problem: str = ""
-    holds: dict[str, Holding] = field(default_factory=dict)
+    holds: MutableMapping[str, Holding] = field(default_factory=lambda: DiskMap(Holding))
     forgot: str = ""
     """Why the node's journal lacks data that the node once wrote. It is empty if the journal is complete."""
-    listed: dict[str, Copy] = field(default_factory=dict)
+    listed: MutableMapping[str, Copy] = field(default_factory=lambda: DiskMap(Copy))
     """The cluster's list of repositories, by id. It is empty if the node does not answer or the cluster has no list."""
-    unrestored: set[str] = field(default_factory=set)
+    unrestored: MutableMapping[str, bool] = field(default_factory=disk_set)
     """Repositories for which the node may have lost state (P6)."""
 
 
@@ -84,12 +96,13 @@ def dataloss(home: WholeCluster, output: Output) -> None:
     nodes = home.load().nodes
     sources = at_once(_source, nodes)
     listed = max(sources, key=_list_version).listed
-    erased = {each.id for each in listed.values() if each.state in ("erasing", "erased") and not _at_risk(each.id, sources)}
-    accepted = {each.id for each in listed.values() if each.state == "abandoned"}  # given up by ``repo recover --accept-loss``
-    names = sorted({name for source in sources for name in source.holds}.union(listed) - erased - accepted)
+    names = disk_set(chain(listed, *(source.holds for source in sources)))
+    for name, each in listed.items():  # ``repo recover --accept-loss`` has given up the abandoned repositories
+        if each.state == "abandoned" or (each.state in ("erasing", "erased") and not _at_risk(name, sources)):
+            del names[name]
     _add_refs(nodes, sources, names)
     known = [source for source in sources if source.how != "nothing" and not source.forgot]
-    repositories = [
+    rows = (
         _repository(name, sources)
         | {
             "repo_id": listed[name].name.lower() if name in listed else name,
@@ -98,7 +111,8 @@ def dataloss(home: WholeCluster, output: Output) -> None:
             "certain": _certain(name, sources, known),
         }
         for name in names
-    ]
+    )
+    repositories = DiskMap(dict[str, Any], ((row["id"], row) for row in rows)).values()
     # Without the list, there may be repositories that exist only on the nodes whose data is unknown.
     sizes = (len(held.voters.nodes) for source in sources for held in source.holds.values() if held.voters)
     all_seen = bool(listed) or len(nodes) - len(known) < majority(min(sizes, default=len(nodes)))
@@ -134,19 +148,16 @@ def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
 
 def _source(node: ClusterNode) -> Source:
     try:
-        if (listed := copies(node.url)) is None:
+        if (listed := all_copies(node.url)) is None:
             return Source(node.id, "answers", holds=_queried_holdings(node))
-        return Source(
-            node.id,
-            "answers",
-            holds={
-                each.id: Holding(each.position.version, each.position.digest)
-                for each in listed
-                if each.position.version and not each.unrestored
-            },
-            listed={each.id: each for each in listed},
-            unrestored={each.id for each in listed if each.unrestored},
-        )
+        source = Source(node.id, "answers")
+        for each in listed:
+            source.listed[each.id] = each
+            if each.unrestored:
+                source.unrestored[each.id] = True
+            elif each.position.version:
+                source.holds[each.id] = Holding(each.position.version, each.position.digest)
+        return source
     except (NodeSilent, CommandError) as error:
         said = str(error)
     try:
@@ -162,27 +173,61 @@ def _queried_holdings(node: ClusterNode) -> dict[str, Holding]:
     return {repo["repo_id"].lower(): Holding(repo["version"], repo["digest"], spelled=repo["repo_id"]) for repo in listed}
 
 
-def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: list[str]) -> None:
+def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterable[str]) -> None:
     """Loads the refs that ``_repository`` compares. Raises ``CommandError`` if a node has become unreadable or has changed."""
-    compared = [name for name in names if _at_risk(name, sources)]
+    compared = disk_set(name for name in names if _at_risk(name, sources))
+    lists: dict[str, Mapping[str, str]] = {}
     for node, source in zip(nodes, sources, strict=True):
-        wanted = [held.spelled or name for name in compared if (held := source.holds.get(name)) and held.refs is None]
+        wanted = disk_set(held.spelled or name for name in compared if (held := source.holds.get(name)) and held.refs is None)
         read = _stored_refs if source.listed else _queried_refs if source.how == "answers" else _read_refs
         try:
             for name, refs in read(node, wanted) if wanted else ():
-                source.holds[name.lower()].refs = refs
+                if name == REGISTER.key:
+                    lists[source.id] = refs
+                else:
+                    source.holds[name.lower()] = replace(source.holds[name.lower()], refs=dict(refs.items()))
         except (NodeSilent, OSError, StorageError, sqlite3.Error) as error:
             raise CommandError(f"{node.id} changed while it was being read: {error}; run the command again") from error
+    _add_differing_refs(sources, lists)
 
 
-def _stored_refs(node: ClusterNode, ids: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
-    for each in ids:
-        if not (answer := get(node.url, f"/-/copies/{each}")).ok:
-            raise CommandError(f"{each} on {node.id}: {answer.reason}")
-        yield each, answer.body
+def _add_differing_refs(sources: list[Source], lists: Mapping[str, Mapping[str, str]]) -> None:
+    """``lists`` has each node's refs of ``gitquorum/access``, which include the list of repositories. Loads only those that
+    ``_repository`` will report."""
+    held = {source.id: source.holds[REGISTER.key] for source in sources if source.id in lists}
+    kept = _kept(REGISTER.key, sources)
+    stays = next((lists[s.id] for s in sources if s.how == "answers" and s.id in lists and held[s.id] == kept), {})
+    reported = {ref for there in held.values() for ref, _ in there.accepted}
+    for refs in (lists[node] for node, there in held.items() if _is_beyond(there, kept)):
+        reported.update(
+            ref for one, other in ((refs, stays), (stays, refs)) for ref, oid in one.items() if other.get(ref) != oid
+        )
+    for source in (source for source in sources if source.id in lists):
+        refs = lists[source.id]
+        source.holds[REGISTER.key] = replace(held[source.id], refs={ref: refs[ref] for ref in reported if ref in refs})
 
 
-def _queried_refs(node: ClusterNode, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+def _stored_refs(node: ClusterNode, ids: Iterable[str]) -> Iterator[tuple[str, Mapping[str, str]]]:
+    with closing(Connection(node.url, TIMEOUT_S)) as connection:
+        for each in ids:
+            yield each, DiskMap(str, _received_refs(connection, node, each))
+
+
+def _received_refs(connection: Connection, node: ClusterNode, repository: str) -> Iterator[tuple[str, str]]:
+    """Reads one JSON object, in which each line has complete members."""
+    with connection.request("GET", f"/-/copies/{repository}", authorization(node.url)) as response:
+        if response.status != 200:
+            raise CommandError(f"{repository} on {node.id}: {answer_of(response).reason}")
+        for line in response:
+            if not line.endswith((b"\n", b"}")):
+                break
+            yield from json.loads(b"{%b}" % line.strip(b"{},\n")).items()
+            if line.endswith(b"}"):
+                return
+    raise NodeSilent(f"the refs of {repository} arrived incomplete", sent=True)
+
+
+def _queried_refs(node: ClusterNode, names: Iterable[str]) -> Iterator[tuple[str, dict[str, str]]]:
     for name in names:
         path: str | None = f"/repos/{quote(name)}/refs?limit={PAGE}"
         refs: dict[str, str] = {}
@@ -196,21 +241,31 @@ def _queried_refs(node: ClusterNode, names: list[str]) -> Iterator[tuple[str, di
         yield name, refs
 
 
-def _read_refs(node: ClusterNode, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+def _read_refs(node: ClusterNode, names: Iterable[str]) -> Iterator[tuple[str, Mapping[str, str]]]:
     with copied(node.data) as db:
         for name in names:
-            refs = load(db, RepoId(name), VoterSet.of([NodeId(node.id)])).register.refs
-            yield name, {str(ref): str(value.oid) for ref, value in refs.items()}
+            refs = _load(db, RepoId(name), node).register.refs
+            yield name, DiskMap(str, ((str(ref), str(value.oid)) for ref, value in refs.items()))
+
+
+def _load(db: sqlite3.Connection, repository: RepoId, node: ClusterNode) -> Loaded:
+    """Leaves a long list of repositories in the journal, as a node does (N7)."""
+
+    def refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
+        rows = StoredList(db, lambda _: None)
+        stored = rows.refs(db, row, rows.now, lambda _: None) if repository == REGISTER.key else None
+        return read_refs(db, row) if stored is None else stored
+
+    return load(db, repository, VoterSet.of([NodeId(node.id)]), refs)
 
 
 def _with_loss_as_problem(source: Source) -> Source:
     return replace(source, problem="; ".join(filter(None, (source.problem, source.forgot))))
 
 
-def _read(node: ClusterNode) -> tuple[dict[str, Holding], str]:
-    """Returns what a node's disk stores, and why that may be incomplete. Verifies every row of a copy of the journal."""
-    nobody = VoterSet.of([NodeId(node.id)])
-    holds = {}
+def _read(node: ClusterNode) -> tuple[MutableMapping[str, Holding], str]:
+    """Returns what a node's disk stores, and why that may be incomplete. Reads a copy of the journal, and verifies its rows."""
+    holds: DiskMap[str, Holding] = DiskMap(Holding)
     with copied(node.data) as db:
         record = read_member_record(db)
         forgot = "" if record.state is MemberState.MEMBER else f"it has lost its earlier data: {record.reason or 'it is new'}"
@@ -220,13 +275,14 @@ def _read(node: ClusterNode) -> tuple[dict[str, Holding], str]:
         while page := keys(db, after, PAGE):
             after = page[-1]
             for name in page:
-                loaded = load(db, name, nobody)
+                loaded = _load(db, name, node)
                 position, doubt = loaded.register.position, loaded.record.in_doubt
                 if position.version or doubt is not None:
                     moved = _moved(doubt) if doubt is not None else ()
-                    held = holds[str(name)] = Holding(position.version, position.digest, None, doubt is not None, moved)
+                    held = Holding(position.version, position.digest, None, doubt is not None, moved)
                     held.voters = loaded.register.voters if position.version else None
                     held.next_voters = doubt.handover.new if doubt and doubt.handover else None
+                    holds[name] = held
     return holds, forgot
 
 
@@ -301,8 +357,8 @@ def _verdict(result: dict[str, Any], sources: list[Source]) -> str:
     if not result["certain"]:
         blind = ", ".join(source.id for source in sources if source.how == "nothing" or source.forgot or source.unrestored)
         parts.append(f"pushes that only {blind} held cannot be listed: there may have been some")
-        unsure = [each["reference"] for each in result["repositories"] if not each["certain"]]
-        if 0 < len(unsure) < len(result["repositories"]):
+        unsure = list(islice((each["reference"] for each in result["repositories"] if not each["certain"]), SHOWN_MAX + 1))
+        if unsure and any(each["certain"] for each in result["repositories"]):
             parts.append(f"this concerns {', '.join(unsure[:SHOWN_MAX])}" + " and more: --json" * (len(unsure) > SHOWN_MAX))
     return "; ".join(parts)
 
@@ -312,20 +368,22 @@ def _human(result: dict[str, Any]) -> Group:
     parts: list[Any] = [table(("node", "source", "repositories", "reason"), rows), ""]
     places = [
         (repo["reference"], repo["version"], *(f"v{r['version']}" if r["version"] else "–" for r in repo["replicas"]))
-        for repo in result["repositories"]
+        for repo in islice(result["repositories"], ROWS_MAX)
     ]
     heads = [node["id"] for node in result["nodes"] if node["source"] != "nothing"]
     parts.append(table(("repository", "kept version", *heads), places))
-    lost = [(repo["reference"], each) for repo in result["repositories"] for each in repo["lost"]]
-    if lost:
-        found = [(repo, e["node_id"], e["ref"], e["oid"] or "deleted", e["kept"] or "–") for repo, e in lost[:SHOWN_MAX]]
-        parts += ["", table(("repository", "only on", "ref", "would be lost", "would stay"), found)]
-        if len(lost) > SHOWN_MAX:
-            parts.append(f"… and {len(lost) - SHOWN_MAX} more: --json")
-    undecided = [(repo["reference"], each) for repo in result["repositories"] for each in repo["undecided"]]
-    if undecided:
-        found = [(repo, e["node_id"], e["ref"], e["oid"] or "–", e["kept"] or "–") for repo, e in undecided[:SHOWN_MAX]]
-        parts += ["", table(("repository", "accepted on", "ref", "may have been acknowledged", "would stay"), found)]
-        if len(undecided) > SHOWN_MAX:
-            parts.append(f"… and {len(undecided) - SHOWN_MAX} more: --json")
+    if (count := len(result["repositories"])) > ROWS_MAX:
+        parts.append(f"… and {count - ROWS_MAX} more: --json")
+    for kind, place, fate, no_oid in (
+        ("lost", "only on", "would be lost", "deleted"),
+        ("undecided", "accepted on", "may have been acknowledged", "–"),
+    ):
+        if result[kind]:
+            refs = ((repo["reference"], each) for repo in result["repositories"] for each in repo[kind])
+            found = [
+                (repo, e["node_id"], e["ref"], e["oid"] or no_oid, e["kept"] or "–") for repo, e in islice(refs, SHOWN_MAX)
+            ]
+            parts += ["", table(("repository", place, "ref", fate, "would stay"), found)]
+            if more := sum(1 for _ in refs):
+                parts.append(f"… and {more} more: --json")
     return Group(*parts)

@@ -27,7 +27,8 @@ def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *,
     target = folder or Path(f"{name.name}.git")
     if target.exists():
         raise CommandError(f"{target} exists, and --id cannot update a mirror: name a new folder", Exit.USAGE)
-    with closing(Source(url, local=local)) as source, tempfile.TemporaryDirectory() as path, writing(Path(path)) as files:
+    source = Source(url, local=local, with_list=True)
+    with closing(source), tempfile.TemporaryDirectory() as path, writing(Path(path)) as files:
         if (found := source.snapshot(name.key)) is None:
             where = "this node has no copy of" if local else "there is no"
             raise CommandError(f"{where} {repository}; see: gitquorum repo where --id {repository}", Exit.NOT_FOUND)

@@ -1,14 +1,20 @@
 """Commands, both REST APIs and the front page read a list of repositories that is on disk, in pages of two or three names."""
 
+import asyncio
 import json
 import re
 from functools import partial
 from html import unescape
+from types import SimpleNamespace
 
 import pytest
 from structlog.testing import capture_logs
 
+from node.command.client import acting_with
+from node.command.recovery import dataloss
+from node.command.recovery.journals import copied
 from node.storage.journal.journal import SqliteJournal
+from node.storage.journal.tables.stored_refs import StoredRefs
 from node.storage.list_index import SqliteIndexFolder
 from tests.support.github import Api
 from tests.support.in_process import runtime
@@ -28,6 +34,11 @@ LIMITS = {
     "node.command.repo.repositories.LONG_PAGE": 2,
     "node.command.repo.repositories.LIST_MAX": 2,
     "node.command.recovery.verify.LONG_PAGE": 2,
+    "node.command.disk_map.PAGE": 2,
+    "node.command.disk_lists.PAGE": 8,
+    "node.command.backup.source.IN_MEMORY_BYTES_MAX": 100,
+    "node.protocol.recovery.snapshot.REFS_PER_PAGE": 4,
+    "api.rest.operations.snapshots.REFS_PER_PAGE": 4,
     "api.github.listing.CURSOR_FROM": 2,
     "api.web.repositories.RECENT_MAX": 3,
     "api.web.repositories.SEARCHED_MAX": 2,
@@ -70,6 +81,8 @@ async def test_every_reader_pages_through_a_list_on_disk(tmp_path, capsys, monke
         await check_lists(here, shell, bob, monkeypatch)
         await check_github(here, shell.token, bob)
         await check_front_page(here, shell.token, bob)
+        await here.cluster[A].journal.flush()
+        await check_dataloss(SimpleNamespace(id=A, url=here.url(A), data=tmp_path / "nodes" / A), shell.token, access)
 
         assert json.loads((await shell.run(f"backup {tmp_path / 'backup'} --json")).out)["repositories"] == len(NAMES) + 1
         await shell.run(f"backup verify {tmp_path / 'backup'}")
@@ -82,6 +95,17 @@ async def test_every_reader_pages_through_a_list_on_disk(tmp_path, capsys, monke
         await shell.run("verify")
         assert "only the first repositories were checked" in (await shell.run("doctor --json")).out
         assert "were checked" not in (await shell.run("doctor --all --json")).out
+
+
+async def check_dataloss(node, token, access):
+    expected = [("gitquorum/access", {ref: value.oid for ref, value in access.refs.items()})]
+    with acting_with(SimpleNamespace(secret=lambda url: token)):
+        assert await asyncio.to_thread(list, dataloss._stored_refs(node, ["gitquorum/access"])) == expected
+        source = await asyncio.to_thread(dataloss._source, node)
+    with copied(node.data) as db:
+        assert isinstance(dataloss._load(db, "gitquorum/access", node).register.refs, StoredRefs)
+    assert list(dataloss._read_refs(node, ["gitquorum/access"])) == expected
+    assert (source.how, source.listed["acme/old"].name, source.listed["bob/gone"].state) == ("answers", "acme/new", "trash")
 
 
 async def check_lists(here, shell, bob, monkeypatch):

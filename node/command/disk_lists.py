@@ -1,0 +1,32 @@
+"""Builds a ``Lists`` whose entries are in a temporary file, for commands that read ``gitquorum/access`` without a node."""
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from itertools import islice
+from typing import Any, Self
+
+from node.catalog.repositories import Entry, Lists
+from node.command.disk_map import DiskMap
+from node.protocol.model.ids import Oid, RefName
+
+PAGE = 5000
+
+ReadBlobs = Callable[[Collection[Oid]], Mapping[Oid, bytes]]
+
+
+def lists_of(tags: Iterable[tuple[RefName, Oid]], read: ReadBlobs) -> Lists:
+    """Reads the blobs a page at a time, and skips the tags whose blobs ``read`` does not return."""
+    lists, rest = Lists(_Entries(Entry)), iter(tags)
+    while page := dict(islice(rest, PAGE)):
+        blobs = read(set(page.values()))
+        lists = lists.updated({tag: blobs[oid] for tag, oid in page.items() if oid in blobs})
+    return lists
+
+
+class _Entries(DiskMap[str, Entry]):
+    def get(self, key: str, default: Any = None) -> Any:
+        return super().get(key, default)
+
+    def changed(self, changes: Mapping[str, Entry | None]) -> Self:
+        """Adds the entries in place, because ``lists_of`` keeps no earlier version and deletes nothing."""
+        self.update((key, entry) for key, entry in changes.items() if entry is not None)
+        return self

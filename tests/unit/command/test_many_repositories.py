@@ -1,0 +1,102 @@
+"""Backups and ``dataloss`` keep their data about each repository in temporary files."""
+
+import json
+from dataclasses import replace
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from node.access.records import REGISTER
+from node.catalog.repositories import entry_tag
+from node.command.backup.folder import Backup, Saved, backup_file, file_of, writing
+from node.command.backup.proof import value_in
+from node.command.backup.prune import prune
+from node.command.backup.verify import verify
+from node.command.disk_map import DiskMap, TemporaryFileFailed
+from node.command.local.home import ClusterNode
+from node.command.output import CommandError, Output, json_pieces
+from node.command.recovery import dataloss
+from node.command.recovery.dataloss import Holding, Source
+from node.protocol.model.refs import Ref, RefTable
+from node.protocol.recovery.catch_up import HistoryRefused
+from tests.unit.command.backup.test_folder import NAME, SIGNERS, snapshot
+
+
+def test_a_disk_map_iterates_in_order_across_pages_while_it_changes(monkeypatch):
+    monkeypatch.setattr("node.command.disk_map.PAGE", 2)
+    numbers = DiskMap(int, zip("edcba", range(5), strict=True))
+    assert (numbers["a"], numbers.get("z")) == (4, None)
+    numbers["z"] = 9
+    for key, number in numbers.items():
+        if number % 2:
+            del numbers[key]
+    assert (list(numbers.items()), len(numbers), "z" in numbers) == ([("a", 4), ("c", 2), ("e", 0)], 3, False)
+    encoded = "".join(json_pieces({"keys": numbers.keys(), "values": numbers.values(), "none": {}.keys()}, indent=2))
+    assert encoded == json.dumps({"keys": ["a", "c", "e"], "values": [4, 2, 0], "none": []}, indent=2)
+
+
+def test_a_full_temporary_folder_is_reported_with_advice():
+    texts = DiskMap(str)
+    texts._db.execute("PRAGMA max_page_count = 3")
+    with pytest.raises(TemporaryFileFailed, match="is full; set TMPDIR"):
+        texts["a"] = "a" * 100_000
+
+
+def test_the_list_in_a_snapshot_is_verified_but_not_loaded(monkeypatch):
+    monkeypatch.setattr("node.protocol.recovery.snapshot.REFS_PER_PAGE", 2)
+    monkeypatch.setattr("node.protocol.model.certificate.Certificate.flaw", lambda *_: None)
+    refs = {"refs/tags/ada": Ref("1" * 40)} | {entry_tag(f"acme/{name}"): Ref("2" * 40) for name in "abc"}
+    made = snapshot()
+    register = replace(made.register, repository=REGISTER.key, refs=RefTable(refs))
+    change = replace(made.entry.change, repository=REGISTER.key, name=REGISTER.key, value=register.value)
+    certificate = replace(made.entry.certificate, repository=REGISTER.key, position=change.position)
+    made = replace(made, register=register, entry=replace(made.entry, change=change, certificate=certificate))
+    first, second = (msgspec.json.encode(made.page(number)) for number in range(2))
+    assert list(value_in([first, second], REGISTER.key, SIGNERS).refs) == ["refs/tags/ada"]
+    assert dict(value_in([first, second], REGISTER.key, SIGNERS, with_list=True).refs) == refs
+    for lines in ([first], [first, second, second], [first, second.replace(b"acme/c", b"acme/d")]):
+        with pytest.raises(HistoryRefused, match="not the value that was committed"):
+            value_in(lines, REGISTER.key, SIGNERS)
+
+
+def test_the_tables_of_a_large_backup_are_kept_and_verified_from_format_3(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr("node.catalog.repositories.IN_MEMORY_MAX", 0)
+    made = snapshot()
+    with writing(tmp_path) as folder:
+        saved = Saved(made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot"))
+        for level, name in ((2, "acme/Web"), (3, "acme/old"), (3, "acme/new"), (3, "acme/new")):
+            folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, (), {NAME: name}), level)
+        assert json.loads((tmp_path / backup_file(1)).read_bytes())["backup"]["names"] == {NAME: "acme/Web"}
+        assert prune(folder, 2) == [1, 2]
+        last = folder.backup(4)
+        tables = [file_of(digest, "table") for digest in last.tables]
+        assert (last.repositories, last.names) == ({NAME: saved}, {NAME: "acme/new"})
+        assert set(folder.files()) == {file_of(saved.snapshot, "snapshot"), *tables}
+    (tmp_path / tables[1]).write_bytes(b"")
+    with pytest.raises(CommandError, match="are damaged"):
+        verify(tmp_path, Output(as_json=True))
+    (damage,) = json.loads(capsys.readouterr().out)["damaged"]
+    assert (damage["file"], damage["backups"], damage["repositories"]) == (tables[1], [3, 4], ["all repositories"])
+
+
+def test_dataloss_loads_only_the_entries_of_the_list_that_it_reports(monkeypatch):
+    stays = {"same": "1", "moved": "2", "deleted": "3", "accepted": "4", "recent": "5"}
+    disks = {"node-2": {**stays, "moved": "6", "new": "7"}, "node-3": {"same": "0"}}
+    del disks["node-2"]["deleted"]
+    monkeypatch.setattr(dataloss, "_queried_refs", lambda node, names: [(REGISTER.key, stays)])
+    monkeypatch.setattr(dataloss, "_read_refs", lambda node, names: [(REGISTER.key, disks[node.id])])
+    sources = [Source("node-1", "answers"), Source("node-2", "disk"), Source("node-3", "disk")]
+    for source, held in zip(
+        sources, (Holding(3, "a"), Holding(4, "b", accepted=(("accepted", "8"),)), Holding(1, "c")), strict=True
+    ):
+        source.holds[REGISTER.key] = held
+    dataloss._add_refs([ClusterNode(source.id, 3000, Path("/nowhere")) for source in sources], sources, [REGISTER.key])
+    assert set(sources[0].holds[REGISTER.key].refs) == {"moved", "deleted", "accepted"}
+    found = dataloss._repository(REGISTER.key, sources)
+    assert [(each["ref"], each["oid"], each["kept"]) for each in (*found["lost"], *found["undecided"])] == [
+        ("moved", "6", "2"),
+        ("new", "7", None),
+        ("deleted", None, "3"),
+        ("accepted", "8", "4"),
+    ]
