@@ -235,8 +235,8 @@ class Journal(Protocol):
         """Stores the newest skipped changes, which the caller has verified. Does nothing if newer ones were skipped since."""
         ...
 
-    async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
-        """The committed change that contains this transaction."""
+    async def find(self, txn: TxnId, *, retries: bool = False) -> tuple[RepoId, HistoryEntry] | None:
+        """The committed change that contains this transaction. With ``retries``, its later tries (``txn.2``, …) match too."""
         ...
 
     async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:

@@ -136,6 +136,15 @@ class HandOff:
 
 
 @dataclass(frozen=True, slots=True)
+class RoundsEnded:
+    """The answer to ``events.EndRounds``. No request that was handed off before this node claimed ``in_round`` can commit
+    after ``version`` (C12)."""
+
+    in_round: int
+    version: int
+
+
+@dataclass(frozen=True, slots=True)
 class Settle:
     """Resolve an overdue doubt: query a majority and catch up. If the doubt remains, the coordinator settles it (R1)."""
 
@@ -204,6 +213,7 @@ Effect = (
     | Aborted
     | Answer
     | HandOff
+    | RoundsEnded
     | Settle
     | Wake
     | Alarm

@@ -126,6 +126,12 @@ class SettleNow:
 
 
 @dataclass(frozen=True, slots=True)
+class EndRounds:
+    """A client asks about a handed request, so the coordinator must end every round that exists now, even its own (C12).
+    The coordinator ignores this event if it does not vote, or is still working on an earlier one."""
+
+
+@dataclass(frozen=True, slots=True)
 class Enrolled:
     """This node has persisted a newer incarnation of ``node``. All machines are notified before the reply is sent (R4)."""
 
@@ -156,6 +162,7 @@ Event = (
     | Returned
     | Ready
     | SettleNow
+    | EndRounds
     | Enrolled
     | Suspected
     | SetAside

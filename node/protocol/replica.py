@@ -24,6 +24,7 @@ from node.protocol.effects import Alarm, Apply, Broke, CheckHistory, Effect, Kee
 from node.protocol.events import (
     Committed,
     Decided,
+    EndRounds,
     Event,
     Ready,
     Received,
@@ -78,7 +79,7 @@ class Replica:
         match event:
             case Requested():
                 self._deliver(voter, event, now)
-            case Submitted() | Returned() | Received() | SettleNow() | Ready():
+            case Submitted() | Returned() | Received() | SettleNow() | EndRounds() | Ready():
                 self._deliver(coordinator, event, now)
             case Tick():
                 self._wakes_at = math.inf

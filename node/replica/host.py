@@ -42,6 +42,7 @@ from node.protocol.effects import (
     KeepAside,
     Note,
     Reply,
+    RoundsEnded,
     Send,
     Settle,
     StageObjects,
@@ -51,6 +52,7 @@ from node.protocol.effects import (
 )
 from node.protocol.events import (
     Decided,
+    EndRounds,
     Enrolled,
     Event,
     Received,
@@ -108,6 +110,8 @@ class ReplicaHost:
         """The number of reads in progress that wait for this object."""
         self.confirmation = Confirmation()
         """The confirmation on which bounded reads rely."""
+        self.rounds_ended: RoundsEnded | None = None
+        """The latest result of ``end_rounds``."""
         self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
         config = env.config
         self.voter, self.coordinator = machines(
@@ -308,6 +312,10 @@ class ReplicaHost:
         """Settles a change that a read found in doubt. ``version`` is the change's committed base version (R5)."""
         self.feed(SettleNow(version))
 
+    def end_rounds(self) -> None:
+        """Asks the coordinator to end all rounds, so that history determines the outcome of every handed request (C12)."""
+        self.feed(EndRounds())
+
     def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
         """Learn history up to ``version`` in the background; calls are merged. See ``effects.CatchUp``."""
         if not self._closed and not (self._departure and self.departed_after(version)):
@@ -456,8 +464,10 @@ class ReplicaHost:
             case Answer(submitted, outcome):
                 self._answers.answer_when_visible(submitted, outcome)
             case HandOff():
-                self._activity.transactions.handed_off(effect.submitted.request.txn)
+                self._activity.transactions.handed_off(effect.txn, self.register.position.version)
                 self._tasks.spawn(self._hand_off(effect))
+            case RoundsEnded():
+                self.rounds_ended = effect
             case Settle():
                 self._settle()
             case Wake(at):

@@ -191,6 +191,13 @@ class Schedule:
             self.sim.after(begins_s + lasts_s * rng.random(), self._push)
         if rng.random() < 0.3:
             self.sim.after(begins_s + lasts_s * rng.random(), self._crash_owner)
+        for _ in range(rng.choice((0, 0, 1, 3))):
+            self.sim.after(begins_s + (lasts_s + 0.3) * rng.random(), self._look_up)
+
+    def _look_up(self) -> None:
+        node = self.sim.nodes[self._crowd_rng.choice(self._names)]
+        if node.awake and self.sim.invariants.handed:
+            node.delegation.look_up()
 
     def _crash_owner(self) -> None:
         promised = max(node.disk.record.promised for node in self.sim.nodes.values())

@@ -1,4 +1,4 @@
-"""The coordinator drives one repository's changes to a decision on this node (C1–C11, P1–P3, and the settling part of R1).
+"""The coordinator drives one repository's changes to a decision on this node (C1–C12, P1–P3, and the settling part of R1).
 
 One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a change that a claim found,
 or "no change" to abort or settle. ``coordinator_states.py`` has the transition table; only ``_move`` writes ``state``.
@@ -24,9 +24,23 @@ from node.protocol.consensus.promises import Promises
 from node.protocol.consensus.proposal import Proposal, ProposalKind
 from node.protocol.consensus.reach import Reach
 from node.protocol.consensus.set_aside import SetAside
-from node.protocol.effects import Aborted, Alarm, CatchUp, CheckReadiness, Decide, Effect, Note, Send, StageObjects, Wake, Write
+from node.protocol.effects import (
+    Aborted,
+    Alarm,
+    CatchUp,
+    CheckReadiness,
+    Decide,
+    Effect,
+    Note,
+    RoundsEnded,
+    Send,
+    StageObjects,
+    Wake,
+    Write,
+)
 from node.protocol.events import (
     Committed,
+    EndRounds,
     Enrolled,
     Event,
     ObjectsStaged,
@@ -89,6 +103,8 @@ class Coordinator:
         self._abstains = abstention(me, register.voters, departed)
         self._readiness: Readiness | None = None
         self._settling = False
+        self._ending: int | None = None
+        """While this node ends all rounds for a lookup, the last round that it had claimed when the lookup arrived (C12)."""
         self._ballot = record.promised
         """The highest attempt so far in this node's round, or the last promised ballot."""
         self._seen_round = record.promised.round
@@ -121,6 +137,8 @@ class Coordinator:
             case SettleNow() if self._abstains is None:
                 here = event.version is not None and event.version == self.register.position.version
                 self._settling = self._settling or here or self.record.in_doubt is not None
+            case EndRounds() if self._abstains is None and self._ending is None:
+                self._ending = self.last_round
             case Enrolled(node, incarnation):
                 self._record_incarnations(((node, incarnation),))
             case SetAside():
@@ -144,7 +162,12 @@ class Coordinator:
     def busy(self) -> bool:
         """Whether any work is queued, in doubt or in progress. If so, this object must stay in memory."""
         resting = self.state in (State.IDLE, State.OWNING, State.SET_ASIDE)
-        return self._clients.waiting or self._hand_offs.waiting or self._settling or not resting
+        return self._clients.waiting or self._hand_offs.waiting or self._settling or self._ending is not None or not resting
+
+    @property
+    def last_round(self) -> int:
+        """A round that is at least as high as all that this node has claimed, and lower than all that it will claim."""
+        return self._ballot.round
 
     def __repr__(self) -> str:
         return f"<Coordinator {self.register.repository} {self.state.name} {self._proposal or self._ballot}>"
@@ -185,6 +208,10 @@ class Coordinator:
     def _work(self, now: float) -> None:
         """If there is work, proposes it in the round that this node owns. If this node owns no round, hands the work to the
         owner, or claims a round."""
+        if self.state is State.OWNING and self._ending == self.last_round:
+            self._pause(now)  # a request that was handed to this round may still arrive
+        if self.state is State.OWNING and self._ending is not None:
+            self._issue(ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now)
         if self.state is State.OWNING and self._hand_offs.recalling:
             self._issue(ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now)
         if self.state is State.OWNING and self._clients.queued:
@@ -195,7 +222,7 @@ class Coordinator:
             return
         if now < self._busy_until:
             self._hand_off(now)
-        wanted = self._clients.undecided or self._settling or self._hand_offs.recalling
+        wanted = self._clients.undecided or self._settling or self._hand_offs.recalling or self._ending is not None
         if self.state is State.WAITING and now < self._pause_end():
             return
         if not wanted:
@@ -419,6 +446,9 @@ class Coordinator:
             )
         self._out += self._clients.on_aborted(now)
         self._out += self._hand_offs.on_round_ended()
+        if self._ending is not None and self._ending < self.last_round:
+            self._ending = None
+            self._out.append(RoundsEnded(self.last_round, self.register.position.version))
 
     def _on_refused(self, sender: NodeId, refused: Refused, now: float) -> None:
         if refused.ballot != self._ballot or self.state in _BETWEEN_CLAIMS:
@@ -558,7 +588,7 @@ class Coordinator:
         self._out += self._hand_offs.on_round_ended()
         self._abstains = abstention(self.me, self.register.voters, self._departed)
         if self._abstains is not None:
-            self._settling = False
+            self._settling, self._ending = False, None
             self._out += self._clients.refuse_queue(self._abstains.value)
 
     def _decided(self, proposal: Proposal, certificate: Certificate | None, voters: VoterSet) -> None:

@@ -42,9 +42,16 @@ class VoterReport:
         return f"{self.node} {self.vote}" + (f": {self.reason}" if self.reason else "")
 
 
+HANDED = 10**15
+"""The base of a handed request is this number plus the sender's version at the hand-off, because the request may commit at any
+later version (C12). The mark is part of the number, so a client cannot drop the mark without changing the base. The sum is
+exact in JSON, and has the 16 digits that ``tx show`` accepts."""
+
+
 @dataclass(frozen=True, slots=True)
 class Base:
-    """The repository version on which a transaction was proposed. The next committed change determines the outcome (C6)."""
+    """The repository version on which a transaction was proposed. The next committed change determines the outcome (C6),
+    unless the version includes ``HANDED``."""
 
     repository: RepoId
     version: int

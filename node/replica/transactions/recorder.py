@@ -15,7 +15,7 @@ from node.ports.errors import StorageError
 from node.ports.journal import Journal, TransactionRecord
 from node.ports.system import Clock
 from node.protocol.consensus.acceptor import AcceptOp
-from node.protocol.consensus.outcome import Outcome, OutcomeKind, VoterReport
+from node.protocol.consensus.outcome import HANDED, Outcome, OutcomeKind, VoterReport
 from node.protocol.messages import HistoryEntry, Refused, Vote
 from node.protocol.model.change import MAINTENANCE, Change, ChangeKind, Request
 from node.protocol.model.ids import Ballot, NodeId, RepoId, TxnId
@@ -39,7 +39,7 @@ class _Running:
     times: BallotTimes | None = None
     """The times of the last ballot that included the transaction."""
     last_try: tuple[TxnId, int] | None = None
-    """The transaction's ID in that ballot, and the ballot's base version."""
+    """The transaction's ID in its last ballot or hand-off, and the version for its ``Base``."""
     delegated: bool = False
     handed_off: bool = False
     """Whether the current try is with the owner of the round, which may propose it on any version (C9)."""
@@ -93,11 +93,11 @@ class Transactions:
         if (running := self._running.get(txn)) is not None:
             running.delegated, running.times = True, None
 
-    def handed_off(self, txn: TxnId) -> None:
-        """Record that the request is being sent to the owner of the round (C9)."""
+    def handed_off(self, txn: TxnId, version: int) -> None:
+        """Record that this try is being sent to the owner of the round, while this node is at ``version`` (C9)."""
         self._report.hand_offs += 1
-        if (running := self._running.get(txn)) is not None:
-            running.handed_off, running.times = True, None
+        if (running := self._running.get(first_try(txn))) is not None:
+            running.handed_off, running.times, running.last_try = True, None, (txn, HANDED + version)
             running.watch.enter("prepare", self._clock.now())
 
     def with_vote_times(self, txn: TxnId, outcome: Outcome) -> Outcome:
@@ -150,10 +150,10 @@ class Transactions:
                     running.watch.enter("answer", self._clock.now())
 
     def last_try(self, submitted: TxnId) -> tuple[TxnId, int | None] | None:
-        """Return the ID and base version of the last proposal; earlier tries are definitely aborted (C6). The version is
-        ``None`` if the request was never proposed. Return ``None`` if it is not running, or another node has it."""
+        """Return the ID and base version of the last proposal or hand-off; earlier tries are definitely aborted (C6). The
+        version is ``None`` if the request was never sent. Return ``None`` if it is not running, or was delegated (P15)."""
         running = self._running.get(submitted)
-        return (running.last_try or (submitted, None)) if running and not (running.delegated or running.handed_off) else None
+        return (running.last_try or (submitted, None)) if running and not running.delegated else None
 
     def end(self, submitted: TxnId, outcome: Outcome) -> TransactionRecord | None:
         """Finish the record with the outcome that the client receives. Every record ends here, once. Return ``None`` if the

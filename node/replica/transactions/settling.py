@@ -7,17 +7,21 @@ If the base is still the last version, history proves nothing yet, because the c
 coordinator then proposes "no change" on that base. Such a proposal keeps the version, so an earlier "no change" proves nothing:
 the transaction may have been proposed after it. A "no change" counts only if this node proposed it after the query arrived. By
 then a majority had promised the transaction's round, so a blocking set can accept the "no change" only at a higher ballot.
+
+A handed request may commit at any later version, for as long as the owner's round lasts. Its base is marked with ``HANDED``.
+This node ends all rounds, and then looks for the ID in the index of its history (C12).
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 
 from node.common.bounded_dict import BoundedDict
 from node.peers.majority import VotersChanged
 from node.ports.errors import ReadUnavailable, VersionNotReached
 from node.ports.journal import Journal
-from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.outcome import HANDED, OutcomeKind
 from node.protocol.messages import Status
 from node.protocol.model.ids import Ballot, NodeId, Position, RepoId, TxnId
 from node.protocol.model.quorum import VoterSet
@@ -56,10 +60,11 @@ class Settling:
         Raises:
             VersionNotReached: a majority does not know this base, so no node can have reported it to a client.
         """
+        handed, base = base >= HANDED, base - HANDED if base >= HANDED else base
         replica.readers += 1
         try:
             async with asyncio.timeout(self._env.config.read_timeout_s):
-                return await self._fate(replica, txn, base, may_settle)
+                return await (self._handed_fate if handed else self._fate)(replica, txn, base, may_settle)
         except VersionNotReached:
             raise
         except ReadUnavailable as error:
@@ -83,9 +88,39 @@ class Settling:
                 continue  # the next read follows the handover
             if ballot := self._blocked(voters, answers, base, promised):
                 return Fate(OutcomeKind.ABORTED, f"no change was accepted on version {base} by a blocking set at {ballot}")
-            self._settle(replica, base)
+            self._throttled(replica, partial(replica.settle, base))
             await replica.wait_applied(base + 1, PAUSE_S)
         return await self._from_history(replica, txn, base)
+
+    async def _handed_fate(self, replica: ReplicaHost, txn: TxnId, base: int, may_settle: bool) -> Fate:
+        claimed = replica.coordinator.last_round
+        await self._reader.linearizable(replica, base)
+        if committed := await self._from_index(replica, txn):
+            return committed
+        if not may_settle:
+            return Fate(OutcomeKind.UNKNOWN, "the push may still commit; ask with a token that may write")
+        while (ended := replica.rounds_ended) is None or ended.in_round <= claimed:
+            refuse_if_set_aside(replica)
+            if not replica.votes:
+                raise ReadUnavailable("it does not vote on the repository; ask again, or ask another node")
+            self._throttled(replica, replica.end_rounds)
+            await asyncio.sleep(PAUSE_S)
+        # The index is read last, so it covers all the history that these two queries have found.
+        written = await self._journal.history(replica.repository, ended.version - 1, 1)
+        skipped = await self._journal.skipped(replica.repository)
+        if committed := await self._from_index(replica, txn):
+            return committed
+        if not written or (skipped and skipped[-1] > base):
+            raise ReadUnavailable(f"this node's journal does not have all versions after {base} yet")
+        return Fate(OutcomeKind.ABORTED, f"no change was accepted on version {ended.version} by a blocking set in a new round")
+
+    async def _from_index(self, replica: ReplicaHost, txn: TxnId) -> Fate | None:
+        """Return the outcome ``committed`` if history contains any try of ``txn``."""
+        found = await self._journal.find(first_try(txn), retries=True)
+        refuse_if_set_aside(replica)  # its history may be damaged
+        if found is None or found[0] != replica.repository:
+            return None
+        return Fate(OutcomeKind.COMMITTED, "found in history", found[1].change.position)
 
     def _blocked(self, voters: VoterSet, answers: Mapping[NodeId, Status], base: int, above: Ballot) -> Ballot | None:
         """Return a ballot higher than ``above`` at which a blocking set accepted this node's "no change" on ``base``."""
@@ -97,11 +132,11 @@ class Settling:
         alike = sum(status.accepted_ballot == ballot for status in answers.values())  # a ballot has one value
         return ballot if ballot.node == me and ballot > above and alike >= voters.blocking else None
 
-    def _settle(self, replica: ReplicaHost, base: int) -> None:
+    def _throttled(self, replica: ReplicaHost, propose: Callable[[], None]) -> None:
         now, last_at = self._env.clock.now(), self._settled_at.get(replica.repository)
         if last_at is None or now - last_at >= SETTLE_EVERY_S:
             self._settled_at[replica.repository] = now
-            replica.settle(base)
+            propose()
 
     async def _from_history(self, replica: ReplicaHost, txn: TxnId, base: int) -> Fate:
         entries = await self._journal.history(replica.repository, base, 1)

@@ -359,8 +359,8 @@ class SqliteJournal:
         with self._noticed():
             await self._writer.submit(lambda db: skipped.fill(db, repository, entries))
 
-    async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
-        return await self._query_history(lambda db: reads.find(db, txn))
+    async def find(self, txn: TxnId, *, retries: bool = False) -> tuple[RepoId, HistoryEntry] | None:
+        return await self._query_history(lambda db: reads.find(db, txn, retries=retries))
 
     async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
         return await self._query_history(lambda db: reads.find_key(db, repository, key), repository)

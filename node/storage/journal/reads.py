@@ -150,7 +150,10 @@ def history(db: sqlite3.Connection, repository: RepoId, since: int, limit: int) 
     return tuple(entries)
 
 
-def find(db: sqlite3.Connection, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
+def find(db: sqlite3.Connection, txn: TxnId, *, retries: bool = False) -> tuple[RepoId, HistoryEntry] | None:
+    if retries:  # "/" is the character after "."
+        retry = db.execute("SELECT txn FROM history_txns WHERE txn > ? AND txn < ?", (f"{txn}.", f"{txn}/")).fetchone()
+        txn = retry[0] if retry else txn
     place = db.execute("SELECT repository, version FROM history_txns WHERE txn = ?", (txn,)).fetchone()
     if place is None:
         return None

@@ -186,7 +186,26 @@ class Answered:
     quorum: int
 
 
-Fact = Committed | Decided | Aborted | Answered
+@dataclass(frozen=True, slots=True)
+class Handed:
+    """A node hands this try to the owner of the round (C9)."""
+
+    txn: TxnId
+
+
+@dataclass(frozen=True, slots=True)
+class LookedUp:
+    """A client asks for the outcome of all tries that were handed off so far (C12). A bound has at most one lookup."""
+
+
+@dataclass(frozen=True, slots=True)
+class RoundsEnded:
+    """The lookup reports the tries as aborted that are not in history up to ``version``."""
+
+    version: int
+
+
+Fact = Committed | Decided | Aborted | Answered | Handed | LookedUp | RoundsEnded
 
 
 @dataclass(frozen=True, slots=True)

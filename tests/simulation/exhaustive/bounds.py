@@ -41,7 +41,7 @@ class Bound:
     pushes: tuple[tuple[int, str], ...]
     """Pairs of (node number, transaction name). Each push may arrive at any time. A name that ends in "p" has a pack, a name
     that begins with "c" is a creation, and "h124" is a handover to nodes 1, 2 and 4. A push whose name ends in "s"
-    arrives while its node is in doubt, and may be handed off (C9)."""
+    arrives while its node is in doubt, and may be handed off (C9). "lookup" asks about the handed pushes (C12)."""
     budget: Budget
     crashers: tuple[int, ...] = (1,)
     """The nodes that may crash, at any point. If ``restarts`` is set, each may restart at any time."""
@@ -290,6 +290,25 @@ _TABLE = (
         Budget(crashes=1, timers=1, claims=2),
         settlers=(2,),
         apart=(1, 3),
+        prompt=True,
+    ),
+    Bound(
+        "lookup-owner",
+        "1 pushes; 2 hands it a push; 1 is asked about that push; any losses and copies, none between 1 and 3; one timer of 1",
+        3,
+        ((1, "t1"), (2, "t2s"), (1, "lookup")),
+        Budget(timers=1, claims=2),
+        settlers=(1,),
+        apart=(1, 3),
+        prompt=True,
+    ),
+    Bound(
+        "lookup",
+        "1 pushes; 2 hands it a push; 3 is asked about that push; any losses and copies, none between 2 and 3",
+        3,
+        ((1, "t1"), (2, "t2s"), (3, "lookup")),
+        Budget(claims=2),
+        apart=(2, 3),
         prompt=True,
     ),
     Bound(

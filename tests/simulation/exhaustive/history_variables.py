@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import Digest, TxnId
 from node.protocol.model.quorum import VoterSet
-from tests.simulation.exhaustive.actions import Aborted, Answered, Committed, Decided, Fact
+from tests.simulation.exhaustive.actions import Aborted, Answered, Committed, Decided, Fact, Handed, LookedUp, RoundsEnded
 from tests.simulation.scenarios.invariants import Broken
 from tests.simulation.scenarios.values import stem
 
@@ -34,6 +34,11 @@ class HistoryVariables:
     """The highest version that was acknowledged."""
     sets: tuple[tuple[int, VoterSet], ...] = ()
     """The initial voters and the voters after each decided handover, each with the version at which they take effect."""
+    handed: tuple[TxnId, ...] = ()
+    looked_up: tuple[TxnId, ...] = ()
+    """The tries that had been handed off when the lookup arrived."""
+    ended: int | None = None
+    """The last version that may contain one of these tries, according to the lookup (C12)."""
 
     def in_force(self, version: int) -> VoterSet:
         return next(voters for since, voters in reversed(self.sets) if since <= version)
@@ -51,6 +56,12 @@ class HistoryVariables:
                     history_vars = history_vars._aborted(fact)
                 case Answered():
                     history_vars = history_vars._answered(fact)
+                case Handed(txn):
+                    history_vars = replace(history_vars, handed=tuple(sorted({*history_vars.handed, txn})))
+                case LookedUp():
+                    history_vars = replace(history_vars, looked_up=history_vars.handed)
+                case RoundsEnded(version):
+                    history_vars = replace(history_vars, ended=version)
         return history_vars
 
     def _committed(self, fact: Committed) -> "HistoryVariables":
@@ -66,6 +77,8 @@ class HistoryVariables:
                 raise Broken(f"{txn} is in history twice, at versions {versions[stem(txn)]} and {version}")
             if outcomes.get(TxnId(stem(txn))) in (OutcomeKind.ABORTED, OutcomeKind.REJECTED):
                 raise Broken(f"{txn} was answered aborted, and is committed")
+            if txn in self.looked_up and self.ended is not None and version > self.ended:
+                raise Broken(f"{txn} was looked up as aborted, and is committed")
         return replace(self, history=tuple(sorted(history.items())), versions=tuple(sorted(versions.items())))
 
     def _decided(self, fact: Decided) -> "HistoryVariables":

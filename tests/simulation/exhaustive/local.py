@@ -47,6 +47,7 @@ from node.protocol.effects import (
     KeepAside,
     Note,
     Reply,
+    RoundsEnded,
     Send,
     Settle,
     StageObjects,
@@ -56,6 +57,7 @@ from node.protocol.effects import (
 )
 from node.protocol.events import (
     Decided,
+    EndRounds,
     Enrolled,
     Event,
     ObjectsStaged,
@@ -400,6 +402,10 @@ class Step:
         self._leave(actions.Packet(local.me, waiter[1], Returned(waiter[2], told)))
 
     def _submit(self, txn: TxnId) -> None:
+        if txn == "lookup":
+            self.facts.append(actions.LookedUp())
+            self._feed(EndRounds())
+            return
         if txn.startswith("h"):
             old = self.local.register.voters
             handover = Handover(old, old.successor((NodeId(f"node-{n}") for n in txn[1:]), 0))
@@ -667,7 +673,10 @@ class Step:
                 self.facts.append(actions.Aborted(change.position))
             case Answer(submitted, outcome):
                 self._answer(submitted, outcome)
+            case RoundsEnded(_, version):
+                self.facts.append(actions.RoundsEnded(version))
             case HandOff(owner):
+                self.facts.append(actions.Handed(effect.txn))
                 self._leave(actions.Packet(local.me, owner, delegate(effect, local.register.position)))
             case Settle():
                 later.append(("settle", None))

@@ -190,6 +190,8 @@ class Parts:
         if self.bound.first:  # submit in order, and only to a voter, because any other node refuses at once
             inputs = inputs[:1] if local.voter and not local.voter.abstains else ()
         for txn in inputs if not local.rejoining else ():
+            if txn == "lookup" and local.record.accepted is None:
+                continue  # a lookup before the first proposal only adds a claim
             if not txn.endswith("s") or local.voter.record.in_doubt:  # other bounds cover the pushes that meet no change
                 yield Transition(actions.Submit(txn), None)
         if n in self._timed and budget.timers:

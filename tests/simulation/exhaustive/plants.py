@@ -220,6 +220,9 @@ _TABLE = (
     Plant("not-ready", "P3: a handover does not wait for the new voters", "grow", named("new_voters_not_asked").planted),
     Plant("read-once", "P4: a read does not ask the new voters", "handover", named("read_stops_at_the_handover").planted),
     Plant("any-sources", "P14: a repository is restored from any two members", "lost-disk", _any_sources),
+    Plant(
+        "round-kept", "C12: the owner answers a lookup in its round", "lookup-owner", named("lookup_keeps_its_round").planted
+    ),
 )
 
 PLANTS = {plant.name: plant for plant in _TABLE}

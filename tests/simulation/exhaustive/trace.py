@@ -105,5 +105,11 @@ def _fact(fact: actions.Fact) -> str:
             return f"DECIDED version {position.version} ({position.digest[:8]})"
         case actions.Aborted(position):
             return f"certainly aborted: {position.version} ({position.digest[:8]})"
+        case actions.Handed(txn):
+            return f"hands off {txn}"
+        case actions.LookedUp():
+            return "is asked about the handed pushes"
+        case actions.RoundsEnded(version):
+            return f"ANSWER aborted, for handed pushes that are not in history up to version {version}"
         case actions.Answered(txn, kind, position):
             return f"ANSWER {txn} {kind.value}" + (f" at version {position.version}" if position else "")

@@ -581,6 +581,39 @@ SCENARIOS: dict[str, str] = {
         push node-1 t3 other - c
         run 0.5
     """,
+    # node-1 is asked about t2 while the hand-off is still on its way.
+    "lookup at the owner": """
+        cluster 3
+        handing
+        hold delegate node-2 node-1
+        push node-1 t1 main - a
+        run 0.04
+        push node-2 t2 topic - b
+        run 0.05
+        lookup node-1
+        run 0.15
+        release
+    """,
+    # Only node-1 has accepted t2, and node-2 has forgotten it. The lookup's claim does not find t2. Without "no change",
+    # node-1 would find t2 when it claims again.
+    "lookup misses the proposal": """
+        cluster 3
+        handing
+        push node-1 t1 main - a
+        run 0.04
+        drop prepare node-1 node-2
+        drop prepare node-1 node-3
+        push node-2 t2 topic - b
+        run 0.02
+        crash node-1
+        crash node-2
+        start node-2
+        lookup node-3
+        run 1
+        start node-1
+        push node-1 t3 other - c
+        run 0.5
+    """,
     # node-1 commits t2, and its answer is lost. node-2 must take the outcome from history.
     "answer to a hand-off lost": """
         cluster 3

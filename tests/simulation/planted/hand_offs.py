@@ -1,4 +1,4 @@
-"""The planted bugs for hand-offs (C9–C11)."""
+"""The planted bugs for hand-offs (C9–C12)."""
 
 from node.protocol.consensus.coordinator import Coordinator
 from node.protocol.consensus.hand_offs import HandOffs
@@ -62,5 +62,32 @@ HAND_OFFS = (
         "a handed push is unknown if a snapshot skips versions",
         (replaced(HandOffs, "on_skipped", lambda _: []),),
         scenario="hand-off skipped",
+    ),
+    Mutation(
+        "lookup_keeps_its_round",
+        "C12",
+        "an owner that is asked about a handed push claims a new round",
+        (
+            rewritten(Coordinator, "_work", ("self._ending == self.last_round", "False")),
+            rewritten(Coordinator, "_blocked", (" and self._ending < self.last_round", "")),
+        ),
+        scenario="lookup at the owner",
+    ),
+    Mutation(
+        "lookup_without_no_change",
+        "C12",
+        "a lookup reports a handed push as aborted only after a blocking set has accepted no change",
+        (
+            rewritten(
+                Coordinator,
+                "_work",
+                (
+                    "State.OWNING and self._ending is not None:",
+                    "State.OWNING and self._ending is not None and (self._out.append(RoundsEnded(self.last_round, "
+                    "self.register.position.version)) or setattr(self, '_ending', None)):",
+                ),
+            ),
+        ),
+        scenario="lookup misses the proposal",
     ),
 )

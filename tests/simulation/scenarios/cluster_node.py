@@ -29,6 +29,7 @@ from node.protocol.effects import (
     KeepAside,
     Note,
     Reply,
+    RoundsEnded,
     Send,
     Settle,
     StageObjects,
@@ -402,6 +403,10 @@ class Node:
     def _perform_hand_off(self, effect: HandOff, *_: object) -> None:
         self.delegation.send(effect)
 
+    def _perform_rounds_ended(self, effect: RoundsEnded, *_: object) -> None:
+        self.sim.log(self.name, f"has ended all rounds below {effect.in_round} at version {effect.version}")
+        self.delegation.rounds_ended(effect)
+
     def _perform_settle(self, *_: object) -> None:
         self.sim.log(self.name, "in doubt for too long: asks a majority")
         if not self._settling:
@@ -765,6 +770,7 @@ PERFORM: dict[type[Effect], Callable[..., None]] = {
     Aborted: Node._perform_aborted,
     Answer: Node._perform_answer,
     HandOff: Node._perform_hand_off,
+    RoundsEnded: Node._perform_rounds_ended,
     Settle: Node._perform_settle,
     Wake: Node._perform_wake,
     Alarm: Node._perform_alarm,

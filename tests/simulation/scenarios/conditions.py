@@ -70,6 +70,7 @@ class Occasion(Enum):
     HANDED_BACK = "push handed off and returned"
     RECALLED_FOUND = "push recalled and found in history"
     RECALLED_RETRIED = "push recalled and retried"
+    LOOKED_UP = "rounds ended for a lookup of a handed push"
 
 
 class Conditions:

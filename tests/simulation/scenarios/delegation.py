@@ -1,4 +1,4 @@
-"""A test node's side of hand-offs (C9–C11). It stands in for ``replica/delegation.py`` and ``service/cluster/delegated.py``.
+"""A test node's side of hand-offs (C9–C12). It stands in for ``replica/delegation.py`` and ``service/cluster/delegated.py``.
 
 The runtime sends both messages over direct HTTP. Here they travel in envelopes, so they are lost, delayed, duplicated and
 replayed like all others. ``Returned`` stands for the reply, because it also names the request that the reply belongs to.
@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from node.protocol.consensus.hand_offs import Handed
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.effects import Answer, HandOff
-from node.protocol.events import Event, Returned
+from node.protocol.effects import Answer, HandOff, RoundsEnded
+from node.protocol.events import EndRounds, Event, Returned
 from node.protocol.messages import Delegate
 from node.protocol.model.ids import NodeId, TxnId
 from tests.simulation.scenarios.conditions import Occasion
@@ -26,6 +26,8 @@ class Delegation:
         self._node = node
         self._waiting: dict[TxnId, tuple[NodeId, TxnId]] = {}
         """The sender and the try of each request that was handed to this node and has no answer yet."""
+        self._lookups: list[tuple[int, tuple[TxnId, ...]]] = []
+        """For each open lookup, this node's last round and all handed tries at the time when the lookup arrived."""
 
     @property
     def handed(self) -> list[Handed]:
@@ -33,6 +35,7 @@ class Delegation:
 
     def send(self, effect: HandOff) -> None:
         node = self._node
+        node.sim.invariants.handed.append(effect.txn)
         node._transmit(effect.owner, delegate(effect, node.register.position))
         if not node.reaches(node.sim.nodes[effect.owner]):  # the connection fails, but the message may still arrive
             node.after(node.sim.conditions.direct_delay(), node.feed, Returned(effect.txn, None))
@@ -55,6 +58,22 @@ class Delegation:
         sender, txn = self._waiting.pop(answer.submitted)
         self._node._transmit(sender, Returned(txn, answer.outcome))
         return True
+
+    def look_up(self) -> None:
+        """Asks for the outcome of every try that any node has handed off so far (C12)."""
+        node = self._node
+        if node.coordinator._ending is None:  # the coordinator has dropped the earlier lookups, because it stopped voting
+            self._lookups = []
+        self._lookups.append((node.coordinator.last_round, tuple(node.sim.invariants.handed)))
+        node.feed(EndRounds())
+
+    def rounds_ended(self, effect: RoundsEnded) -> None:
+        """Answers the first lookup, which made the coordinator act, and the others that arrived before the claim."""
+        sim, (first, *others) = self._node.sim, self._lookups
+        for _, tries in (first, *(each for each in others if each[0] < effect.in_round)):
+            sim.occasions[Occasion.LOOKED_UP] += bool(tries)
+            sim.invariants.closed(tries, effect.version)
+        self._lookups = []
 
     def count(self, before: list[Handed], event: Event) -> None:
         """Counts how the hand-offs ended that were open before the event."""

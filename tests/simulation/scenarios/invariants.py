@@ -65,6 +65,10 @@ class Invariants:
         self._aborted: set[Digest] = set()
         self._in_history: dict[str, int] = {}
         self._gone: set[str] = set()
+        self.handed: list[TxnId] = []
+        """Every try that was handed off."""
+        self._closed: dict[TxnId, int] = {}
+        """For each handed try that was looked up, the last version that may contain it (C12)."""
         self._promised: dict[tuple[NodeId, int], Ballot] = {}
         """The highest ballot that each node has promised in a message, by incarnation."""
         self._voted: dict[tuple[NodeId, int], Ballot] = {}
@@ -216,6 +220,8 @@ class Invariants:
                 raise Broken(f"{txn} is in history twice, at versions {first} and {position.version}")
             if stem(txn) in self._gone:
                 raise Broken(f"{txn} was answered aborted, and is committed")
+            if position.version > self._closed.get(txn, position.version):
+                raise Broken(f"{txn} was looked up as aborted, and is committed")
         if position.version not in self.reference.values:
             self._sim.occasions[Occasion.JOINED] += change.kind is ChangeKind.PACK
             self._sim.occasions[Occasion.SWEPT] += change.kind is ChangeKind.SWEEP
@@ -228,6 +234,13 @@ class Invariants:
                 raise Broken(f"{names(change)} was judged by an older list than the label")
             if wrong := self.reference.apply(change):
                 raise Broken(f"{names(change)} {wrong}")
+
+    def closed(self, tries: Iterable[TxnId], version: int) -> None:
+        """Records that a lookup has reported those of these tries as aborted that are not in history up to ``version``."""
+        for txn in tries:
+            self._closed[txn] = min(version, self._closed.get(txn, version))
+            if (at := self._in_history.get(stem(txn), 0)) > version and txn in self._digests[at].txns:
+                raise Broken(f"{txn} is in history, and looked up as aborted")
 
     def aborted(self, change: Change) -> None:
         self._aborted.add(change.position.digest)

@@ -270,10 +270,13 @@ class MemoryJournal:
             row.skipped = range(row.skipped.start, first) or range(0)
         self._written()
 
-    async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
+    async def find(self, txn: TxnId, *, retries: bool = False) -> tuple[RepoId, HistoryEntry] | None:
         self._read_history()
         entries = ((name, entry) for name, row in self._rows.items() for entry in row.history.values())
-        return next(((name, entry) for name, entry in entries if txn in entry.change.txns), None)
+        tries = ((name, entry, each) for name, entry in entries for each in entry.change.txns)
+        return next(
+            ((name, entry) for name, entry, each in tries if each == txn or (retries and each.startswith(f"{txn}."))), None
+        )
 
     async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
         self._read_history(repository)

@@ -1,4 +1,4 @@
-"""An ``unknown`` outcome with a base can be resolved, even if the coordinator loses its disk. ``aborted`` is always certain."""
+"""Every ``unknown`` outcome can be resolved, even if the coordinator loses its disk. ``aborted`` is always certain."""
 
 import asyncio
 import random
@@ -11,7 +11,7 @@ import pytest
 from node.access.rules import Credential
 from node.ports.errors import NodeError, VersionNotReached
 from node.ports.journal import TransactionRecord
-from node.protocol.consensus.outcome import Base, Outcome, OutcomeKind
+from node.protocol.consensus.outcome import HANDED, Base, Outcome, OutcomeKind
 from node.protocol.messages import Abort, Claim, Commit, Message, Prepare, Query, Vote
 from node.protocol.model.ids import NodeId, RefName, RepoId, TxnId
 from node.replica.transactions.settling import SETTLE_EVERY_S
@@ -27,9 +27,7 @@ def lose(cluster: InProcessCluster, lost: Callable[[NodeId, NodeId, Message], bo
     cluster.network.rule = lambda sender, to, message: None if lost(sender, to, message) else QUICK
 
 
-async def ask(cluster: InProcessCluster, node: NodeId, told: Outcome) -> TransactionRecord | None:
-    if told.base is None:  # the push was handed to another node
-        return await cluster[node].service.outcomes.transaction(told.txn, by=Credential())
+async def ask(cluster: InProcessCluster, node: NodeId, told: Outcome) -> TransactionRecord:
     return await cluster[node].service.outcomes.at(told.txn, told.base, by=Credential())
 
 
@@ -215,7 +213,7 @@ async def test_reported_outcomes_stay_consistent_under_random_faults(nodes: int)
     for _ in range(12):
         async with InProcessCluster(tuple(NodeId(f"node-{number + 1}") for number in range(nodes))) as cluster:
             await _random_faults(cluster, chance, seen)
-    assert min(seen[what] for what in ("committed", "aborted", "unknown", "wiped")) > 0, seen
+    assert min(seen[what] for what in ("committed", "aborted", "unknown", "wiped", "handed")) > 0, seen
 
 
 async def _random_faults(cluster: InProcessCluster, chance: random.Random, seen: Counter[str]) -> None:
@@ -241,11 +239,11 @@ async def _random_faults(cluster: InProcessCluster, chance: random.Random, seen:
 
     async def note(ref: RefName, node: NodeId) -> None:
         try:
-            record = await ask(cluster, node, unknown[ref])
+            outcome = (await ask(cluster, node, unknown[ref])).outcome
         except NodeError:  # the node is rejoining, or has crashed in the meantime
             assert not calm
         else:
-            answers.append((ref, (record and record.outcome) or UNKNOWN))
+            answers.append((ref, outcome))
 
     unknown: dict[RefName, Outcome] = {}
     answers: list[tuple[RefName, OutcomeKind | None]] = []
@@ -267,16 +265,13 @@ async def _random_faults(cluster: InProcessCluster, chance: random.Random, seen:
     await cluster.settle(15)
     calm = True
     await asyncio.gather(*pushes)
-    open_ended = set()
     for ref, told in unknown.items():
+        seen["handed"] += told.base.version >= HANDED
         for node in cluster.nodes:
             await note(ref, node)
-            if answers[-1][1] is UNKNOWN:
-                assert told.base is None
-                open_ended.add(ref)
+            assert answers[-1][1] in (COMMITTED, ABORTED)
     await cluster.push(victim, 99, ref=OTHER)
     refs = (await cluster.read(victim)).refs
-    assert not open_ended.intersection(refs), "a lookup must find every committed push"
     for ref, outcome in answers:
         assert outcome in (UNKNOWN, COMMITTED if ref in refs else ABORTED), (ref, unknown[ref], answers)
         seen[outcome.value] += 1

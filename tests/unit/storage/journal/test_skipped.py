@@ -10,6 +10,7 @@ from node.ports.errors import HistorySkipped
 from node.ports.journal import Journal
 from node.protocol.consensus.acceptor import SnapshotOp, WriteVerdict
 from node.protocol.messages import HistoryEntry
+from node.protocol.model.ids import TxnId
 from node.protocol.model.register import Register
 from node.storage.journal.journal import SqliteJournal
 from tests.support.fakes.journal import MemoryJournal
@@ -37,6 +38,14 @@ async def skip_to(journal: Journal, version: int) -> WriteVerdict:
     change, small = CHANGES[version - 1], [pack(number)[1] for number in range(2, 10)]
     op = SnapshotOp(REPO, change, VALUES[version])
     return (await journal.write(op, at_ms=1, certificate=certificate(change), packs=small))[0]
+
+
+async def test_a_search_for_retries_matches_only_the_tries_of_that_transaction(journal: Journal) -> None:
+    retry = update(CHANGES[1], "t-30.2", point(new=30))
+    await journal.write(commit(retry), at_ms=1)
+    found = [await journal.find(TxnId(txn), retries=True) for txn in ("t-2", "t-30", "t-3")]
+    assert [each and each[1].change for each in found] == [CHANGES[1], retry, None]
+    assert await journal.find(TxnId("t-30")) is None
 
 
 async def test_a_snapshot_advances_the_committed_version_and_never_lowers_it(journal: Journal) -> None:

@@ -1,0 +1,114 @@
+"""Any voter resolves the ``unknown`` outcome of a handed push, even after the sender has lost its disk (C12)."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from node.protocol.consensus.outcome import HANDED, Base, Outcome
+from node.protocol.messages import Delegate
+from node.protocol.model.ids import RefName
+from node.replica.transactions.settling import SETTLE_EVERY_S
+from tests.support.in_process.moves import Placed
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
+from tests.unit.replica.test_handovers import hand_over
+from tests.unit.replica.test_settling import ABORTED, COMMITTED, UNKNOWN, ask
+
+TOPIC = RefName("refs/heads/topic")
+HOP_S = 0.01
+
+
+async def handed_and_lost(cluster):
+    """B hands a push to A at version 2, and loses its disk. Returns B's answer and the hand-off, which has not arrived."""
+    await cluster.create()
+    await cluster.push(A, 1)
+    await cluster.settle(1)
+    held, sender = [], await cluster[B].replica()
+    cluster.network.rule = lambda _, to, message: held.append(message) or 60 if isinstance(message, Delegate) else HOP_S
+    first = asyncio.create_task(cluster.push(A, 2, 1))
+    await until(lambda: sender.in_doubt, 1, 0.001)
+    pushing = asyncio.create_task(cluster.push(B, 7, ref=TOPIC, content=b"handed"))
+    await until(lambda: held, 1, 0.001)
+    await cluster[B].crash()
+    cluster[B].wipe()
+    cluster.network.rule = lambda *_: HOP_S
+    told = await pushing
+    assert (told.kind, told.base, (await first).kind) == (UNKNOWN, Base(NAME.key, HANDED + 2), COMMITTED)
+    return told, held[0]
+
+
+async def deliver(cluster, hand_off):
+    return (await cluster[A].runtime.serving.on_question(B, hand_off)).outcome
+
+
+@pytest.mark.parametrize("busy", [False, True], ids=["idle", "busy"])
+@pytest.mark.parametrize("node", [A, C], ids=["owner", "other"])
+@simulated
+async def test_a_handed_push_that_is_reported_as_aborted_cannot_commit_later(node, busy):
+    async def client(number):
+        ref, tip = RefName(f"refs/heads/b{number}"), 0
+        while not asking.done():
+            assert (await cluster.push(A, tip + 1, tip, ref=ref)).kind is COMMITTED
+            tip += 1
+
+    async with InProcessCluster() as cluster:
+        told, hand_off = await handed_and_lost(cluster)
+        began_at, asking = cluster[A].clock.now(), asyncio.create_task(ask(cluster, node, told))
+        await asyncio.gather(asking, *map(client, range(3 * busy)))
+        assert asking.result().outcome is ABORTED
+        assert cluster[A].clock.now() - began_at < 2
+        assert (await cluster.push(A, 3, 2)).kind is COMMITTED
+        assert (await deliver(cluster, hand_off)).kind is ABORTED
+        assert TOPIC not in (await cluster.read(C)).refs
+
+
+@simulated
+async def test_a_handed_push_is_found_at_a_later_version_with_or_without_the_number_of_its_try():
+    async with InProcessCluster() as cluster:
+        told, hand_off = await handed_and_lost(cluster)
+        await cluster.push(A, 3, 2)
+        done = await deliver(cluster, replace(hand_off, tries=2))
+        assert (done.txn, done.position.version) == (f"{told.txn}.2", 5)
+        for txn in (done.txn, told.txn):
+            record = await ask(cluster, C, replace(told, txn=txn))
+            assert (record.outcome, record.position) == (COMMITTED, done.position)
+
+
+@simulated
+async def test_a_handed_push_stays_unknown_without_write_access_complete_history_or_a_majority(monkeypatch):
+    async def skipped(_):
+        return gap
+
+    async with InProcessCluster() as cluster:
+        told, _ = await handed_and_lost(cluster)
+        settling, replica = cluster[C].service.outcomes._settling, await cluster[C].replica()
+        assert (await settling.fate(replica, told.txn, told.base.version, may_settle=False)).kind is UNKNOWN
+        assert not cluster.network.sent[C, "Claim"]
+        await cluster.push(A, 3, 2)
+        monkeypatch.setattr(cluster[C].journal, "skipped", skipped)
+        gap = range(2, 4)
+        assert "does not have all versions after 2" in (await ask(cluster, C, told)).reason
+        gap = range(2, 3)
+        assert (await ask(cluster, C, told)).outcome is ABORTED
+        await cluster[A].crash()
+        assert (await ask(cluster, C, told)).outcome is UNKNOWN
+
+
+@simulated
+async def test_concurrent_lookups_of_a_handed_push_share_their_claims():
+    async with InProcessCluster() as cluster:
+        told, _ = await handed_and_lost(cluster)
+        began_at = cluster[C].clock.now()
+        assert {each.outcome for each in await asyncio.gather(*(ask(cluster, C, told) for _ in range(20)))} == {ABORTED}
+        assert 0 < cluster.network.sent[C, "Claim"] / 2 <= 1 + (cluster[C].clock.now() - began_at) / SETTLE_EVERY_S
+
+
+@simulated
+async def test_a_new_voter_resolves_a_push_that_was_handed_off_before_the_handover():
+    async with Placed() as cluster:
+        done = await cluster.push(cluster.first, 7, ref=TOPIC)
+        await hand_over(cluster)
+        await cluster.settle(5)
+        told = [Outcome(UNKNOWN, txn, base=Base(NAME.key, HANDED + 1)) for txn in (done.txn, "lost")]
+        assert [(await ask(cluster, cluster.spare, each)).outcome for each in told] == [COMMITTED, ABORTED]
