@@ -683,7 +683,10 @@ class Config(BaseSettings):
 
     @property
     def timing(self) -> Timing:
-        return Timing(prepare_s=self.prepare_timeout_s, abort_s=self.abort_timeout_s)
+        """A raised deadline indicates slow links, on which the owner of a round also needs longer for each proposal (C11)."""
+        default = Timing()
+        recall_s = default.recall_s * max(1.0, self.prepare_timeout_s / default.prepare_s)
+        return Timing(prepare_s=self.prepare_timeout_s, abort_s=self.abort_timeout_s, recall_s=recall_s)
 
 
 def is_protected(url: str) -> bool:

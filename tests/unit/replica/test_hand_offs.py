@@ -105,6 +105,11 @@ async def test_a_push_commits_once_and_soon_if_the_owner_fails_after_accepting_i
             assert (await committed(box)).count(txn) == 1
 
 
+@pytest.mark.parametrize(("deadline_s", "recall_s"), [(1, 0.3), (2, 0.3), (6, 0.9)])
+def test_a_raised_deadline_delays_recalls_in_proportion(deadline_s, recall_s):
+    assert InProcessCluster(prepare_timeout_s=deadline_s).config(A).timing.recall_s == pytest.approx(recall_s)
+
+
 @simulated
 async def test_nothing_is_handed_off_below_level_3():
     async with at_level_1(upgraded=False) as cluster:
