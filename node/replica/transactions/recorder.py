@@ -73,8 +73,9 @@ class Transactions:
         return recent or any(each.record.kind not in _MAINTENANCE for each in self._running.values())
 
     def running(self, txn: TxnId) -> TransactionRecord | None:
+        """Return the record so far. A request that was handed to this node has none, because its client may have an answer."""
         running = self._running.get(txn)
-        return replace(running.record, phases_ms=dict(running.watch.phases_ms)) if running else None
+        return replace(running.record, phases_ms=dict(running.watch.phases_ms)) if running and not running.handed_in else None
 
     # ------------------------------------------------------------ while it runs, in this order
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from node.protocol.consensus.outcome import HANDED, Base, Outcome
-from node.protocol.messages import Delegate
+from node.protocol.messages import Delegate, Prepare
 from node.protocol.model.ids import RefName
 from node.replica.transactions.settling import SETTLE_EVERY_S
 from tests.support.in_process.moves import Placed
@@ -73,6 +73,19 @@ async def test_a_handed_push_is_found_at_a_later_version_with_or_without_the_num
         for txn in (done.txn, told.txn):
             record = await ask(cluster, C, replace(told, txn=txn))
             assert (record.outcome, record.position) == (COMMITTED, done.position)
+
+
+@simulated
+async def test_a_lookup_waits_for_the_outcome_of_a_handed_push_that_the_owner_is_still_proposing():
+    async with InProcessCluster() as cluster:
+        told, hand_off = await handed_and_lost(cluster)
+        owner = await cluster[A].replica()
+        cluster.network.rule = lambda sender, _, message: None if sender == A and isinstance(message, Prepare) else HOP_S
+        delivering = asyncio.create_task(deliver(cluster, hand_off))
+        await until(lambda: owner.in_doubt, 1, 0.001)
+        assert (await ask(cluster, C, told)).outcome is ABORTED
+        assert (await delivering).kind is ABORTED
+        assert TOPIC not in (await cluster.read(C)).refs
 
 
 @simulated
