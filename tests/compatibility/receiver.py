@@ -33,7 +33,8 @@ def receiving():
             return ThreadingHTTPServer(ADDRESS, Handler)
 
     with wait(bind, 300, f"the port of {ORIGIN} is free", 0.5) as server:
-        thread = threading.Thread(target=server.serve_forever, args=(0.05,))
+        # Beside any thread but a daemon, ``run_gitquorum`` would start a new process for each command.
+        thread = threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True)
         thread.start()
         try:
             yield deliveries
