@@ -5,6 +5,7 @@
 
 import json
 from collections.abc import Iterable, Mapping
+from functools import cache
 from typing import Any
 
 from fastapi import FastAPI
@@ -73,6 +74,13 @@ def documented(
             "content": {"application/json": {"example": example_of(model)}},
             "headers": {name: _header(name) for name in named},
         }
+    return found | _problem_responses(tuple(slugs))
+
+
+@cache
+def _problem_responses(slugs: tuple[str, ...]) -> Responses:
+    """Describes these problem types by status. Routes with the same problem types share the result, so do not change it."""
+    found: Responses = {}
     for slug in slugs:
         kind = KINDS[slug]
         entry = found.setdefault(
