@@ -16,6 +16,8 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
+from tests.support.route_fields import sharing_route_fields
+
 # Hypothesis fails an example that takes over 0.2 s, but on a busy machine even correct code can be that slow.
 settings.register_profile("any speed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("any speed")
@@ -62,6 +64,12 @@ def pytest_collection() -> Iterator[None]:
         gc.enable()
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _shared_route_fields() -> Iterator[None]:
+    with sharing_route_fields():
+        yield
+
+
 # ---------------------------------------------------------------- side by side
 
 
@@ -91,11 +99,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def _turn(item: pytest.Item) -> int:
-    """Returns a test's rank. Container tests run last, because their idle clusters would disturb the timing of other tests."""
+    """Returns a test's rank. Container tests run beside the fast tests, whose timing they cannot disturb. They run in one
+    process, so a core would be idle if they ran last."""
     marks = {mark.name for mark in item.iter_markers()}
-    if marks & {"container", "alone"}:
-        return 3
-    return 0 if "xdist_group" in marks else 1 if "slow" in marks else 2
+    if "alone" in marks:
+        return 4
+    if "container" in marks:
+        return 2
+    return 0 if "xdist_group" in marks else 1 if "slow" in marks else 3
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

@@ -17,7 +17,7 @@ from tests.support.cluster.harness import Work, git, run
 from tests.support.values.ssh import new_key, ssh_command
 from tests.support.waiting import wait
 
-pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers")]
+pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers"), pytest.mark.timeout(900)]
 
 COMMANDS = compose_commands()
 VARIANTS = [pytest.param(command, marks=pytest.mark.long) for command in COMMANDS or ["docker compose"]]

@@ -10,7 +10,7 @@ from tests.containers.containers import settings
 from tests.containers.engine import ROOT, Engine, docker, inspect
 from tests.support.waiting import wait
 
-pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers")]
+pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers"), pytest.mark.timeout(900)]
 
 
 def sh(image: str, script: str) -> str:

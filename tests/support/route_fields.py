@@ -1,0 +1,42 @@
+"""Lets the applications that one process builds share the validators of their routes.
+
+FastAPI builds a validator for each parameter and each response of each route, which is most of the cost of ``create_app``.
+A node pays that cost once, but the tests build more than a thousand applications. A validator depends only on the route's
+declaration, and FastAPI does not change a validator after building it.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+from unittest.mock import patch
+
+
+@contextmanager
+def sharing_route_fields() -> Iterator[None]:
+    from fastapi import routing  # pytest's main process runs no tests, so it need not import FastAPI
+    from fastapi.dependencies import utils
+
+    with (
+        patch.object(utils, "analyze_param", _memoized(utils.analyze_param)),
+        patch.object(routing, "create_model_field", _memoized(routing.create_model_field)),
+    ):
+        yield
+
+
+def _memoized(build: Callable[..., Any]) -> Callable[..., Any]:
+    built: dict[object, tuple[Any, object]] = {}
+
+    def shared(**arguments: Any) -> Any:
+        key = tuple((name, _key_of(value)) for name, value in arguments.items())
+        if key not in built:
+            built[key] = build(**arguments), arguments  # keeping the arguments alive keeps their ids unique
+        return built[key][0]
+
+    return shared
+
+
+def _key_of(value: object) -> object:
+    """Compares types and defaults by identity, because equal ones can differ: ``0 == False``, and unions ignore their order."""
+    if isinstance(value, set):
+        return frozenset(value)
+    return value if type(value) is str else id(value)
