@@ -28,7 +28,8 @@ def clients():
     need("ssh", "git-lfs")
 
 
-@pytest.mark.parametrize("release", marked_if_grown(pytest.mark.slow))
+# The test of a killed cluster makes the same checks, and CI runs that test for the releases that are marked here.
+@pytest.mark.parametrize("release", [pytest.param(each, marks=() if each in GROWN else pytest.mark.long) for each in RELEASES])
 @pytest.mark.xdist_group("webhook port")
 def test_a_stopped_cluster_starts_with_all_its_data_and_replicates_a_push(release, tmp_path):
     with receiver.receiving() as deliveries, closing(unpack(release, "clean", tmp_path)) as cluster:

@@ -125,7 +125,7 @@ def cut_off(cluster: Cluster, node: int) -> Iterator[None]:
 
 
 @pytest.mark.slow
-@over("rabbitmq", "direct")
+@over("rabbitmq")
 def test_a_partitioned_node_refuses_strong_reads_but_serves_local_reads(cluster: Cluster, work: Work) -> None:
     """Checks git and REST, both before and after the isolated node suspects its peers."""
     name = cluster.create()

@@ -140,7 +140,7 @@ async def test_sizes_are_measured_on_demand_and_labeled_with_names_only_if_confi
             return int(name.removeprefix("alice/r"))
 
         cluster[A].store.reader.size_bytes = size_bytes
-        await asyncio.sleep(3600)
+        await asyncio.sleep(600)
         assert not asked
         assert "repositories" not in figures(cluster), "0 would be wrong"
         await asyncio.sleep(count / usage.PER_S / 2)

@@ -89,12 +89,10 @@ async def test_a_client_that_accepts_json_is_served(app: Any, accept: str) -> No
     assert (await ask(app, "GET", "/livez", headers={"Accept": accept})).status == 200
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("slug", sorted(ALL_KINDS))
-async def test_every_problem_type_can_be_looked_up(app: Any, slug: str) -> None:
-    kind = ALL_KINDS[slug]
-    answer = await ask(app, "GET", kind.type)
-    assert answer.json == {"type": kind.type, "status": kind.status, "title": kind.title, "advice": kind.advice}
+async def test_every_problem_type_can_be_looked_up(app: Any) -> None:
+    for kind in ALL_KINDS.values():
+        answer = await ask(app, "GET", kind.type)
+        assert answer.json == {"type": kind.type, "status": kind.status, "title": kind.title, "advice": kind.advice}
 
 
 @pytest.mark.parametrize("slug", sorted(ALL_KINDS))
@@ -136,15 +134,12 @@ BAD_JSON: list[tuple[bytes, int]] = [
 ]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("body", "status"), BAD_JSON, ids=range(len(BAD_JSON)))
-async def test_malformed_or_deeply_nested_json_is_4xx_and_has_no_effect(
-    app: Any, service: FakeService, body: bytes, status: int
-) -> None:
-    answer = await ask(app, "POST", "/repos", body=body, headers={"Content-Type": "application/json"})
-    assert answer.status == status, answer.body
-    assert len(answer.body) < 1500
-    assert service.calls == []
+async def test_malformed_or_deeply_nested_json_is_4xx_and_has_no_effect(app: Any, service: FakeService) -> None:
+    for body, status in BAD_JSON:
+        answer = await ask(app, "POST", "/repos", body=body, headers={"Content-Type": "application/json"})
+        assert answer.status == status, (body[:80], answer.body)
+        assert len(answer.body) < 1500
+        assert service.calls == []
 
 
 @pytest.mark.slow

@@ -13,7 +13,6 @@ PATHS = ("/livez", "/alice/project.git/info/refs?service=git-upload-pack", "/now
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("path", PATHS)
 @pytest.mark.parametrize(
     ("host", "known"),
     [
@@ -22,18 +21,19 @@ PATHS = ("/livez", "/alice/project.git/info/refs?service=git-upload-pack", "/now
         *((host, False) for host in ("example.org", "git.example.org.evil.com", "127.0.0.1.evil.com", "[::1", "", ":3001")),
     ],
 )
-async def test_a_request_for_an_unknown_host_is_refused(tmp_path: Path, path: str, host: str, known: bool) -> None:
+async def test_a_request_for_an_unknown_host_is_refused(tmp_path: Path, host: str, known: bool) -> None:
     service = FakeService()
     members = make_config(tmp_path).members
     members = (members[0], members[1], members[2].model_copy(update={"url": "https://bücher.example"}))
     config = make_config(tmp_path, public_url="https://git.example.org", members=members, access="tokens")
     app = create_app(service, config, smart_http=SmartHttp(service, config))
-    answer = await ask(app, "GET", path, headers={"Host": host})
-    assert (answer.status == 421) == (not known)
-    if not known:
-        assert answer.json["type"] == "/problems/wrong-host"
-        assert "public_url" in answer.json["detail"]
-        assert not service.calls
+    for path in PATHS:
+        answer = await ask(app, "GET", path, headers={"Host": host})
+        assert (answer.status == 421) == (not known), path
+        if not known:
+            assert answer.json["type"] == "/problems/wrong-host"
+            assert "public_url" in answer.json["detail"]
+            assert not service.calls
 
 
 async def test_git_prints_which_setting_is_missing(tmp_path: Path) -> None:

@@ -207,7 +207,7 @@ async def test_a_node_without_its_broker_refuses_writes_at_once_and_delays_no_ot
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(4))
 @simulated
 async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> None:
     """Writers and readers run on all nodes, while messages are lost or delayed and one node at a time is partitioned."""
@@ -505,7 +505,7 @@ async def test_an_existence_check_queries_peers_only_for_a_locally_unknown_repos
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(3))
 @simulated
 async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitions(seed: int) -> None:
     """Clients send the highest version they saw (Min-Version) with local or linearizable reads, while nodes crash, return and

@@ -73,6 +73,7 @@ async def test_bad_input_is_explained_and_changes_nothing(tmp_path):
             ("POST", NATIVE, files({"x": ""}, expected=first), 422, "unknown field"),
             ("POST", NATIVE, files({"x": ""}, branch="absent"), 404, "give a base"),
             ("POST", NATIVE, files({"x": ""}, branch=""), 422, "$.branch"),
+            ("POST", NATIVE, files({"x": ""}) | {"message": "a\0b"}, 422, "$.message"),
             ("POST", NATIVE, b'{"message": "", "files": [{"path": "x", "path": "y", "content": ""}]}', 422, "duplicate field"),
             ("POST", NATIVE, files({"x": None}), 422, "does not exist"),
             ("POST", NATIVE, files({"x\0": ""}), 422, "control character"),

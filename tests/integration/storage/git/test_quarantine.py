@@ -235,13 +235,19 @@ async def test_the_inflated_size_of_a_small_pack_is_limited(tmp_path: Path) -> N
     await store.close()
 
 
+def deflated_zeros(mebibytes: int) -> bytes:
+    """Returns a zlib stream of zeros. Repeating one compressed block saves seconds of compression."""
+    stream = zlib.compressobj(9, wbits=-zlib.MAX_WBITS)
+    block = stream.compress(bytes(MIB)) + stream.flush(zlib.Z_FULL_FLUSH)
+    adler32 = struct.pack(">HH", mebibytes * MIB % 65521, 1)
+    return b"\x78\xda" + block * mebibytes + stream.flush() + adler32
+
+
 @pytest.mark.slow
 async def test_a_zlib_bomb_is_accepted_with_bounded_memory(tmp_path: Path) -> None:
-    """The pack is 408 kB and inflates to 400 MiB. Git hashes the data as a stream, so it needs far less memory."""
+    """The pack is 415 kB and inflates to 400 MiB. Git hashes the data as a stream, so it needs far less memory."""
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=200 * MIB))
-    stream = zlib.compressobj(9)
-    packed = b"".join(stream.compress(bytes(MIB)) for _ in range(400)) + stream.flush()
-    body = b"PACK" + struct.pack(">LL", 2, 1) + entry_header(BLOB, 400 * MIB) + packed
+    body = b"PACK" + struct.pack(">LL", 2, 1) + entry_header(BLOB, 400 * MIB) + deflated_zeros(400)
     async with await receive(store, seal(body)) as received:
         assert len(received.packs) == 1
     await store.close()
@@ -250,9 +256,7 @@ async def test_a_zlib_bomb_is_accepted_with_bounded_memory(tmp_path: Path) -> No
 @pytest.mark.slow
 async def test_cpu_time_is_bounded_and_the_refusal_names_the_limit(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, cpu_s_max=1))
-    stream = zlib.compressobj(9)
-    packed = b"".join(stream.compress(bytes(MIB)) for _ in range(700)) + stream.flush()
-    body = b"PACK" + struct.pack(">LL", 2, 1) + entry_header(BLOB, 700 * MIB) + packed
+    body = b"PACK" + struct.pack(">LL", 2, 1) + entry_header(BLOB, 700 * MIB) + deflated_zeros(700)
     assert "CPU time" in await refusal(store, seal(body))
     await store.close()
 
