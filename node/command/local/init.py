@@ -57,13 +57,7 @@ def init(
     Raises:
         CommandError: USAGE for impossible numbers; FAILED if there are files already.
     """
-    if not 1 <= nodes <= NODES_MAX:
-        raise CommandError(f"a local cluster must have 1 to {NODES_MAX} nodes, not {nodes}", Exit.USAGE)
-    if not 1024 <= base_port <= 65_534 - METRICS_ABOVE - port_offset(nodes):
-        raise CommandError(
-            f"--base-port {base_port} is out of range: all ports must be 1024 to 65535, including metrics at +{METRICS_ABOVE}",
-            Exit.USAGE,
-        )
+    check_numbers(nodes, base_port)
     check_name(name)
     located = [region for region, count in (regions or {"": nodes}).items() for _ in range(count)]
     places = tuple(home.local_node(f"node-{n}", base_port + port_offset(n), region) for n, region in enumerate(located, 1))
@@ -76,6 +70,17 @@ def init(
         write_private_text(place.config, node_toml(place, cluster, keys, access))
     home.save(cluster)
     return cluster
+
+
+def check_numbers(nodes: int, base_port: int) -> None:
+    """Raises ``CommandError`` (USAGE) if the number of nodes, or one of their ports, is out of range."""
+    if not 1 <= nodes <= NODES_MAX:
+        raise CommandError(f"a local cluster must have 1 to {NODES_MAX} nodes, not {nodes}", Exit.USAGE)
+    if not 1024 <= base_port <= 65_534 - METRICS_ABOVE - port_offset(nodes):
+        raise CommandError(
+            f"--base-port {base_port} is out of range: all ports must be 1024 to 65535, including metrics at +{METRICS_ABOVE}",
+            Exit.USAGE,
+        )
 
 
 def port_offset(number: int) -> int:

@@ -21,7 +21,7 @@ from broker.topology import OPERATOR
 from node.command.client import NodeSilent, at_once, get
 from node.command.local import account, brokers, docker, grow, link, processes, regions, shared_keys, sockets
 from node.command.local.home import FOLDER, SSH_ABOVE, Cluster, ClusterNode, Home
-from node.command.local.init import NODES_MAX, PORT, init, port_offset
+from node.command.local.init import NODES_MAX, PORT, check_numbers, init, port_offset
 from node.command.local.migration import prepare_migration
 from node.command.observability.programs import for_prometheus
 from node.command.options import Access, From
@@ -170,9 +170,10 @@ def _check_regions(home: Home, options: UpOptions, counts: dict[str, int]) -> No
 def _find_or_make(home: Home, options: UpOptions, counts: dict[str, int], output: Output) -> Cluster:
     if not home.exists:
         nodes, base_port = sum(counts.values()) or options.nodes or 3, options.base_port or PORT
-        numbers = range(1, min(nodes, NODES_MAX) + 1)
+        check_numbers(nodes, base_port)
+        numbers = range(1, nodes + 1)
         check_ports([home.local_node(f"node-{number}", base_port + port_offset(number)) for number in numbers], OTHER_PORTS)
-        founders = FOUNDERS if not counts and FOUNDERS_MAX < nodes <= NODES_MAX else nodes
+        founders = FOUNDERS if not counts and nodes > FOUNDERS_MAX else nodes
         cluster = init(home, nodes=founders, base_port=base_port, access=options.access, regions=counts)
         output.progress(f"made {home.folder}: {founders} nodes, ports {base_port} to {cluster.nodes[-1].port}")
         if founders < nodes:

@@ -58,6 +58,13 @@ def test_a_large_cluster_is_founded_by_five_nodes_and_then_grows(home: Home, opt
     assert [grow.is_new(node) for node in home.load().nodes] == [False] * 5 + [True] * 25
 
 
+@pytest.mark.parametrize("port", [64_500, 65_530])
+def test_up_creates_no_founders_if_the_ports_of_later_nodes_are_out_of_range(home: Home, port: int) -> None:
+    with pytest.raises(CommandError, match=f"--base-port {port} is out of range"):
+        up(home, UpOptions(nodes=30, base_port=port, broker="direct"), Recorder())
+    assert not home.exists
+
+
 def test_status_of_a_large_cluster_lists_the_copies_instead_of_a_column_for_each_node() -> None:
     replicas = [{"node_id": "node-2", "version": 7, "state": "current"}, {"node_id": "node-29", "state": "unreachable"}]
     repositories = [{"repo_id": "ada/web", "replicas": replicas}, {"repo_id": "ada/api", "replicas": []}]
