@@ -60,7 +60,8 @@ class Settling:
         Raises:
             VersionNotReached: a majority does not know this base, so no node can have reported it to a client.
         """
-        handed, base = base >= HANDED, base - HANDED if base >= HANDED else base
+        if handed := base >= HANDED:
+            base -= HANDED
         replica.readers += 1
         try:
             async with asyncio.timeout(self._env.config.read_timeout_s):
