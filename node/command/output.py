@@ -8,6 +8,7 @@ import sys
 from collections.abc import Collection, Iterator, Mapping, MappingView, Sequence
 from contextlib import contextmanager
 from enum import IntEnum
+from itertools import islice
 from typing import Any
 
 from rich.console import Console, RenderableType
@@ -17,6 +18,8 @@ from rich.text import Text
 from node.common.text.printable import printable, printable_lines
 
 PIPE_WIDTH = 400
+TOKENS_PER_WRITE = 10_000
+"""Standard output may be unbuffered, and a system call for each token of JSON would take most of the time."""
 
 
 class Exit(IntEnum):
@@ -89,7 +92,8 @@ class Output:
 
 def json_pieces(data: Any, indent: int | None = None) -> Iterator[str]:
     """Encodes ``data`` piece by piece. The keys or values of a mapping become an array, without being loaded all at once."""
-    return json.JSONEncoder(indent=indent, default=_Array).iterencode(data)
+    tokens = json.JSONEncoder(indent=indent, default=_Array).iterencode(data)
+    return iter(lambda: "".join(islice(tokens, TOKENS_PER_WRITE)), "")
 
 
 class _Array(list[Any]):

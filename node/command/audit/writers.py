@@ -8,7 +8,6 @@ import json
 import re
 import sys
 from collections.abc import Iterable, Mapping
-from itertools import islice
 from typing import Any, Protocol
 
 from node.command.output import Output, json_pieces, table
@@ -69,8 +68,9 @@ class Json:
     def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None:
         begun = "" if self._before == ",\n" else self._before
         rest = {"accounts": [*accounts], "tokens": [*tokens], "disk": disk}
-        sys.stdout.write(f"{begun}],\n")
-        sys.stdout.writelines(islice(json_pieces(rest), 1, None))  # the first piece is the opening brace
+        pieces = json_pieces(rest)
+        sys.stdout.write(f"{begun}],\n{next(pieces)[1:]}")
+        sys.stdout.writelines(pieces)
         sys.stdout.write("\n")
 
 
