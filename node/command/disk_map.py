@@ -6,6 +6,7 @@ SQLite creates the file only when the mapping outgrows its cache, and unlinks th
 import sqlite3
 import weakref
 from collections.abc import ItemsView, Iterable, Iterator, MutableMapping
+from contextlib import contextmanager
 from typing import Any, TypeVar
 
 import msgspec
@@ -30,6 +31,15 @@ class TemporaryFileFailed(NodeError):
 
     def __init__(self, error: Exception) -> None:
         super().__init__(f"a temporary file cannot be written: {error}; set TMPDIR to a folder with more room")
+
+
+@contextmanager
+def temporary_writes() -> Iterator[None]:
+    """Reports an ``OSError`` as a failure of the temporary folder, so that the error is not blamed on a backup's folder."""
+    try:
+        yield
+    except OSError as error:
+        raise TemporaryFileFailed(error) from error
 
 
 class DiskMap(MutableMapping[Key, Value]):

@@ -105,7 +105,7 @@ def _latest(folder: Folder, output: Output) -> Mapping[RepoId, Saved]:
 
 
 class Run:
-    """One backup in progress. It keeps one snapshot in memory at a time. What it knows of each repository is on disk."""
+    """One backup in progress. It keeps one snapshot in memory at a time, and its entry for each repository on disk."""
 
     def __init__(self, source: Source, folder: Folder, before: Mapping[RepoId, Saved], output: Output) -> None:
         self.packs = self.files = self.size_bytes = 0

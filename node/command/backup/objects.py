@@ -2,10 +2,11 @@
 
 import tempfile
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from node.command.backup.folder import Folder, files_of
+from node.command.disk_map import temporary_writes
 from node.command.output import CommandError
 from node.command.repo.importing.local import LocalRepository
 from node.protocol.model.change import PackRef
@@ -17,7 +18,7 @@ class Objects(LocalRepository):
     """The temporary repository."""
 
     def blobs(self, oids: list[str]) -> list[bytes]:
-        with self.reading("cat-file", "--buffer", "--batch=%(objectsize)", given=oids) as stream:
+        with temporary_writes(), self.reading("cat-file", "--buffer", "--batch=%(objectsize)", given=oids) as stream:
             output = stream.read()
         found, at = [], 0
         for _ in oids:
@@ -46,10 +47,12 @@ def objects_of(folder: Folder, register: Register) -> Iterator[Objects]:
 @contextmanager
 def linked(folder: Folder, packs: Iterable[PackRef], object_format: ObjectFormat) -> Iterator[Objects]:
     """Makes a repository of these packs, without checking them."""
-    with tempfile.TemporaryDirectory(prefix="gitquorum-restore-") as temporary:
-        objects = Objects(Path(temporary))
-        objects.create(object_format)
-        for pack in packs:
-            for file in files_of(pack):
-                Path(temporary, "objects", "pack", pack.name + Path(file).suffix).symlink_to((folder.path / file).absolute())
+    with ExitStack() as stack:
+        with temporary_writes():
+            objects = Objects(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-restore-"))))
+            objects.create(object_format)
+            for pack in packs:
+                for file in files_of(pack):
+                    link = Path(objects.path, "objects", "pack", pack.name + Path(file).suffix)
+                    link.symlink_to((folder.path / file).absolute())
         yield objects

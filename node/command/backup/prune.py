@@ -2,7 +2,7 @@
 
 from node.command.backup.folder import Damaged, Folder, backup_file, file_of, needed_by
 from node.command.backup.proof import saved_value
-from node.command.disk_map import DiskMap, disk_set
+from node.command.disk_map import DiskMap, TemporaryFileFailed, disk_set
 from node.command.output import CommandError
 from node.storage.files import fsync
 
@@ -19,13 +19,13 @@ def prune(folder: Folder, keep: int) -> list[int]:
                 if (file := file_of(saved.snapshot, "snapshot")) not in named:
                     named[file] = True
                     named.update((each, True) for each in needed_by(saved_value(folder, name, saved, backup.signers)))
-    except Damaged as error:
-        said = f"backup {numbers[-1]} is complete, but no old backup was removed: {error}"
-        raise CommandError(f"{said}; see: gitquorum backup verify {folder.path}") from error
+        unneeded = disk_set(file for file in folder.files() if file not in named)
+    except (Damaged, TemporaryFileFailed) as error:
+        advice = f"; see: gitquorum backup verify {folder.path}" if isinstance(error, Damaged) else ""
+        raise CommandError(f"backup {numbers[-1]} is complete, but no old backup was removed: {error}{advice}") from error
     for number in numbers[:-keep]:
         (folder.path / backup_file(number)).unlink()
     fsync(folder.path / "backups")  # otherwise a power cut could bring a backup back without its files
-    for file in disk_set(folder.files()):
-        if file not in named:
-            (folder.path / file).unlink()
+    for file in unneeded:
+        (folder.path / file).unlink()
     return numbers[:-keep]

@@ -16,7 +16,7 @@ import msgspec
 from node.command.backup.folder import Folder
 from node.command.backup.proof import value_in
 from node.command.client import LOCAL, NodeSilent, answer_of, authorization, connection_to, refuse, silence
-from node.command.disk_map import DiskMap, TemporaryFileFailed
+from node.command.disk_map import DiskMap, temporary_writes
 from node.command.output import CommandError, Exit
 from node.command.recovery.copies import all_copies, copies
 from node.protocol.levels import LOWEST
@@ -69,7 +69,8 @@ class Source:
         return int(msgspec.json.decode(self._get("", "cannot read the cluster level", self._all)).get("level", LOWEST))
 
     def repositories(self) -> Iterator[RepoId]:
-        """Yields each id at least once, also those of deleted repositories. Without a list, queries a majority of nodes."""
+        """Yields the id of every repository, even a deleted one. An id may repeat. If the cluster has no list of
+        repositories, queries a majority of the nodes."""
         needed, refusals = len(self.signers.keys) // 2 + 1, dict[str, str]()
         for member in self.signers.keys:
             try:
@@ -108,8 +109,8 @@ class Source:
         return found[0] if found else None
 
     def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, Iterable[bytes]] | None:
-        """Returns the verified register and its lines, or ``None`` if the repository does not exist. Read the lines
-        before the next call. If the register still equals ``unless``, an empty tuple takes their place."""
+        """Returns the verified register and its lines, or ``None`` if the repository does not exist. The next call
+        overwrites the lines. If the register still equals ``unless``, no lines are returned."""
         try:
             query = f"?unless={unless.position.digest}" if unless else ""
             size = self._get(f"/{repository}{query}", repository, self._receive)
@@ -129,15 +130,13 @@ class Source:
 
     def _receive(self, answer: HTTPResponse) -> int:
         """Replaces the received snapshot with the body of ``answer``, and returns its size."""
-        try:
+        with temporary_writes():
             self._received.seek(0)
             while piece := self._network_call(partial(answer.read, PIECE_BYTES)):
                 self._received.write(piece)
             if answer.length:  # a read with a size does not report that the body is shorter than announced
                 raise silence(self.url, IncompleteRead(b"", answer.length), sent=True)
             self._received.truncate()
-        except OSError as error:
-            raise TemporaryFileFailed(error) from error
         return self._received.tell()
 
     def _lines(self) -> Iterator[bytes]:

@@ -192,8 +192,8 @@ def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterab
 
 
 def _add_differing_refs(sources: list[Source], lists: Mapping[str, Mapping[str, str]]) -> None:
-    """``lists`` has each node's refs of ``gitquorum/access``, which include the list of repositories. Loads only those that
-    ``_repository`` will report."""
+    """Loads only those refs of ``gitquorum/access`` that ``_repository`` will report. ``lists`` maps each node to all its refs
+    of that repository, which include the list of repositories."""
     held = {source.id: source.holds[REGISTER.key] for source in sources if source.id in lists}
     kept = _kept(REGISTER.key, sources)
     stays = next((lists[s.id] for s in sources if s.how == "answers" and s.id in lists and held[s.id] == kept), {})

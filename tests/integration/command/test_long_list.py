@@ -73,6 +73,8 @@ async def test_every_reader_pages_through_a_list_on_disk(tmp_path, capsys, monke
         await until(lambda: access.refs.resident is not access.refs)
         for name in ("acme/gone", "bob/gone", "acme/b", "bob/own", "zed/open"):
             assert (await shell.rest("POST", "/repos", {"repo_id": name})).ok
+        await shell.run(f"backup {tmp_path / 'backup'}")
+        first_tables = set(tmp_path.glob("backup/files/*/*.table"))
         tip = await here.create("acme/a", {"file": "1"})
         for line in ("rename acme/old acme/new", "delete acme/gone --yes", "delete bob/gone --yes"):
             await shell.run(f"repo {line}")
@@ -84,10 +86,14 @@ async def test_every_reader_pages_through_a_list_on_disk(tmp_path, capsys, monke
         await here.cluster[A].journal.flush()
         await check_dataloss(SimpleNamespace(id=A, url=here.url(A), data=tmp_path / "nodes" / A), shell.token, access)
 
-        assert json.loads((await shell.run(f"backup {tmp_path / 'backup'} --json")).out)["repositories"] == len(NAMES) + 1
+        second = json.loads((await shell.run(f"backup {tmp_path / 'backup'} --keep 1 --json")).out)
+        assert (second["repositories"], second["removed"]) == (len(NAMES) + 1, [1])
+        tables = set(tmp_path.glob("backup/files/*/*.table"))
+        assert (len(first_tables), len(tables), tables & first_tables) == (2, 2, set())
         await shell.run(f"backup verify {tmp_path / 'backup'}")
         await shell.run("repo delete acme/a --yes")
-        assert json.loads((await shell.run(f"restore {tmp_path / 'backup'} --json")).out)["restored"] == ["acme/a"]
+        restored = json.loads((await shell.run(f"restore {tmp_path / 'backup'} --json")).out)
+        assert (restored["restored"], restored["existing"]) == (["acme/a"], NAMES[1:])
         assert (await shell.rest("GET", "/repos/acme/a/refs")).body["refs"][0]["oid"] == tip
         await shell.run("repo undelete bob/gone", token=bob)
         verified = json.loads((await shell.run("verify --json")).out)

@@ -10,6 +10,7 @@ import pytest
 from node.access.records import REGISTER
 from node.catalog.repositories import entry_tag
 from node.command.backup.folder import Backup, Saved, backup_file, file_of, writing
+from node.command.backup.objects import objects_of
 from node.command.backup.proof import value_in
 from node.command.backup.prune import prune
 from node.command.backup.verify import verify
@@ -41,6 +42,27 @@ def test_a_full_temporary_folder_is_reported_with_advice():
     texts._db.execute("PRAGMA max_page_count = 3")
     with pytest.raises(TemporaryFileFailed, match="is full; set TMPDIR"):
         texts["a"] = "a" * 100_000
+
+
+def test_a_missing_temporary_folder_is_not_blamed_on_the_backup_folder(tmp_path, monkeypatch):
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+    register = replace(snapshot().register, packs={})
+    with pytest.raises(TemporaryFileFailed, match="set TMPDIR"), writing(tmp_path) as folder, objects_of(folder, register):
+        pass
+
+
+def test_keep_removes_nothing_if_the_temporary_folder_is_full(tmp_path, monkeypatch):
+    def fail(*_):
+        raise TemporaryFileFailed(OSError("the disk is full"))
+
+    with writing(tmp_path) as folder:
+        unneeded = file_of(folder.put([b"old"], "pack"), "pack")
+        for _ in range(2):
+            folder.add(Backup("now", SIGNERS, {}, {}, ()))
+        monkeypatch.setattr(DiskMap, "__setitem__", fail)
+        with pytest.raises(CommandError, match=r"backup 2 is complete, but no old backup was removed: .* set TMPDIR"):
+            prune(folder, 1)
+        assert (folder.numbers(), list(folder.files())) == ([1, 2], [unneeded])
 
 
 def test_the_list_in_a_snapshot_is_verified_but_not_loaded(monkeypatch):
