@@ -12,7 +12,8 @@ from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
 ROOT = Path(__file__).parents[3]
 FOLDERS = ("node/protocol", "tests/simulation")
 """These folders are copied in full. Only the modules that a schedule imports are compiled."""
-INTERPRETED = ("__init__.py", "unset.py")
+INTERPRETED = ("__init__.py", "unset.py", "table.py")
+"""mypyc cannot build a class that inherits from ``Mapping``, as ``Table`` does."""
 
 LIST = (
     "import sys, tests.simulation.schedule; print(*(getattr(each, '__file__', '') for each in sys.modules.values()), sep='\\n')"

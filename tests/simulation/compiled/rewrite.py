@@ -27,7 +27,7 @@ def shown_fields(value: Any) -> str:
     return f"{type(value).__name__}({', '.join([f'{name}={getattr(value, name)!r}' for name in value.__match_args__])})"
 """
 """The module ``native_fields``: ``replace`` and ``repr`` for the rewritten classes."""
-FOREIGN = ("AssertionError", "Mapping[", "Table[")
+FOREIGN = ("AssertionError", "Table[")
 """Native classes cannot inherit from these."""
 EQUALITY = """
 def __eq__(self, other: object) -> bool: return isinstance(other, Mapping) and dict(self.items()) == dict(other.items())
