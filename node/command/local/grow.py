@@ -6,10 +6,14 @@ interrupted addition. If the command is killed while it creates a node's folder,
 
 import shutil
 import stat
+import time
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
+from node.command.client import NodeSilent
 from node.command.cluster import nodes
 from node.command.local import brokers, git_credentials, processes, regions, shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home, write_private_text
@@ -20,6 +24,7 @@ from node.common.text.files import read_toml
 from node.storage.node_list import load_nodes
 
 STOP_S = 30.0
+NODES_PER_TRY, RETRY_S = 5, 5.0
 MADE_BY = "gitquorum up"
 
 
@@ -102,7 +107,7 @@ def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output
         if node.region:  # the first region learns the other regions' addresses only from the list
             body |= {"url": regions.url_from(cluster, cluster.regions[0], node), "region": node.region, "new_region": True}
         try:
-            nodes.add(url, body)
+            _retried(cluster, partial(nodes.add, url, body))
         except CommandError as error:
             if error.code is Exit.FAILED:
                 refused = [each for each in unlisted[done:] if is_new(each)]
@@ -110,9 +115,20 @@ def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output
                 for each in refused:
                     shutil.rmtree(each.folder)
             raise
-    nodes.wait_active(url, [node.id for node in new], output)
+    _retried(cluster, partial(nodes.wait_active, url, [node.id for node in new], output))
     if unlisted and not cluster.regions:
         output.progress("repositories move in the background; follow them with: gitquorum node list --watch")
+
+
+def _retried(cluster: Cluster, step: Callable[[], object]) -> None:
+    """Repeats an idempotent step that fails in a large cluster. Its nodes share one machine, which may be too busy for a new
+    node to answer in time."""
+    for _ in range(len(cluster.nodes) // NODES_PER_TRY - 1):
+        with suppress(CommandError, NodeSilent):
+            step()
+            return
+        time.sleep(RETRY_S)
+    step()
 
 
 def forget(home: Home, name: str, output: Output) -> None:
