@@ -13,7 +13,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from node.command.client import NodeSilent
 from node.command.cluster import nodes
 from node.command.local import brokers, git_credentials, processes, regions, shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home, write_private_text
@@ -124,7 +123,7 @@ def _retried(cluster: Cluster, step: Callable[[], object]) -> None:
     """Repeats an idempotent step that fails in a large cluster. Its nodes share one machine, which may be too busy for a new
     node to answer in time."""
     for _ in range(len(cluster.nodes) // NODES_PER_TRY - 1):
-        with suppress(CommandError, NodeSilent):
+        with suppress(CommandError):
             step()
             return
         time.sleep(RETRY_S)

@@ -57,6 +57,18 @@ def test_a_large_cluster_is_founded_by_five_nodes_and_then_grows(home: Home, opt
     assert started == [5, 30]
     assert [grow.is_new(node) for node in home.load().nodes] == [False] * 5 + [True] * 25
 
+    added = []
+
+    def add(url, body):
+        added.append(body["node_id"])
+        if added == ["node-30"]:
+            raise CommandError("node-30 cannot be reached")
+
+    monkeypatch.setattr(grow, "RETRY_S", 0)
+    monkeypatch.setattr("node.command.cluster.nodes.add", add)
+    grow.admit(home, home.load(), [home.load().nodes[-1]], "", Recorder())
+    assert added == ["node-30", "node-30"], "a node that was too busy to answer gets another try"
+
 
 @pytest.mark.parametrize("port", [64_500, 65_530])
 def test_up_creates_no_founders_if_the_ports_of_later_nodes_are_out_of_range(home: Home, port: int) -> None:
