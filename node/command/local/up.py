@@ -120,11 +120,11 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
         started: list[str] = []
         if fresh or not _is_up(home, cluster, wanted, options.image):
             cluster, started = _start_missing(home, cluster, wanted, options.image, output, ready_timeout_s)
+        cluster = account.first(home, cluster, options.admin)  # before new nodes make the machine busy
         if added:
             cluster = grow.prepare(home, cluster, added, options.image)
             cluster, more = _start_missing(home, cluster, wanted, options.image, output, ready_timeout_s)
             started += [name for name in more if name not in started]
-        cluster = account.first(home, cluster, options.admin)
         for_prometheus(home, cluster)
     if not started:
         output.progress(f"already up: {len(cluster.nodes)} nodes, {cluster.broker.title}")
