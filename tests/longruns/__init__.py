@@ -1,1 +1,1 @@
-"""Checks that run for minutes or hours. Their tests are shortened runs."""
+"""Checks that run for minutes or hours. The pytest tests in this package run shortened versions of them."""

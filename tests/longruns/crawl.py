@@ -22,7 +22,7 @@ from yarl import URL
 BODY_BYTES_MAX = 16 * 1024**2
 ARCHIVES_MAX = 5
 ALIVE = {200, 301, 302, 303, 422}
-"""Status 422 means that a page is too large to show. The response names the git command to use."""
+"""Status 422 means that a page is too large to show. The response then suggests a git command instead."""
 
 _LINK = re.compile(r'<\w+ [^<>]*?\b(?:href|src|action)="([^"]*)"')
 _ID = re.compile(r'<\w+ [^<>]*?\bid="([^"]*)"')

@@ -38,7 +38,7 @@ NEW = sys.executable
 
 
 class Receiver(ThreadingHTTPServer):
-    """Remembers every value that a webhook has reported for a ref."""
+    """Records every ref value reported by a webhook."""
 
     def __init__(self):
         self.seen = seen = set()
@@ -223,7 +223,7 @@ class Scene:
         self.report("checked")
 
     def check_clones(self, node, tips):
-        """Checks that clones contain each client's last push, which descends from all of that client's earlier pushes."""
+        """Checks that clones contain each client's last push. That push descends from all earlier pushes by the same client."""
         found, header = set(), f"http.extraHeader=Authorization: {authorization(node.url)['Authorization']}"
         for name in self.repositories:
             self.git("clone", "--mirror", "-c", header, f"{node.url}/{name}.git", mirror := self.folder / "mirror.git")

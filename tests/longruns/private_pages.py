@@ -1,4 +1,4 @@
-"""Checks that web pages reveal nothing about private repositories that receive at least 50 pushes a second.
+"""Checks that web pages reveal nothing about private repositories, even while these receive 50 or more pushes a second.
 
     .venv/bin/python -m tests.longruns.private_pages [PUSHES]
 
@@ -112,7 +112,7 @@ class Tally:
     mark: str = field(default_factory=lambda: f"x{secrets.token_hex(6)}")
     committed: list[str] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
-    """The IDs of refused pushes. git is never told these IDs, so the test reads one of them from the cluster page."""
+    """The IDs of refused pushes. They are never sent to git, so the test reads one from the cluster page."""
     refusals: int = 0
     pushed_s: float = 0.0
     answers: int = 0
@@ -199,7 +199,7 @@ def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: 
 
 
 def _push(cluster: Lab, pusher: int, name: str, tally: Tally, done: Event, per_s: float) -> None:
-    """Pushes on a schedule, catching up when late. Some pushes are deliberately invalid, as the cluster page lists refusals."""
+    """Pushes at a fixed rate, catching up when late. Some pushes are invalid, so that the cluster page has refusals to list."""
     ref, old, began_at = f"refs/heads/{tally.mark}-{pusher}", ZERO, time.monotonic()
     with closing(cluster.client(1 + pusher % 3, name, 60)) as client:
         for number in count():

@@ -121,7 +121,7 @@ class RollingUpgrade:
             yield {"stage": stage.__name__, **fates, "refusals": reasons.most_common(3), "cluster_id": self.agreed_id()}
 
     def empty_disk(self):
-        """Checks that a new-release node with an empty disk can join old-release peers without changing the cluster's level."""
+        """Checks that an upgraded node with an empty disk can join older peers without changing the cluster's level."""
         with self.restarted(3, NEW) as node:
             shutil.rmtree(node.data)
         assert f"does not support level {HIGHEST}" in gitquorum(NEW, self.home, "upgrade", "finalize", code=1)
@@ -249,7 +249,7 @@ def rows(data):
 
 
 def logged_errors(cluster):
-    """Returns the logged errors. Ignores errors about messages refused by a node that was starting or had lost its disk."""
+    """Returns the logged errors, except message refusals by nodes that were starting or had lost their disks."""
     lines = (line for node in cluster.nodes for line in node.log.read_text().splitlines() if line.startswith("{"))
     errors = (f"{entry['event']}: {entry.get('error', '')}" for entry in map(json.loads, lines) if entry["level"] == "error")
     return Counter(error for error in errors if not error.startswith(EXPECTED_ERRORS))

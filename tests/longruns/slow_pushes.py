@@ -70,7 +70,7 @@ TROUBLES: Mapping[str, tuple[Callable[[Lab], AbstractContextManager[None]], str]
     "slow line": (slow_line, "for node-2: the round trip to node-2 took"),
     "full disk": (full_disk, "node-3 refused it: disk full"),
 }
-"""For each problem, the context manager that causes it and the words that ``tx show`` should print."""
+"""For each problem, a context manager that causes it, and the expected words in the output of ``tx show``."""
 
 
 def told(cluster: Lab, pushes: int, words: str, name: str) -> dict[str, object]:

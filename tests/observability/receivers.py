@@ -12,7 +12,7 @@ from typing import Any
 
 @contextmanager
 def webhook() -> Iterator[tuple[str, list[dict[str, Any]]]]:
-    """Yields the webhook's URL, and a list that collects the alerts it receives."""
+    """Yields the webhook's URL, and a list that collects the received alerts."""
     heard: list[dict[str, Any]] = []
 
     class Handler(BaseHTTPRequestHandler):
@@ -28,7 +28,7 @@ def webhook() -> Iterator[tuple[str, list[dict[str, Any]]]]:
 
 @contextmanager
 def mail_server() -> Iterator[tuple[str, list[str]]]:
-    """Yields the server's address, and a list that collects the lines that clients send."""
+    """Yields the server's address, and a list that collects the received lines."""
     heard: list[str] = []
     answers = {"EHLO": "250-hello\r\n250 AUTH PLAIN", "AUTH": "235 ok", "DATA": "354 go on", "QUIT": "221 bye"}
 

@@ -1,4 +1,4 @@
-"""The series that Prometheus would store for a healthy three-node cluster, and ways to modify them. Times are in seconds."""
+"""The Prometheus time series of a healthy three-node cluster, and ways to modify them. Times are in seconds."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -25,7 +25,7 @@ class Series:
 
 @dataclass
 class Scraped:
-    """The time series of one cluster. With ``busy``, each node serves one push and one clone per second, with ref listings."""
+    """The time series of one cluster. With ``busy``, each node serves a push, a clone and their ref listings every second."""
 
     seconds: int
     busy: bool = True

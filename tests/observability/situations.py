@@ -21,7 +21,7 @@ class Situation:
     fires: tuple[str, ...]
     """The expected alerts, each as ``ALERT`` or ``ALERT NODE``. Watchdog always fires."""
     happen: Callable[[Scraped], Scraped | None]
-    """Applies the situation to the series. It may return a second cluster that the same Prometheus scrapes."""
+    """Applies the situation to the series. It may return a second cluster, scraped by the same Prometheus."""
 
     def test(self) -> dict[str, Any]:
         main = Scraped(self.minutes * MINUTE, self.busy)

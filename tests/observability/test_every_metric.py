@@ -87,7 +87,7 @@ def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_pa
         names = [cluster.create() for _ in range(CLIENTS)]
         created_at = time.time()
         wait(lambda: total(watch, f"clock_seconds > bool {created_at + 1}") == 3, 60, "all nodes were scraped again")
-        # Founding the cluster and creating a repository also write the repository list. Races make the retry count vary.
+        # Founding a cluster and creating a repository also write the repository list. Races cause a varying number of retries.
         earlier = {each: total(watch, each) for each in (COMMITTED, TIMED, JUDGED, DECIDED)}
         works = [Work.init(tmp_path / f"work-{number}") for number in range(CLIENTS)]
         with ThreadPoolExecutor(CLIENTS) as pool:

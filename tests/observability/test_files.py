@@ -1,4 +1,4 @@
-"""Checks the configuration files of programs that cannot be started here, and that the wheel contains them all."""
+"""Checks the configuration files for programs that cannot run in tests. Also checks that the wheel contains these files."""
 
 import json
 import sys

@@ -23,7 +23,7 @@ from tools import dashboard
 pytestmark = [installed, pytest.mark.cluster, pytest.mark.timeout(600)]
 
 TIMES = 15
-"""The speedup that gives one scrape per second. A node caches its metrics for a second, so faster scrapes would not help."""
+"""The speedup factor for one scrape per second. Nodes cache their metrics for a second, so faster scrapes would not help."""
 
 NEEDS_TLS = "gitquorum_certificate_end_timestamp_seconds"
 
@@ -38,14 +38,14 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 @pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small disk")
-def test_the_receiver_is_notified_when_four_faults_begin_and_end(tmp_path: Path) -> None:
+def test_the_receiver_is_notified_of_the_start_and_end_of_each_fault(tmp_path: Path) -> None:
     night = wake(tmp_path, TIMES, one_in=2)
     sys.stdout.write("\n".join(night.lines) + "\n")
     assert night.pushes["disk full"] > 0
     assert night.pushes["ok"] > 0
 
 
-def test_every_graph_and_rule_queries_existing_series(cluster: Cluster, tmp_path: Path) -> None:
+def test_every_series_used_by_a_graph_or_rule_exists(cluster: Cluster, tmp_path: Path) -> None:
     tool("promtool", "check", "config", cluster.home / "prometheus.yml")  # written by ``gitquorum up``
     name, work = cluster.create(), Work.init(tmp_path / "work")
     with watched(cluster, tmp_path, TIMES) as watch:
@@ -77,7 +77,7 @@ def test_every_graph_and_rule_queries_existing_series(cluster: Cluster, tmp_path
         tool("promtool", "check", "metrics", stdin=fetch(f"{cluster.metrics_url(node)}/metrics"))
 
 
-def test_rules_use_only_label_values_that_nodes_export() -> None:
+def test_every_label_value_in_the_rules_is_exported_by_the_nodes() -> None:
     """A selector with several values still matches series if one value is misspelt, so each value is checked."""
     for selector in selectors() | {each for query in queries() for each in selectors(query)}:
         name = selector.partition("{")[0].removeprefix(PREFIX).removesuffix("_bucket")

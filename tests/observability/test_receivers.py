@@ -1,4 +1,4 @@
-"""A real Alertmanager sends alerts to the receiver that ``--alert-to`` names."""
+"""A real Alertmanager sends alerts to the receiver given by ``--alert-to``."""
 
 import base64
 from pathlib import Path

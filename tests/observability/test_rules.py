@@ -30,7 +30,7 @@ def test_every_alert_fires_in_some_situation() -> None:
     assert fired | {"Watchdog"} == set(alerts())
 
 
-def test_every_alert_links_to_its_documentation_and_every_documented_alert_exists() -> None:
+def test_the_alerts_and_their_documentation_match_one_to_one() -> None:
     entries = re.findall(r"^### (.*)", PAGE.read_text().partition("## What to do when")[2], re.MULTILINE)
     assert entries == list(alerts())
     for name, rule in alerts().items():

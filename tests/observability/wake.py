@@ -32,7 +32,7 @@ ALERTS = {"NodeDown node-3", "NoWriteQuorum", "DiskFilling node-1", "DiskRefuses
 
 
 class AlertRun:
-    """One run. ``lines`` lists the alerts received, each with its delay after the cause."""
+    """One run. ``lines`` lists the received alerts, each with the time elapsed since its fault began."""
 
     def __init__(self, cluster: Cluster, watch: Watched, times: int, one_in: int) -> None:
         self.lines: list[str] = []

@@ -17,7 +17,7 @@ from tests.support.waiting import wait
 class Watched:
     prometheus: Prometheus
     heard: list[dict[str, Any]]
-    """The alerts that the receiver has received."""
+    """The alerts received so far."""
 
     def told(self, status: str = "firing") -> dict[str, str]:
         """Returns the summaries received, keyed by ``ALERT`` or ``ALERT NODE``. Skips alerts without a cluster label, because

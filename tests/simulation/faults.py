@@ -1,4 +1,4 @@
-"""Every kind of fault that the simulation injects, and the profiles from which schedules are drawn.
+"""All kinds of simulated fault, and the profiles from which schedules are drawn.
 
 A fault is counted only if it had an effect, such as a lost message or a write that a power cut removed. A kind that never fired
 fails the run. ``Profile`` sets how often each kind happens. A schedule draws a profile and then its own rates, so that no two
@@ -52,7 +52,7 @@ class Fault(Enum):
     CUT = "partition both ways"
     ONE_WAY = "partition one way"
     BROKER = "broker restart"
-    """The broker loses the messages that it has not confirmed. Publishers wait until the broker is back."""
+    """The broker loses all unconfirmed messages. Publishers wait until the broker is back."""
     REDELIVERY = "redelivery"
     """Messages are delivered again, whether or not they were acknowledged."""
     PURGE = "queue purge"
@@ -73,7 +73,7 @@ class Fault(Enum):
     AIMED = "aimed crash"
     """A node dies just before a certain effect, such as writing its decision or sending its commit."""
     HANDOVER_PUSH = "push during a handover"
-    """This fault and the following ones happen within 0.4 s of the submission of a handover."""
+    """This kind of fault and all kinds below it happen within 0.4 s after a handover is submitted."""
     HANDOVER_READ = "read during a handover"
     HANDOVER_LOSS = "disk lost during a handover"
     OWNER_DIES = "crash aimed at a handover's coordinator"
@@ -87,7 +87,7 @@ class Fault(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """The choices for a schedule. From each tuple, one value is drawn uniformly and used for the whole schedule."""
+    """The parameters of a schedule. One value is drawn uniformly from each tuple, and used for the whole schedule."""
 
     name: str
     weight: int
@@ -132,7 +132,7 @@ class Profile:
     files: int = 0
     """How often two nodes get requests for large files or locks at nearly the same time."""
     stranded: tuple[int, ...] = (0,)
-    """How often a node is cut off from all others a moment after a push has reached it."""
+    """How often a node is cut off from all others just after receiving a push."""
     far: tuple[int, ...] = (FAR, FAR, 1)
     """A node that is more than this many versions behind catches up from a snapshot (K9)."""
     lies: tuple[float, ...] = (0.0, 0.0, 0.3)

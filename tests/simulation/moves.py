@@ -12,7 +12,7 @@ from tests.simulation.scenarios.simulator import Simulator
 
 
 class Moves:
-    """``begin`` registers a request at a node. ``faults`` are the faults that may strike one node during a handover."""
+    """``begin`` registers a request at a node. ``faults`` lists the faults that may hit one node during a handover."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class Moves:
         return dead
 
     def _has_left(self, node: Node) -> bool:
-        """Whether the node has left for good (P8). False if it dropped its copy before learning that it had become a voter."""
+        """Whether the node has left for good (P8). False if it dropped its copy, unaware that it was a voter again."""
         sets = self._sim.invariants.reference.in_force.values()
         voted_since = any(node.name in voters.nodes for voters in sets if voters.number >= node.disk.departed)
         return node.disk.departure is not None and not node.disk.history and not voted_since

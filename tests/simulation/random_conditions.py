@@ -236,7 +236,7 @@ class RandomConditions(Conditions):
     # ------------------------------------------------------------ targeted losses and delays
 
     def target_messages(self, names: tuple[NodeId, ...], faults_s: float) -> None:
-        """Loses or delays one kind of message that certain nodes send or receive, for a while or for the whole schedule."""
+        """Drops or delays one kind of message to or from certain nodes, for a while or for the whole schedule."""
         rng = self.rng
         kind = KINDS[rng.choice(self._targeted_kinds)]
         who: tuple[NodeId | None, NodeId | None] = rng.choice(
@@ -338,7 +338,7 @@ class RandomConditions(Conditions):
         self.fragile = True
 
     def cut_power_soon(self, name: NodeId) -> None:
-        """Schedules a power cut for one of the node's next writes, when that write is in the log but not yet fsynced."""
+        """Schedules a power cut during one of the node's next writes, after the write is logged but before it is fsynced."""
         self._cut_power[name] = self.rng.choice((1, 1, 2, 3))
         self.fragile = True
 
@@ -381,7 +381,7 @@ class RandomConditions(Conditions):
         sim.after(rng.uniform(0.01, self._down_s) if down_s is None else down_s, self.restart, sim, name, node.epoch)
 
     def restart(self, sim: Simulator, name: NodeId, epoch: int = 0) -> None:
-        """Restarts a node, unless it is running or has crashed again since the crash that ``epoch`` identifies."""
+        """Restarts a node after the crash identified by ``epoch``. Does nothing if the node is running or has crashed again."""
         node = sim.nodes[name]
         if node.up or (epoch and node.epoch != epoch):
             return

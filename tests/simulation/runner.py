@@ -53,7 +53,7 @@ class Report:
 
     @property
     def silent(self) -> list[str]:
-        """Kinds of fault that never fired, if the run was long enough to expect them."""
+        """Returns the fault kinds that never fired, provided that the run was long enough for all kinds to be expected."""
         if self.profiles["regions"]:
             expected = sorted(OF_REGIONS | {Fault.WALL.value, Fault.DRIFT.value, Fault.CUT.value, Occasion.HANDED_OVER.value})
         else:

@@ -51,7 +51,7 @@ class Schedule:
     def __init__(
         self, seed: int, on_log: Log | None = None, profiles: tuple[Profile, ...] = PROFILES, *, hand_offs: bool = True
     ) -> None:
-        """Without ``hand_offs``, the schedule is that of a cluster below level 3."""
+        """If ``hand_offs`` is false, the schedule simulates a cluster below level 3."""
         self.seed = seed
         self._rng = rng = Random(seed)
         if seed >= REGION_SEEDS:
@@ -88,7 +88,7 @@ class Schedule:
         """Nodes whose clients may have to wait longer, because the node is paused or its clock is wrong."""
         self._slept: set[NodeId] = set()
         self._stepped: set[NodeId] = set()
-        """``_slept`` holds the nodes whose boot clock has stood still, and ``_stepped`` those whose wall clock was set."""
+        """Nodes with clock faults: in ``_slept`` the boot clock stood still, and in ``_stepped`` the wall clock was changed."""
         self.served = 0
         faults: dict[Fault, Callable[[NodeId], object]] = {
             Fault.HANDOVER_PUSH: self._push,
@@ -183,7 +183,7 @@ class Schedule:
             self._plan_crowd()
 
     def _plan_crowd(self) -> None:
-        """Plans a burst of pushes that meet each other's changes. The owner of the round may fail during the burst (C9)."""
+        """Plans a burst of overlapping pushes. The round's owner may fail during the burst (C9)."""
         rng = self._crowd_rng
         lasts_s = rng.choice((0.05, 0.3, 1.0))
         begins_s = rng.uniform(0, self.profile.faults_s - lasts_s)
@@ -605,7 +605,7 @@ class Schedule:
             sim.run(sim.now + 1.0)
             outcomes = sim.invariants.outcomes.get(txn, [])
             if outcomes and outcomes[-1].kind is OutcomeKind.ABORTED and name not in sim.invariants.reference.voters.nodes:
-                continue  # this node was replaced by a handover, and learned that from a restarted peer during the claim (P15)
+                continue  # a handover replaced this node; a restarted peer reported that during the claim (P15)
             if not outcomes or outcomes[-1].kind is not OutcomeKind.COMMITTED:
                 raise Broken(f"without faults, {txn} of {name} has the outcomes {outcomes}")
             if self._rng.random() < 0.7:

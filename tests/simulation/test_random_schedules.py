@@ -18,7 +18,7 @@ RARE = (111, 129, 265, 270, 456)
 """Seeds for rare faults that do not occur in the first hundred seeds. If this list is outdated, the test just runs longer."""
 
 
-def test_the_invariants_hold_in_schedules_that_cover_every_fault_and_outcome() -> None:
+def test_the_invariants_hold_under_every_kind_of_fault_and_outcome() -> None:
     report, missing = Report(), {*COUNTED, "committed", "aborted", "rejected", "unknown"} - OF_REGIONS
     for seed in chain(RARE, range(ENOUGH)):
         report.add(run_block([seed]))

@@ -1,4 +1,4 @@
-"""Validators of the messages that the AsyncAPI document describes, for unit and cluster tests."""
+"""Validators for the messages in the AsyncAPI document, used by unit and cluster tests."""
 
 from functools import cache
 

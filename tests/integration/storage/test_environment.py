@@ -36,7 +36,7 @@ async def data(tmp_path):
     return tmp_path
 
 
-def test_every_unmet_requirement_is_named(monkeypatch, tmp_path):
+def test_every_unmet_requirement_is_reported(monkeypatch, tmp_path):
     check_environment()
     monkeypatch.setattr(platform, "system", lambda: "Darwin")
     monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 34, 1))
@@ -45,7 +45,7 @@ def test_every_unmet_requirement_is_named(monkeypatch, tmp_path):
         check_environment()
 
 
-def test_an_unsupported_sqlite_version_changes_no_file(data, monkeypatch):
+def test_no_file_is_modified_if_the_sqlite_version_is_unsupported(data, monkeypatch):
     before = contents(data)
     monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 34, 1))
     with pytest.raises(UnsupportedEnvironment):
@@ -88,7 +88,7 @@ async def test_the_journal_is_kept_when_startup_runs_out_of_a_resource(data, res
     assert (journal.epochs.member_record.state, journal.sequence) == (MemberState.MEMBER, 1)
 
 
-def test_sqlite_running_out_of_memory_is_not_reported_as_a_damaged_page():
+def test_an_sqlite_out_of_memory_error_is_not_reported_as_damage():
     db = Mock()
     db.execute().fetchone.return_value = ("Page 9: unable to get the page. error code=7",)
     with pytest.raises(OutOfResources):
@@ -98,7 +98,7 @@ def test_sqlite_running_out_of_memory_is_not_reported_as_a_damaged_page():
 @pytest.mark.parametrize(
     ("code", "raised"), [(errno.EMFILE, OutOfResources), (errno.ENOMEM, OutOfResources), (errno.EACCES, PermissionDenied)]
 )
-async def test_a_scrub_that_cannot_open_files_finds_no_damage(tmp_path, monkeypatch, code, raised):
+async def test_a_scrub_reports_no_damage_when_it_cannot_open_files(tmp_path, monkeypatch, code, raised):
     def fail(path):
         raise OSError(code, os.strerror(code), str(path))
 

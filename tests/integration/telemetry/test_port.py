@@ -1,4 +1,4 @@
-"""The metrics port, and the scrapes that it serves."""
+"""Tests the metrics port and its responses to scrapes."""
 
 import asyncio
 import threading
@@ -55,7 +55,7 @@ async def test_the_port_serves_three_paths(number: int, line: bytes, status: int
     assert (got, answer[-len(end) :]) == (status, end)
 
 
-async def test_a_connection_that_sends_endless_headers_is_closed(number: int) -> None:
+async def test_a_client_is_disconnected_if_it_sends_endless_headers(number: int) -> None:
     assert await say(number, b"GET /metrics HTTP/1.1\r\nX: " + b"a" * 100_000) == (0, b"")
 
 
@@ -66,7 +66,7 @@ async def test_silent_clients_are_disconnected_without_blocking_scrapes(number: 
     assert await asyncio.gather(*(client.until_closed() for client in silent)) == [(0, b"")] * len(silent)
 
 
-async def test_a_port_that_is_in_use_is_reported(number: int) -> None:
+async def test_an_error_is_reported_if_the_port_is_in_use(number: int) -> None:
     with pytest.raises(OSError, match=f"127.0.0.1:{number}.*set another metrics_port"):
         async with MetricsPort(text, bool).open("127.0.0.1", number):
             pass

@@ -45,7 +45,7 @@ async def test_scrapes_query_no_peer_and_do_not_wake_an_idle_node() -> None:
 
 @simulated
 async def test_a_partitioned_node_reports_how_stale_it_may_be() -> None:
-    """The node knows of no missing change, but cannot confirm that its data or access rights are current (W2)."""
+    """The node is not aware of any missed change, but cannot confirm that its data or access rights are current (W2)."""
     async with InProcessCluster(access="tokens") as cluster:
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await asyncio.sleep(100)
@@ -106,7 +106,7 @@ async def test_the_age_of_a_change_in_doubt_grows_until_it_is_settled() -> None:
 
 
 @simulated
-async def test_a_peer_without_its_broker_still_answers_heartbeats() -> None:
+async def test_a_peer_still_answers_heartbeats_after_losing_its_broker() -> None:
     async with InProcessCluster() as cluster:
         cluster.network.without_broker(A)
         await asyncio.sleep(5)
@@ -128,7 +128,7 @@ async def test_an_alarm_is_counted_without_the_name_of_its_repository() -> None:
 
 
 @simulated
-async def test_sizes_are_measured_on_demand_and_labeled_with_names_only_if_configured() -> None:
+async def test_repository_sizes_are_measured_only_on_demand() -> None:
     async with InProcessCluster(metrics_names=True) as cluster:
         count = usage.PAGE + 5
         for number in range(count):
@@ -179,7 +179,7 @@ async def test_writes_and_votes_are_counted_including_late_votes() -> None:
 
 
 @simulated
-async def test_a_repeated_prepare_is_counted_once_and_silence_is_not_counted_as_a_vote() -> None:
+async def test_repeated_prepares_and_missing_replies_do_not_inflate_vote_counts() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001
@@ -219,7 +219,7 @@ async def test_a_full_limiter_reports_running_waiting_and_refused_requests() -> 
 
 
 @simulated
-async def test_a_disk_that_has_failed_is_reported() -> None:
+async def test_a_failed_disk_is_reported() -> None:
     async with InProcessCluster() as cluster:
         cluster[A].journal.fail("an I/O error")
         assert (figures(cluster)("disk_failed"), figures(cluster)("ready")) == (1, 0)

@@ -27,7 +27,7 @@ _SIGNS = {"ins": "+", "del": "-", "span": " "}
 
 
 def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -> list[Line]:
-    """Returns the diff lines that the page shows. If the page lists only file names, reads each file's own diff page."""
+    """Returns the diff lines shown on the page. If the page lists only file names, reads each file's own diff page."""
     job = PageJob(str(folder), (0, 0), new, new, kind="commit", repository="a/b", ignore_spaces=spaces, file=file)
     diff = diffs.between(Git(str(folder)), job, old, new)
     if not diff.rows:

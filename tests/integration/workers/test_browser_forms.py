@@ -1,4 +1,4 @@
-"""Pages use only charset labels and image URLs that a browser understands."""
+"""Pages use only browser-compatible charset labels and image URLs."""
 
 from node.workers.charsets import charset_of, decode
 from node.workers.html.markup.targets import Targets

@@ -1,4 +1,4 @@
-"""Tests that the search for each folder entry's last commit agrees with ``git log -1``, even if it is interrupted."""
+"""The last commit found for each folder entry must match ``git log -1``, even if the search is interrupted."""
 
 import random
 from itertools import count
@@ -13,7 +13,7 @@ from tests.support.in_process.git_node import git
 
 
 @pytest.mark.parametrize("folder", ["", "sub"])
-def test_each_entry_gets_the_commit_that_git_log_reports(tmp_path, monkeypatch, folder):
+def test_the_last_commit_of_each_entry_matches_git_log(tmp_path, monkeypatch, folder):
     chance, trees, script = random.Random(1), [{f"{at}f{n}": 0 for at in ("", "sub/") for n in range(25)}], ""
     for mark in range(1, 80):
         parents = chance.sample(range(max(1, mark - 4), mark), min(mark - 1, chance.choice((1, 2))))

@@ -35,5 +35,5 @@ def test_a_link_leads_to_this_server_or_to_a_web_address(url: str, link: str) ->
     assert (repository_here(url, "acme/web", OWN) or page_elsewhere(url)) == link
 
 
-def test_a_shown_url_has_no_credentials() -> None:
+def test_a_displayed_url_contains_no_credentials() -> None:
     assert Submodule("lib", "https://ci:secret@example.com/lib").shown_url == "https://example.com/lib"

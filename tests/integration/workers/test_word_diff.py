@@ -16,7 +16,7 @@ def test_whole_words_are_marked_and_escaped() -> None:
     assert marked("-+", ["f(a)", "f(a, a)"]) == ["f(a)", "f(a<mark>, a</mark>)"]
 
 
-def test_unpaired_or_dissimilar_lines_get_no_mark() -> None:
+def test_unpaired_or_dissimilar_lines_are_not_highlighted() -> None:
     for signs, texts in (("-++", ["x = 1", "x = 2", "x = 3"]), ("-+", ["        return early()", "        raise Late()"])):
         assert marked(signs, texts) == texts
 

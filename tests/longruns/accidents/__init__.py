@@ -1,1 +1,1 @@
-"""Tests recovery from operator errors. Each seed damages a cluster, then repairs it only with commands that doctor prints."""
+"""Tests recovery from operator errors. Each seed damages a cluster, then repairs it using only the advice of ``doctor``."""

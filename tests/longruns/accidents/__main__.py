@@ -56,7 +56,7 @@ def _find_failing_seed(name, seeds):
 
 
 def _interrupt(*_):
-    """Aborts the seed and its cluster. Avoids ``KeyboardInterrupt`` and ``SystemExit``, because commands catch those."""
+    """Aborts the seed's run. It does not raise ``KeyboardInterrupt`` or ``SystemExit``, because the commands catch both."""
     raise BaseException("terminated")
 
 

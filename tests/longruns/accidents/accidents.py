@@ -1,4 +1,4 @@
-"""The accidents that operators and hardware cause in a cluster. Each method returns whether its accident happened.
+"""Operator mistakes and hardware failures in a cluster. Each method returns whether its accident happened.
 
 Two cases are left out. There is no total loss, because some member always keeps its disk. And a disk is rolled back, or a
 founder rebuilt, only if a reachable peer has seen its later state, since nothing else can detect the rollback (docs/limits.md).
@@ -14,7 +14,7 @@ from node.command.local.home import write_private_text
 from node.storage.node_list import DiskFolder, load_nodes
 
 SAVED_FILES = ("node.toml", "key.pem", "hook.key", "ssh.key")
-"""The files that docs/backup.md tells operators to save."""
+"""The files to back up, according to docs/backup.md."""
 FULL = "free_bytes_min = 1_000_000_000_000_000\n"
 NODES_MAX = 6
 NOTICED_S = 2.5
@@ -26,7 +26,7 @@ class Accidents:
         self.lost_keys = {}
         """The public keys of the nodes that are lost for good, by name."""
         self.data_lost = False
-        """Whether a disk was destroyed or rolled back. If no disk was, recovery must never require accepting a loss."""
+        """Whether a disk was destroyed or rolled back. If false, recovery must never ask the operator to accept data loss."""
         self._deployment, self._ledger, self._rng = deployment, ledger, rng
         self._copies = {}
         self._numbers = count(1)
@@ -104,8 +104,8 @@ class Accidents:
         return True
 
     def restore_founder_alone(self):
-        """Restores the founder's data from before the cluster grew, while its peers are down. Only the node list stored beside
-        its key reveals the rollback."""
+        """Restores the founder's data from before the cluster grew, while its peers are down. The rollback can be detected only
+        from the node list stored next to the founder's key."""
         founder, *peers = self._deployment.nodes
         copy = self._copies.get(founder.id)
         if (
@@ -138,7 +138,7 @@ class Accidents:
         return True
 
     def start_on_empty_folder(self):
-        """Restarts nodes whose disks are permanently lost."""
+        """Restarts nodes with empty data directories, as if their disks were permanently lost."""
         if not (victims := self._victims(most=2)):
             return False
         for node in victims:
@@ -160,7 +160,7 @@ class Accidents:
         return True
 
     def found_second_cluster(self):
-        """All nodes start on empty mount points with no files beside their keys, as if that folder were read-only.
+        """Starts all nodes on empty mount points, with no state files next to their keys, as if the key folder were read-only.
 
         Nothing can stop these nodes from founding a second cluster, so no client pushes to it. Some volumes may never return.
         """
@@ -278,7 +278,7 @@ class Accidents:
         return [node for node, health in self._health().items() if health["status"] == "ok"]
 
     def _intact(self):
-        """Returns the health of each node that has its complete history and is still a member according to its peers."""
+        """Returns the health of the intact nodes: those with complete history that are still members according to peers."""
         found = {node: health for node, health in self._health().items() if health.get("history_whole")}
         return {node: health for node, health in found.items() if not self._is_removed(node)}
 
@@ -303,7 +303,7 @@ class Accidents:
         return self._rng.sample(others, min(len(others), self._rng.randint(1, most)))
 
     def _witnessed(self):
-        """Returns the nodes that an intact member considers alive."""
+        """Returns the nodes reported as alive by an intact member."""
         seen = {peer["node_id"] for health in self._intact().values() for peer in health["peers"] if peer["state"] == "alive"}
         return [node for node in self._deployment.running if node.id in seen]
 

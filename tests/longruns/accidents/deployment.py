@@ -1,4 +1,4 @@
-"""Drives a local cluster as its operator and clients would: through commands, HTTP and its folder."""
+"""Drives a local cluster as its operator and clients would: through commands, HTTP requests and the cluster's files."""
 
 import io
 import json
@@ -42,7 +42,7 @@ class Result:
 
 @dataclass(frozen=True)
 class Refs:
-    """The refs that a node advertises to a client that is about to push."""
+    """The refs advertised by a node at the start of a push."""
 
     names: frozenset[str]
     """The tag names. A tag that is stored as a conflict ref is listed under its original name."""
@@ -72,7 +72,7 @@ class Deployment:
         out, err = io.StringIO(), io.StringIO()
         with redirect_stdout(out), redirect_stderr(err), patch.object(typer.main, "get_command", _parser):
             code = main(arguments)
-        self._credentials = CredentialStore(self.home)  # the command may have removed the node that supplied the key
+        self._credentials = CredentialStore(self.home)  # the command may have removed the node whose key was in use
         failure = f": exit {code}: {err.getvalue().strip()[-600:]}" if code else ""
         self.record(f"$ {line.replace(f' -C {self.home.folder}', '')}{failure}")
         return Result(code, out.getvalue(), err.getvalue())

@@ -34,7 +34,7 @@ def _fork(node, command=None, environ=None):
 
 
 def _identify_fork(pid, created_at, argument):
-    """A fork has the command line of the fork server, which is ``python -c …``."""
+    """Identifies a forked node, which has the command line of the fork server (``python -c …``) instead of its own."""
     return _identify(pid, created_at, argument) or _identify(pid, created_at, "-c")
 
 

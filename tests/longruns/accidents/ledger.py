@@ -1,4 +1,4 @@
-"""Simulates clients that push, record what was acknowledged, and later compare that with what the cluster serves.
+"""Simulates clients that push, record the acknowledged pushes, and later check that the cluster still serves them.
 
 Every push creates a tag of its own, so the tags of a repository are its history.
 """
@@ -69,7 +69,7 @@ class Ledger:
         return True
 
     def accept(self, losses):
-        """Marks the pushes that doctor has listed as possibly lost, before a command accepts their loss."""
+        """Marks the pushes listed by ``doctor`` as possibly lost. Called before a command accepts their loss."""
         for loss in losses:
             kept = loss["kept_version"] or 0
             for push in self.pushes:

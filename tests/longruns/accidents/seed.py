@@ -53,7 +53,7 @@ WEIGHTS = {
     "lose_nodes": 4,
 }
 LAST = "found_second_cluster"
-"""This accident must be the last of its round, because it may create a second cluster that clients cannot distinguish."""
+"""This accident must be the last in its round: it may create a second cluster, and clients cannot tell the two apart."""
 SETTINGS = {"outpost_after_s": 2, "client_requests_per_s": 0}
 IN_MEMORY = "/dev/shm" if shutil.disk_usage("/dev/shm").free > 2 * 1024**3 else None
 PATIENCE_S = 90.0
@@ -117,7 +117,7 @@ class Seed:
         self._counts["pushes lost after an announcement"] += self._ledger.lost
 
     def _found(self, port):
-        """Starts a cluster and copies one node's folder. Most clusters then get a first accident that suits their topology."""
+        """Starts a cluster and copies one node's folder. Usually also causes a first accident, chosen by topology."""
         deployment, rng, accidents = self._deployment, self._rng, self._accidents
         deployment.must("up", "--base-port", port, "--broker", "direct", "--admin", "ada", *rng.choice(CLUSTERS))
         for name in ("acme/web", "acme/api", "acme/docs")[: rng.randint(2, 3)]:
@@ -144,7 +144,7 @@ class Seed:
         return True
 
     def _follow_advice(self):
-        """Runs doctor and the commands that it prints, until it reports no problem."""
+        """Repeatedly runs ``doctor`` and its suggested commands, until no problem is reported."""
         steps, advised_at = 0, time.monotonic()
         time.sleep(2.0)
         while (result := self._deployment.run("doctor", "--json")).code:
@@ -158,7 +158,7 @@ class Seed:
             time.sleep(min(10.0, 1.0 + (time.monotonic() - advised_at) / 2))
 
     def _follow(self, finding):
-        """Follows one finding's advice, and returns whether it required any action. Only freeing disk space has no command."""
+        """Follows a finding's advice, and returns whether action was needed. All advice is a command, except freeing space."""
         if finding["fix"].startswith("free space") and (not finding["commands"] or self._rng.random() < 0.5):
             self._accidents.free_space(self._deployment.home.load().node(re.match(r"node-\d+", finding["detail"])[0]))
             return True

@@ -59,7 +59,7 @@ class Simulation:
             processes: {"running": self._running, "start": self._start, "kill": self._kill, "stop": self._stop},
             link: {"_apply": self._apply_link},
             _Upstream: {"simulation": self},
-            # Stub out the checks that concern only the machine that runs the test.
+            # Stub out the checks that apply only to the test machine itself.
             sockets: {"is_free": lambda *_: True},
             account: {"renew": lambda _: None},
             up: {"check_environment": lambda: None, "POLL_S": POLL_S},
@@ -249,7 +249,7 @@ class _Forwarded:
 
 
 class _Serving:
-    """A proxy for an attribute of the machine that answers the current request."""
+    """A proxy for an attribute of the machine that is serving the current request."""
 
     def __init__(self, path):
         self._path = path.split(".")

@@ -1,4 +1,4 @@
-"""For each way a cluster gets stuck, doctor names the cause, exits with 1, and prints commands that fix it without hanging."""
+"""Whenever a cluster is stuck, ``doctor`` names the cause and exits with 1. Its suggested commands fix it and do not hang."""
 
 import random
 import shutil
@@ -43,7 +43,7 @@ class Operator:
             shutil.rmtree(node.folder)
 
     def advice(self, *options):
-        """Returns the one finding that has commands."""
+        """Returns the only finding that suggests commands."""
         time.sleep(3)
         result = self.deployment.run("doctor", "--json", *options)
         assert result.code == Exit.FAILED
@@ -121,7 +121,7 @@ def test_doctor_does_not_propose_data_loss_while_a_node_can_still_be_started(ope
     operator.assert_healthy()
 
 
-def test_an_outpost_with_two_voters_recovers_from_a_lost_disk_without_losing_data(operator):
+def test_a_two_voter_outpost_recovers_from_a_lost_disk_without_data_loss(operator):
     operator.up("--regions", "us:3,eu:2")
     operator.deployment.must("repo", "edit", WEB, "--outpost", "eu", "--writes", "always")
     operator.deployment.must("link", "cut")
@@ -169,7 +169,7 @@ def test_a_repository_resumes_from_the_newest_copy_after_all_voters_are_rolled_b
     operator.assert_healthy()  # no loss was accepted, so every push must still exist
 
 
-def test_doctor_reports_a_removed_node_whether_run_on_that_node_or_on_the_cluster(operator):
+def test_doctor_reports_a_removed_node_in_both_node_and_cluster_checks(operator):
     operator.up("--nodes", 4)
     before = operator.deployment.home.load()
     node = before.nodes[0]
@@ -196,7 +196,7 @@ def test_a_node_with_a_full_disk_blocks_a_drain_but_can_be_removed(operator):
     operator.assert_healthy()
 
 
-def test_an_interrupted_cluster_growth_can_be_finished(operator):
+def test_an_interrupted_cluster_expansion_can_be_completed(operator):
     operator.up()
     with patch.object(grow, "admit", side_effect=KeyboardInterrupt):
         assert operator.deployment.run("up", "--nodes", 4).code
@@ -204,7 +204,7 @@ def test_an_interrupted_cluster_growth_can_be_finished(operator):
     operator.assert_healthy()
 
 
-def test_a_node_that_has_stopped_itself_is_restarted(operator):
+def test_a_node_is_restarted_after_it_has_stopped_itself(operator):
     node, *_ = operator.up()
     operator.simulation.loop.call_soon(processes.running(node).runtime.membership._stop, "node-2", "it is outdated")
     operator.follow("This node is stopped", "kill node-1", "start node-1")

@@ -1,4 +1,4 @@
-"""A few seeds pass, and each fix is needed. ``make test-accidents`` runs many more."""
+"""Checks that a few seeds pass, and that each bug fix is needed. ``make test-accidents`` runs many more seeds."""
 
 import pytest
 
@@ -9,7 +9,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("seed", [0, 2, 70, 74, 206, 344])
-def test_doctors_advice_repairs_the_damage_from_operator_errors(seed):
+def test_following_the_advice_of_doctor_repairs_operator_errors(seed):
     report = run(seed)
     assert not report.violation, "\n".join(report.trace)
     assert any(name.startswith("advice") for name in report.counts)

@@ -1,4 +1,4 @@
-"""``python -m tests.longruns.clients.counter --kills 20``: writers increment one file through three nodes that get killed.
+"""``python -m tests.longruns.clients.counter --kills 20``: writers increment a counter in a file while nodes are killed.
 
 Half of the writers use GitHub's PUT. The others use the native call, and retry with the same key until they know the outcome.
 """

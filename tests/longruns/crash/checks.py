@@ -114,8 +114,8 @@ def _repository(node: Subject, register: Register) -> list[str]:
 
 
 async def leftovers(node: Subject) -> list[str]:
-    """Reports unfinished files that survived the replay. A pack may stay staged only if the journal references it, if it was
-    referenced at startup (the next start removes it), or if it was just applied (it is removed a minute later)."""
+    """Reports unfinished files that survived the replay. A pack may stay staged in three cases: the journal references it, it
+    was referenced at startup (the next start removes it), or it was just applied (it is removed a minute later)."""
     named = await node.journal.packs_in_use() | held_packs(node.store)
     wrong = [f"left in {QUARANTINE}: {path.name}" for path in (node.data_dir / QUARANTINE).iterdir()]
     wrong += [f"left in {TRASH}: {path.name}" for path in (node.data_dir / TRASH).iterdir()]

@@ -24,7 +24,7 @@ CLEAN = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
 
 
 def why_not() -> str:
-    """Returns the reason why this machine cannot run these tests. Returns an empty string if it can run them."""
+    """Returns the reason why this machine cannot run these tests, or an empty string if there is none."""
     if os.geteuid() != 0:
         return "a loop device is mounted by root only"
     for program in ("mkfs.ext4", "mount", "umount", "losetup"):

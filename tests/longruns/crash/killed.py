@@ -1,4 +1,4 @@
-"""Repeatedly kills all three nodes while clients push. The nodes also hold idle repositories, which startup does not check.
+"""Repeatedly kills all three nodes while clients push. They also store idle repositories, which are not checked at startup.
 
     python -m tests.longruns.crash.killed [--pushes 1000] [--kills 5] [--idle 200]
 

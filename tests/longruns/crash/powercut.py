@@ -40,7 +40,7 @@ REPOSITORIES = tuple(RepositoryName("alice", f"r{number}") for number in range(3
 BRANCHES = 4
 SMALL_PACKS, LARGE_PACKS = 24, 4
 STEPS_MAX, DELAY_S_MAX = 24, 0.06
-"""The power is cut after a random number of request events plus a random delay, which suits both slow and fast machines."""
+"""The power is cut after a random number of request events plus a random delay. This works on both slow and fast machines."""
 LIFE_S_MAX = 8.0
 PATIENCE_S = 60.0
 PREFIX = "gitquorum-power-"
@@ -178,12 +178,12 @@ class Cuts:
             elif any(one["kind"] in ("rejected", "no") for one in told):
                 tell("refused", repository=key)
             else:
-                return  # the outcome is unknown, or aborted by the power cut; the next start shows the result
+                return  # unknown outcome, or aborted by the power cut; checked after the next start
 
     def _child(
         self, function: Callable[[Callable[..., None]], Any], cut_after: tuple[int, float] | None
     ) -> list[dict[str, Any]]:
-        """Runs ``function`` in a child process. ``cut_after`` gives the message count and delay before the power is cut."""
+        """Runs ``function`` in a child process. ``cut_after`` is (messages, seconds) to wait for before cutting the power."""
         ours, theirs = socket.socketpair()
         pid = os.fork()
         if pid == 0:
@@ -248,7 +248,7 @@ class Cuts:
         tell("found", problems=problems, repositories=found)
 
     def _compare(self, found: dict[str, Any]) -> list[str]:
-        """Compares the recovered state with what clients were told. Requests in flight have been settled by now."""
+        """Compares the recovered state with the responses to clients. Requests in flight have been settled by now."""
         wrong = []
         for name, there in found["repositories"].items():
             for version, digest in self.memory.digests[name].items():

@@ -1,6 +1,6 @@
-"""The short operations during which faults are injected. Each starts from a prepared disk and runs until all is settled.
+"""The short operations during which faults are injected. Each starts from a prepared disk and runs until the node is idle.
 
-``operation`` may be called again, before or after a restart. It continues from the state that it finds, and returns whether it
+``operation`` may be called again, before or after a restart. It continues from the current state, and returns whether it
 succeeded.
 """
 
@@ -43,7 +43,7 @@ async def _nothing(script: "Script", node: Subject) -> bool:
 
 @dataclass
 class Script:
-    """One scenario. ``prepare`` creates the disk that every run starts from, and faults are injected into ``operation``."""
+    """One scenario. ``prepare`` creates the initial disk for every run, and faults are injected into ``operation``."""
 
     name: str
     nodes: tuple[NodeId, ...]
@@ -94,7 +94,7 @@ async def _created(script: Script, node: Subject) -> bool:
 
 
 async def _push(script: Script, node: Subject) -> bool:
-    """Pushes the next branch. If the push merely settles an in-doubt push from before the restart, pushes one more branch."""
+    """Pushes the next branch. If that only completes an in-doubt push from before the restart, pushes one more branch."""
     replica = await node.replica()
     for number, pack in enumerate(script.packs):
         ref = RefName(f"refs/heads/b{number}")
@@ -176,7 +176,7 @@ async def _remove_obsolete(node: Subject) -> None:
 
 
 async def _join(script: Script, node: Subject) -> bool:
-    """Repacks (K2, K5) and removes the obsolete packs (K4). May instead settle a repack that the restart left in doubt."""
+    """Repacks (K2, K5) and removes the obsolete packs (K4). After a restart, may settle an in-doubt repack instead."""
     replica, (joining, _) = await node.replica(), packing_parts(node.runtime)
     try:
         if len(replica.register.packs) > 1:

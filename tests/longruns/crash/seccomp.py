@@ -135,7 +135,7 @@ def succeed(listener: int, call: Call, value: int) -> None:
 
 
 def pidfd_open(pid: int) -> int:
-    """Replaces ``os.pidfd_open``, which a Python built with old kernel headers lacks."""
+    """A substitute for ``os.pidfd_open``, which is missing if Python was built with old kernel headers."""
     if (descriptor := ctypes.CDLL(None, use_errno=True).syscall(NR_PIDFD_OPEN, pid, 0)) < 0:
         raise OSError(ctypes.get_errno(), f"pidfd_open: {os.strerror(ctypes.get_errno())}")
     return int(descriptor)

@@ -37,7 +37,7 @@ PROMISES = ("committed", "pushed", "promised", "accepted")
 PASSING = ("enospc", "full")
 """Faults from which the node must recover without a restart."""
 FEW = 3
-"""The minimum number of points that ``--share`` selects."""
+"""The minimum number of fault points selected by ``--share``."""
 
 
 @dataclass
@@ -184,7 +184,7 @@ class Place:
 
 
 def judge(fault: Fault, seen: Seen, alone: bool) -> list[str]:
-    """Checks the process's reports. On a single node (``alone``), the second operation is new and must write to the journal."""
+    """Checks the process's reports. On a single node (``alone``), the second operation always needs a new journal write."""
     told = seen.told
     kinds = [one["kind"] for one in told]
     states = [one for one in told if one["kind"] == "state"]
@@ -227,13 +227,13 @@ def points_of(place: Place) -> Counter[str]:
 
 
 def faults(kind: str, points: Counter[str]) -> list[Fault]:
-    """Returns one fault for each system call that a run without faults makes."""
+    """Returns one fault for each system call in a fault-free run."""
     calls = [call for call in sorted(points) if kind != "full" or call in watch.NEEDS_ROOM]
     return [Fault(kind, call, number) for call in calls for number in range(1, points[call] + 1)]
 
 
 def spread(everything: list[Fault], share: tuple[int, int]) -> list[Fault]:
-    """Selects every N-th fault, starting with the I-th. For a short list the step is reduced, so that a few are selected."""
+    """Selects every N-th fault, starting with the I-th. N is reduced for a short list, so that a few faults are selected."""
     number, of = share
     step = max(1, min(of, len(everything) // FEW))
     return everything[number % step :: step]

@@ -57,11 +57,11 @@ HURRY = {"SYNC_DELAY_S": 0.01, "APPLY_PAUSE_S_MAX": 0.1, "SYNC_PAUSE_S_MAX": 0.1
 """Shorter pauses for the applier, in seconds, because the node is run thousands of times."""
 
 PATIENCE_S, HINDERED_S = 30.0, 3.0
-"""Timeouts for events that must happen, and for events that a fault may prevent. No check depends on ``HINDERED_S``."""
+"""Timeouts for required events, and for events that may be prevented by a fault. No check depends on ``HINDERED_S``."""
 
 
 def hurry() -> None:
-    """Shortens the pauses for the whole process. A test that shares its process must patch the constants instead."""
+    """Shortens the pauses for the whole process. Tests that run in a shared process must patch the constants instead."""
     for name, value in HURRY.items():
         setattr(applier, name, value)
     repacker.NICE = 0

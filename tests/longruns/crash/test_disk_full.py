@@ -79,7 +79,7 @@ async def disk(tmp_path: Path) -> AsyncIterator[Path]:
         yield made.path
 
 
-async def test_a_node_low_on_disk_space_votes_no_and_recovers_without_a_restart(disk: Path, tmp_path: Path) -> None:
+async def test_a_node_low_on_disk_space_rejects_changes_and_recovers_without_a_restart(disk: Path, tmp_path: Path) -> None:
     told = RecordedEvents()
     packs = [packed(tmp_path / "packs", f"p{n}", size=2000)[0] for n in range(4)]
     node = Subject(disk / "data", (A,), told, None, [], "watermark")
@@ -110,7 +110,7 @@ async def test_a_node_low_on_disk_space_votes_no_and_recovers_without_a_restart(
         await node.stop()
 
 
-async def test_a_voter_low_on_disk_space_states_the_reason_for_its_no_vote(disk: Path, tmp_path: Path) -> None:
+async def test_a_voter_reports_low_disk_space_as_its_reason_for_rejecting(disk: Path, tmp_path: Path) -> None:
     told = RecordedEvents()
     script = Script("voter", (A, B, C), _learned_creation)
     script.make(tmp_path / "packs")

@@ -29,7 +29,7 @@ async def state(data):
 
 @pytest.fixture
 def data(tmp_path):
-    """Returns the data directory of a killed member, with one repository that exists only in the journal."""
+    """Returns the data directory of a killed member. It contains one repository, which exists only in the journal."""
 
     async def run():
         journal = open_(tmp_path / "running")
@@ -62,7 +62,7 @@ async def test_a_node_killed_during_its_first_start_may_still_bootstrap_a_cluste
     assert await state(data) is MemberState.NEW
 
 
-async def test_doctor_reports_that_the_old_journal_is_intact_until_the_node_rejoins(data):
+async def test_doctor_reports_the_old_journal_as_intact_until_the_node_rejoins(data):
     replace_by_blank(data, data / ".journal/damaged-1")
     (data / ".journal/damaged-2").mkdir()
     (data / ".journal/damaged-2/journal.sqlite").write_bytes(b"garbage")

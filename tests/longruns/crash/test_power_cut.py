@@ -36,7 +36,7 @@ def loop_devices() -> list[str]:
 
 @pytest.mark.slow
 @pytest.mark.long
-def test_fifty_power_cuts_lose_nothing_that_was_acknowledged() -> None:
+def test_no_acknowledged_write_is_lost_in_fifty_power_cuts() -> None:
     code, report = cuts(50, 2)
     assert not report["wrong"], "\n".join(report["wrong"])
     assert code == 0

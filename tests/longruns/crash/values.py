@@ -47,7 +47,7 @@ def config(data_dir: Path, nodes: tuple[NodeId, ...], **settings: object) -> Con
 
 @dataclass(frozen=True)
 class Packed:
-    """A pack that git has indexed, and the git commit at its tip."""
+    """An indexed pack, and the git commit at its tip."""
 
     ref: PackRef
     inline: InlinePack

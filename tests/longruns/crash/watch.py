@@ -97,7 +97,7 @@ NEEDS_ROOM = frozenset(
 SYNCS = frozenset(("fsync", "fdatasync"))
 KINDS = ("kill", "eio", "enospc", "full", "gone")
 KEPT = "kept"
-"""The name of the sibling folder that stores a copy of the watched folder, taken when the watched folder vanished."""
+"""The name of a sibling folder. The watched folder is copied there at the moment it vanishes."""
 
 
 @dataclass(frozen=True)
@@ -127,7 +127,7 @@ class Seen:
 
 @dataclass
 class Lost:
-    """Pages that a failed fsync did not save."""
+    """The pages lost by a failed fsync."""
 
     descriptor: int
     before: bytes
@@ -367,7 +367,7 @@ class _Watch:
                 self._synced[status.st_dev, status.st_ino] = file.read()
 
     def _path(self, call: Call) -> str | None:
-        """Returns the path that a call changes, or ``None`` for a pipe, a socket, or a process that has exited."""
+        """Returns the path modified by a call, or ``None`` for a pipe, a socket, or a process that has exited."""
         try:
             if (number := BY_DESCRIPTOR.get(call.name)) is not None:
                 return os.readlink(f"/proc/{call.pid}/fd/{call.args[number]}").removesuffix(" (deleted)")

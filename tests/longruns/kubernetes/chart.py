@@ -74,7 +74,7 @@ class Release:
         self.processes[pod].wait(60)
 
     def add(self, pod, node):
-        """Starts the pod, and runs the command that the chart's notes show for that pod."""
+        """Starts the pod, and runs the command given for it in the chart's notes."""
         self.start(pod)
         self.probe(pod, "startup")
         notes = run("helm", "install", "--dry-run=client", "git", *self.options)

@@ -1,4 +1,4 @@
-"""Checks on a real Kubernetes control plane that an update never takes a second pod down.
+"""Checks on a real Kubernetes control plane that an update never takes down two pods at once.
 
     .venv/bin/python -m tests.longruns.kubernetes.chart_updates OLD_CHART
 
@@ -77,7 +77,7 @@ class Release:
             self.until(lambda _: self._done.exists(), "the updater is ready")
 
     def _tick(self):
-        """Does a kubelet's work once, and returns the names of the ready pods."""
+        """Simulates one kubelet iteration, and returns the names of the ready pods."""
         pods = [each for each in self.plane.call("GET", PODS)["items"] if "deletionTimestamp" not in each["metadata"]]
         self._run_updater(next((each for each in pods if each["metadata"]["name"].startswith("git-updater-")), None))
         ready = []

@@ -99,7 +99,7 @@ def judge(file: Path) -> int:
 
 
 async def _interruptible(run_options: RunOptions, say: object) -> Summary:
-    """Runs the nemesis so that SIGTERM, like Ctrl-C, stops every process that it started."""
+    """Runs the nemesis. SIGTERM is handled like Ctrl-C, and stops all child processes."""
     task = asyncio.current_task()
     assert task is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)

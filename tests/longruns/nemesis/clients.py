@@ -46,7 +46,7 @@ class Recorder:
     began_at: float = field(default_factory=time.monotonic)
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
     odd: list[str] = field(default_factory=list)
-    """Responses that no client should ever receive, because they have status 500 or cannot be parsed."""
+    """Unexpected responses: those with status 500 and those that cannot be parsed."""
     authorization: Mapping[str, str] = field(default_factory=dict)
     """The Authorization header for all clients, if the cluster requires tokens."""
 
@@ -114,7 +114,7 @@ class Client:
         await self._session.close()
 
     async def create(self, node: int, repository: str) -> Operation:
-        """Creates a repository. Even-numbered nodes are told its object format, and otherwise the first push chooses it."""
+        """Creates a repository. Only requests to even-numbered nodes set the object format; otherwise the first push does."""
         body = {"repo_id": repository} | ({} if node % 2 else {"object_format": format_of(repository).value})
         return await self._do(Kind.CREATE, repository, node, "POST", "/repos", _of_rest, json=body)
 
@@ -267,7 +267,7 @@ def _of_ls_refs(status: int, headers: Mapping[str, str], data: bytes) -> ParsedR
 
 
 def _not_read(status: int, data: bytes) -> ParsedResponse:
-    """Interprets a failed read. Only a 404 for an absent repository counts as an answer."""
+    """Interprets a failed read. The only failure that counts as a valid result is a 404 for an absent repository."""
     told = _refused(status, data)
     if status == 404 and "repository-absent" in told.reason:
         return ParsedResponse(Outcome.COMMITTED, told.reason)

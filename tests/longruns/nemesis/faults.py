@@ -42,12 +42,12 @@ CLONE_TIMEOUT_S = 20.0
 REJOIN_TIMEOUT_S = 180.0
 """Long enough for a rejoining node to copy its data, even if network faults cut it off from a majority for a while."""
 HISTORY_WAIT_S = 15.0
-"""How long a disk-destroying fault waits for the other nodes to have complete history. After that, the fault is skipped."""
+"""How long a disk-destroying fault waits until the other nodes have complete history. On a timeout, the fault is skipped."""
 
 
 @dataclass
 class Scene:
-    """The cluster and the random generator that a fault works with."""
+    """The cluster and the random generator used by a fault."""
 
     cluster: FaultyCluster
     rng: Random
@@ -70,7 +70,7 @@ class Kind:
     group: str
     act: Act
     needs: str = ""
-    """The feature of ``FaultyCluster`` that this kind requires: ``disks`` or ``clocks``."""
+    """The ``FaultyCluster`` feature required for this kind of fault: ``disks`` or ``clocks``."""
     times: int = 2
     """The kind's weight in the schedule. It is lower for faults that stop all writes or are slow (a broker may need 30 s)."""
 
@@ -100,7 +100,7 @@ async def _killed(scene: Scene, *numbers: int) -> int:
 
 
 async def pause(scene: Scene) -> int:
-    """Pauses a node with SIGSTOP. The shortest pause is below the suspicion timeout, and the longest exceeds every deadline."""
+    """Pauses a node with SIGSTOP. Pauses range from below the suspicion timeout to longer than every deadline."""
     return await _paused(scene, scene.node())
 
 
@@ -252,7 +252,7 @@ async def _spare_disk(scene: Scene) -> int:
 
 
 def _moved(had: dict[str, int], has: dict[str, int]) -> bool:
-    """Whether two listings of a node's versions prove that it wrote. With access control, an isolated node lists nothing."""
+    """Whether a version increased between two listings of a node. With access control, an isolated node's listing is empty."""
     return any(had[name] < has[name] for name in had.keys() & has.keys())
 
 
@@ -322,8 +322,8 @@ def _damageable(bare: Path, path: Path) -> bool:
 
 
 async def damage_under_readers(scene: Scene) -> int:
-    """Corrupts, empties or removes part of a repository on a node while git clients clone from that node. Their requests alone
-    must trigger the repair, and a clone must eventually succeed."""
+    """Corrupts, empties or removes part of a repository on a node while git clients clone from that node. The clones must
+    trigger the repair without any other help, and one of them must eventually succeed."""
     number = scene.node()
     names = [name for name in await scene.cluster.versions(number) if name.startswith("steady/")]
     if not names:
@@ -345,7 +345,7 @@ async def damage_under_readers(scene: Scene) -> int:
     finally:
         await asyncio.gather(*reading)
     after = await scene.cluster.get(number, "/scrub")
-    # If another fault restarts the node, its count is reset. If a push rewrites the file, the damage is gone.
+    # The repair count is reset if another fault restarts the node. The damage disappears if a push rewrites the file.
     return int(before[0] == after[0] == 200 and after[1]["repaired"] > before[1]["repaired"])
 
 
@@ -526,7 +526,7 @@ async def cut_broker(scene: Scene) -> int:
 
 
 async def one_way(scene: Scene) -> int:
-    """Blocks either everything that one node sends or everything that it receives."""
+    """Blocks either all outgoing or all incoming traffic of one node."""
     name, *others = _shuffled(scene)
     links = scene.cluster.network.between(name, name, *others, BROKER)
     deaf = scene.rng.random() < 0.5

@@ -147,7 +147,7 @@ class FaultyCluster:
         self._founders = len(self.members)
         self.draining = 0
         self.delegated: dict[tuple[int, int], int] = {}
-        """How many requests each process has handed to another node, by node and process ID, when it was last asked."""
+        """The last known number of requests handed off to other nodes, keyed by the sender's node number and process ID."""
         self.urls: dict[int, str] = {}
         self.ssh_urls: dict[int, str] = {}
         self.fault_groups = {group: asyncio.Lock() for group in ("nodes", "wires", "members")}
@@ -284,7 +284,7 @@ class FaultyCluster:
             self._configure(self.nodes[member])
 
     def sign_without(self, number: int) -> None:
-        """Stops signing operator requests with this node's key, which is invalid once the node is removed."""
+        """Stops signing operator requests with this node's key, because the key becomes invalid when the node is removed."""
         self._home.save(replace(self._cluster, nodes=tuple(self.nodes[each].place for each in self.members if each != number)))
         self._wallet = CredentialStore(self._home)
 
@@ -431,7 +431,7 @@ class FaultyCluster:
         return int(health["incarnation"]) if health else 0
 
     async def count_delegated(self) -> None:
-        """Updates ``delegated``. A killed node takes its latest counts with it, so their sum is a lower bound."""
+        """Updates ``delegated``. The latest counts of a killed node are lost, so the total is only a lower bound."""
 
         async def count(node: Node, session: aiohttp.ClientSession) -> None:
             process, url = node.process, f"http://127.0.0.1:{node.place.metrics_port}/metrics"
@@ -464,7 +464,7 @@ class FaultyCluster:
             await asyncio.sleep(0.3)
 
     async def versions(self, number: int) -> dict[str, int]:
-        """Returns the node's local version of each repository. With placement, only recent ones that it votes on are listed."""
+        """Returns the node's version of each repository. With placement, lists only recent ones where the node is a voter."""
         _, page = await self.get(number, "/repos?limit=1000")
         found = {each["repo_id"]: each["version"] for each in (page or {}).get("repositories", ())}
         if not self.listed:

@@ -74,7 +74,7 @@ class Operation:
     outcome: Outcome
     updates: tuple[Update, ...] = ()
     value: Value = None
-    """The value that a read returned."""
+    """For a read, the returned value."""
     version: int | None = None
     """The version at which a write was committed or a read was served."""
     transaction: str | None = None
@@ -82,9 +82,9 @@ class Operation:
     via: str = "rest"
     """``git``, ``raw`` or ``rest``."""
     to: str = ""
-    """The new name that a rename asks for."""
+    """For a rename, the requested new name."""
     renamed: str = ""
-    """The ID of the repository that an acknowledged rename has renamed."""
+    """For an acknowledged rename, the ID of the renamed repository."""
     sent_bytes: int = 0
     """The size of a raw request's body."""
 
@@ -148,7 +148,7 @@ def as_json(operation: Operation) -> dict[str, Any]:
 
 
 def read(file: Path) -> Iterator[Operation]:
-    """Reads a file that ``History`` wrote."""
+    """Reads a file written by ``History``."""
     for line in file.read_text().splitlines():
         data = json.loads(line)
         yield Operation(

@@ -1,7 +1,7 @@
 """Lengthens the list of repositories before a run, so that the nodes keep the list on disk (N7).
 
-The idle entries are former names of one repository. Entries of idle repositories would have voters, and handing thousands of
-them over at every change of the members would leave no time for anything else.
+The added entries are former names of one repository. Real idle repositories would have voters, and every membership change
+would then need thousands of handovers, leaving no time for anything else.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ QUIET_S = 2.0
 async def lengthen_list(cluster: FaultyCluster) -> None:
     """Writes the entries into the journals of the stopped nodes, and returns when every node has built its index."""
     await cluster.insist("POST", "/repos", {"repo_id": "idle/first"}, (201, 409))
-    for name in (SEED, "idle/last"):  # ``list_idlers`` copies the entry of ``SEED``, which is then a former name
+    for name in (SEED, "idle/last"):  # ``list_idlers`` copies the entry of ``SEED``, which becomes a former name here
         await cluster.insist("POST", "/repos/idle/first/rename", {"to": name})
     assert not (moving := await unfinished_moves(cluster)), moving
     configs = [Config.from_file(cluster.nodes[number].place.config) for number in cluster.members]
@@ -42,7 +42,7 @@ async def lengthen_list(cluster: FaultyCluster) -> None:
 
 
 async def _stopped_alike(cluster: FaultyCluster, configs: list[Config]) -> bool:
-    """Stops all nodes, and returns whether their journals have the same list. Otherwise the new entries would fork it."""
+    """Stops all nodes, and returns whether they have the same repository list. If not, new entries would fork its history."""
     for number in cluster.members:
         await cluster.get(number, "/-/trash")  # makes the node fetch the newest list
     await asyncio.sleep(QUIET_S)

@@ -9,7 +9,7 @@ from tests.longruns.nemesis.faulty_cluster import NUMBERS_MAX, PLACED_NODES, Fau
 CHANGE_S = 180.0
 """How long other faults may delay a change to the list of nodes."""
 DRAIN_S = 30.0
-"""How long a removal waits for repositories to move. After this time it gives up, and is retried when next scheduled."""
+"""How long a removal waits for repositories to move. On a timeout, the removal is retried on its next turn."""
 
 
 async def add(scene: Scene) -> int:

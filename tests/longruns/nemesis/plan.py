@@ -18,7 +18,7 @@ from tests.longruns.nemesis.members import MEMBER_KINDS
 from tests.longruns.nemesis.regions import REGION_KINDS
 
 PAUSE_S = (1.0, 5.0)
-"""The pause between two faults of one group, in which clients can see a healthy cluster."""
+"""The pause between two faults of one group. During it, clients may see a healthy cluster."""
 MEMBERS_PAUSE_S = (5.0, 20.0)
 
 EXTRA_S = 180.0
@@ -41,7 +41,7 @@ class Tally:
 
 
 def chosen(names: Sequence[str], cluster: FaultyCluster, more: Sequence[Kind] = ()) -> tuple[list[Kind], list[str]]:
-    """Returns the requested kinds that are possible on this machine, and the reasons why the others are not."""
+    """Returns the requested fault kinds that this machine supports, and the reason for skipping each of the others."""
     known = (*KINDS, *MEMBER_KINDS * cluster.placed, *REGION_KINDS * cluster.regions, *more)
     wanted = [kind for kind in known if "all" in names or kind.name in names]
     unknown = set(names) - {"all"} - {kind.name for kind in known}

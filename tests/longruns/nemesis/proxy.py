@@ -19,7 +19,7 @@ from node.command.local.relay import Direction, Relay
 CHUNK_BYTES = 64 * 1024
 CONNECT_TIMEOUT_S = 5.0
 LAST_S = 0.1
-"""The final wait, in which recently accepted connections are closed and every transport is notified."""
+"""The final wait at shutdown. It allows recently accepted connections to close and every transport to be notified."""
 
 
 class Way(Enum):
@@ -195,7 +195,7 @@ class Network:
                     await self._connect(asker, asked, partial(target, asked))
 
     async def add(self, name: str, target: Callable[[str], int]) -> None:
-        """Adds a node. Peers that know the node only from the node list connect through the node's link to itself."""
+        """Adds a node. Its link to itself also serves the peers that know the node only from the node list."""
         pairs = [*((name, asked) for asked in (*self.nodes, name, BROKER)), *((asker, name) for asker in self.nodes)]
         self.nodes = (*self.nodes, name)
         for asker, asked in pairs:

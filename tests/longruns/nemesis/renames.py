@@ -1,9 +1,9 @@
-"""The workload of renames: clients push and read through names that pass from one repository to another.
+"""The rename workload: clients push and read while names move from one repository to another.
 
-A *family* is two repositories that share three names, so each rename either takes back a former name or takes the name that the
-other repository has given up. Each push creates a new ref with a root commit, or deletes such a ref. A creation would succeed
-in either repository, so a push that reaches the wrong one is acknowledged instead of being rejected. After the deletion, a
-duplicate of the creation would succeed too. ``checks/names.py`` judges the operations.
+A *family* is two repositories that share three names. So in each rename, a repository takes either one of its own former names
+or a former name of the other one. Each push creates a new ref with a root commit, or deletes such a ref. A creation would
+succeed in either repository, so a push that reaches the wrong one is acknowledged instead of being rejected. After the
+deletion, a duplicate of the creation would succeed too. ``checks/names.py`` checks the operations.
 """
 
 import asyncio
@@ -23,23 +23,23 @@ from tests.support.regions.commits import SHA256_SUFFIX, Commits, format_of
 
 RENAMERS = 2
 PUSHES_MAX = 600
-"""A family is retired after this many pushes, which keeps the refs of a repository on one page."""
+"""A pair of repositories is retired after this many pushes, so that each repository's refs fit on one page."""
 UNKNOWN_RENAMES_MAX = 6
-"""A family is also retired after this many unknown renames, because each one doubles the checker's search."""
+"""A pair of repositories is also retired after this many renames with unknown outcomes, as each doubles the checker's work."""
 CROWD_PAUSE_S = (1.0, 2.5)
 CROWD_ROUNDS, CROWD_ROUNDS_MAX = 2, 10
-"""How many refs each member of a crowd creates and deletes, normally and while it waits for a node to be killed."""
+"""How many refs each client creates and deletes in a burst: normally, and at most while waiting for a node to be killed."""
 GIT_PAUSE_S = (0.2, 0.8)
 AGREEMENT_S = 120.0
 
 
 @dataclass
 class Family:
-    """What the clients know about a family. ``held`` may be out of date."""
+    """The clients' view of a pair of repositories that swap names. ``held`` may be out of date."""
 
     ids: tuple[str, ...]
     spare: str
-    """The name that no repository has at first."""
+    """The name that is initially unused."""
     used: list[str] = field(init=False)
     """The names that certainly resolve to a repository. The target of the latest acknowledged rename is last."""
     held: dict[str, str] = field(init=False)
@@ -66,7 +66,7 @@ class Family:
 
 
 class Renames:
-    """Runs the clients of all families, one family at a time."""
+    """Runs the clients on one pair of repositories at a time."""
 
     def __init__(self, cluster: FaultyCluster, recorder: Recorder, seed: int) -> None:
         self.families: list[Family] = []
@@ -88,7 +88,7 @@ class Renames:
                     group.create_task(self._crowds(family, until, pace))
 
     async def _found(self, client: Client, until: asyncio.Event) -> Family | None:
-        """Creates a family, with a lasting ref in each repository, by which the checker can tell what a read has read."""
+        """Creates a pair of repositories. Each gets a permanent ref, which tells the checker which one served a read."""
         owner, other_owner = RENAMED_OWNERS
         suffix = SHA256_SUFFIX * (len(self.families) % 2)
         ids: list[str] = []
@@ -103,7 +103,7 @@ class Renames:
         return None if until.is_set() else Family(tuple(ids), f"{other_owner}/r{next(self._numbers)}{suffix}")
 
     async def _create(self, client: Client, name: str, until: asyncio.Event) -> bool:
-        """Gives up after an unknown outcome. That request could arrive after a rename, and create a second repository."""
+        """Does not retry after an unknown outcome: a delayed request could arrive after a rename and create a duplicate."""
         while not until.is_set():
             outcome = (await client.create(self._node(), name)).outcome
             if outcome is Outcome.COMMITTED:
@@ -123,7 +123,7 @@ class Renames:
                 await asyncio.sleep(pace * self._rng.uniform(*PAUSE_S))
 
     async def _pass_names(self, client: Client, family: Family) -> None:
-        """Renames once or twice without a pause, and then uses the new name through every node, since some node may lag."""
+        """Renames once or twice in quick succession, then uses the new name on every node, because any node may be behind."""
         for _ in range(self._rng.choice((1, 2, 2))):
             free = [name for name in family.names if name not in family.held.values()]
             to = self._rng.choice(free if self._rng.random() < 0.85 else family.names)  # the clients' view may be wrong
@@ -153,7 +153,7 @@ class Renames:
             await asyncio.sleep(0.2)
 
     async def _crowd(self, family: Family, name: str, rounds: int, enough: asyncio.Event) -> None:
-        """Pushes to one name through all nodes at once, so that the nodes hand pushes to the owner of the round."""
+        """Pushes to one repository through all nodes at once, so that the nodes hand pushes off to the round's owner."""
 
         async def push_through(node: int) -> None:
             async with self._client(f"crowd-{node}") as client:
@@ -165,7 +165,7 @@ class Renames:
         await self._cluster.count_delegated()
 
     async def _kill_owner(self, scene: faults.Scene) -> int:
-        """Kills the node that coordinates the pushes of a crowd, while they are in flight."""
+        """Kills the coordinator of a burst of pushes while the pushes are in flight."""
         if not self.families or self.families[-1].pushes >= PUSHES_MAX:
             return 0
         family, cluster, enough = self.families[-1], self._cluster, asyncio.Event()
@@ -216,13 +216,13 @@ class Renames:
         return self._rng.choice(self._cluster.members)
 
     def _name(self, family: Family) -> str:
-        """Picks a current or former name, and prefers the name that was taken last."""
+        """Picks a current or former name, preferring the most recently assigned one."""
         return self._rng.choice([*family.used, family.used[-1]])
 
     # ------------------------------------------------------------ after the faults
 
     async def settle(self) -> tuple[dict[str, str], list[str]]:
-        """Returns the final name of each ID, and describes the families about whose names the nodes disagree."""
+        """Returns the final name of each repository ID, and a description of each disagreement between nodes about names."""
         final: dict[str, str] = {}
         problems = []
         give_up_at = time.monotonic() + AGREEMENT_S
@@ -237,8 +237,8 @@ class Renames:
         return final, problems
 
     async def _unsettled(self, client: Client, family: Family) -> str:
-        """Compares all nodes' answers for all names. Then renames each repository to its current name, which writes any pending
-        label now, and not while the histories are being compared."""
+        """Checks that all nodes resolve every name alike. Then renames each repository to its current name. This forces any
+        pending label to be written now, instead of while the histories are being compared."""
         members = self._cluster.members
         views = await asyncio.gather(*(self._view(node, family) for node in members))
         held = dict(each for each in views[0].values() if isinstance(each, tuple))
@@ -255,7 +255,7 @@ class Renames:
         return ""
 
     async def _view(self, node: int, family: Family) -> dict[str, tuple[str, str] | int]:
-        """Returns the ID and the current name that each name resolves to on this node, or else the status of the answer."""
+        """Maps each name to its repository's ID and current name on this node. A failed lookup yields the HTTP status."""
         answers: dict[str, tuple[int, Any]] = {
             name: await self._cluster.get(node, f"/repos/{name}/voters") for name in family.names
         }

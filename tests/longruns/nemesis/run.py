@@ -44,13 +44,13 @@ MAINTENANCE = {
     "taking a snapshot": 600,
     "old history compressed": 1800,  # one repository must first pass version 1,000
 }
-"""For each maintenance event, the run length in seconds after which it must have been logged at the normal pace."""
+"""For each maintenance event, the run length in seconds by which the event must appear in the log, at the normal pace."""
 FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "700"}
 """Settings for slow-paced runs, in which nearly every push would otherwise rebuild a bitmap on every replica."""
 OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), f"outposts/cut-off{SHA256_SUFFIX}": ("cut-off", "keep-both")}
 SIZES = {"64 to 512 KiB": (64 * KIB, 512 * KIB), "512 KiB to 1 MiB": (512 * KIB, 1024 * KIB), "over 1 MiB": (1024 * KIB, inf)}
 ALL_SIZES_WRITES = 2000
-"""After this many acknowledged writes, a push of each of ``SIZES`` must have been acknowledged."""
+"""Once this many writes are acknowledged, they must include a push of every size in ``SIZES``."""
 Say = Callable[[str], None]
 
 
@@ -76,21 +76,21 @@ class Summary:
     local_reads: int = 0
     reads_failed: int = 0
     far_reads: int = 0
-    """How many of ``reads`` were made in the second region."""
+    """The number of reads made in the second region. They are included in ``reads``."""
     read_replicas: int = 0
     """The number of copies in the second region that were compared with the voters at the end."""
     outposts: dict[str, dict[str, int]] = field(default_factory=dict)
-    """For each repository with an outpost, its pushes by outcome."""
+    """The number of pushes by outcome, for each repository with an outpost."""
     repositories: int = 0
     handovers: int = 0
     renames: dict[str, int] = field(default_factory=dict)
-    """The number of renames by outcome, without those that kept the name."""
+    """The number of renames by outcome, excluding renames to the same name."""
     names_passed: int = 0
-    """How many acknowledged renames took a name that had last resolved to another repository."""
+    """The number of acknowledged renames that moved a name from one repository to another."""
     pushes_to_renamed: int = 0
-    """How many acknowledged pushes used a name of a repository that is renamed."""
+    """The number of acknowledged pushes to repositories in the rename workload."""
     delegated: int = 0
-    """A lower bound on the number of requests that a node handed to another node."""
+    """A lower bound on the number of requests handed off between nodes."""
     list_indexes_built: int = 0
     write_availability: float = 0.0
     """The share of acknowledged writes among all writes that reached a node and were not rejected."""
@@ -98,7 +98,7 @@ class Summary:
     faults: dict[str, dict[str, int]] = field(default_factory=dict)
     faults_not_possible: list[str] = field(default_factory=list)
     upkeep: dict[str, int] = field(default_factory=dict)
-    """How often the nodes have logged each of ``MAINTENANCE``."""
+    """How often each event in ``MAINTENANCE`` was logged."""
     lost: int = 0
     divergent: int = 0
     non_linearizable: int = 0
@@ -143,7 +143,7 @@ class RunOptions:
 
 
 async def run(options: RunOptions, say: Say) -> Summary:
-    """Performs a run. All processes that it started have stopped when it returns or raises."""
+    """Performs a run. All child processes are stopped before this function returns or raises."""
     settings = FEWER_BITMAPS if options.pace > 1 else {}
     cluster = FaultyCluster(
         options.folder, closed=bool(options.ssh_users), placed=options.placement, regions=options.regions, settings=settings
@@ -410,7 +410,7 @@ def _check_family(family: Family, recorder: Recorder, seen: replicas.FinalChecks
 
 
 def _judge_renames(summary: Summary, cluster: FaultyCluster, recorder: Recorder) -> None:
-    """Counts the renames and the delegated requests, and fails a run that lacks either."""
+    """Counts the renames and the hand-offs. Fails the run if no name moved between repositories or no push was handed off."""
     operations = recorder.history.operations
     renames = [each for each in operations if each.kind is Kind.RENAME and each.to != each.repository]
     summary.renames = dict(Counter(each.outcome.value for each in renames))

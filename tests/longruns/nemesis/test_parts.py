@@ -1,4 +1,4 @@
-"""Tests the parts that a nemesis run relies on: valid packs, a reproducible plan, and correctly parsed responses."""
+"""Tests the building blocks of a nemesis run: pack generation, the reproducible fault plan, and response parsing."""
 
 import asyncio
 import json
@@ -24,7 +24,7 @@ from tests.longruns.nemesis.run import _is_ours
         ('{"event": "journal refused a write", "error": "disk full", "level": "error"}', False),
     ],
 )
-def test_only_log_lines_that_show_a_bug_fail_a_run(line: str, ours: bool) -> None:
+def test_a_log_line_fails_a_run_only_if_it_indicates_a_bug(line: str, ours: bool) -> None:
     """Uncaught exceptions are logged by asyncio, and must count too."""
     assert _is_ours(line) is ours
 
@@ -37,7 +37,7 @@ def test_unsupported_faults_are_skipped_and_reported(tmp_path: Path) -> None:
         chosen(["earthquake"], FaultyCluster(tmp_path))
 
 
-def test_a_kind_of_fault_that_never_fired_is_reported() -> None:
+def test_a_fault_kind_is_reported_if_it_never_fired() -> None:
     tally = Tally()
     tally.fired["kill"] = 1
     assert "kill" not in tally.silent(KINDS)
@@ -58,7 +58,7 @@ def test_a_refusal_is_mapped_to_the_right_outcome(reason: str, outcome: Outcome,
     assert (told.outcome, told.transaction) == (outcome, transaction)
 
 
-def test_an_acknowledgement_names_version_and_transaction() -> None:
+def test_an_acknowledgement_contains_the_version_and_the_transaction_id() -> None:
     told = told_committed("remote: gitquorum: version 42 committed on 2/3 (quorum 2) tx 20261126-ab\n")
     assert (told.outcome, told.version, told.transaction) == (Outcome.COMMITTED, 42, "20261126-ab")
 
@@ -82,7 +82,7 @@ def test_status_202_is_mapped_to_an_unknown_outcome() -> None:
     assert (told.outcome, told.transaction) == (Outcome.UNKNOWN, "t")
 
 
-async def test_a_broken_connection_gives_an_unknown_outcome_without_a_retry() -> None:
+async def test_a_broken_connection_is_not_retried_and_has_an_unknown_outcome() -> None:
     """By default aiohttp retries a DELETE. If the node died after the first attempt, the request would appear unsent."""
     taken: list[bytes] = []
 

@@ -23,7 +23,7 @@ from tests.support.waiting import wait
 HOUR_S = 3600
 PUSH_PAUSE_S = 0.1
 READ_TIMEOUT_S = 8.0
-"""Longer than the node's own timeout. This timeout times the request rate bounds the number of requests in flight."""
+"""Longer than the node's own timeout. Multiplied by the request rate, it limits the number of requests in flight."""
 ROUNDING_S = 0.1
 """The rounding error of ``X-Gitquorum-Age``."""
 

@@ -20,7 +20,7 @@ from tests.support.regions.result import Result
 
 POLICIES = ("keep-both", "last-writer-wins", "manual")
 PUSH_TIMEOUT_S = 8.0
-"""This timeout times the push rate bounds the number of requests in flight."""
+"""Multiplied by the push rate, this timeout limits the number of requests in flight."""
 
 
 def outposts(

@@ -41,13 +41,13 @@ VICTIM = 1
 CLIENTS = 16
 REPAIRED_S = 5.0
 OVERLOADED = "quorum not reached"
-"""The error of a push when a busy machine makes the undamaged nodes answer too late. Such failures are counted separately."""
+"""The error for a push when the undamaged nodes answer too late on a busy machine. Such failures are counted separately."""
 
 LOOKED_S = 120.0
 """The timeout for a paced, low-priority scrub of one repository, while the clients pause."""
 
 MET_S = 30.0
-"""How long to wait for a client to request the damaged repository, which is slow on a loaded machine."""
+"""How long to wait until a client requests the damaged repository. That can take long on a loaded machine."""
 
 PACKS = "objects/pack/*"
 FILES = {
@@ -106,7 +106,7 @@ class Damages:
         self.done: list[Damage] = []
         self.ending = threading.Event()
         self.going = threading.Event()
-        """Clients pause while this event is cleared."""
+        """Clients run only while this event is set."""
         self.going.set()
         self._kinds: list[str] = []
         self._reports: list[dict[str, Any]] = []
@@ -196,7 +196,7 @@ class Damages:
         damage = Damage(len(self.done) + 1, kind, name, str(path), time.time())
         self.done.append(damage)
         if (removed := self.folder / "removed").exists():
-            shutil.rmtree(removed)  # deleting is slow, so it is done last; the rename caused the damage
+            shutil.rmtree(removed)  # the rename already caused the damage; the slow deletion comes last
         first = wait(lambda: self._first(damage), MET_S, f"somebody asks for {name}", 0.02)
         give_up_at = time.time() + REPAIRED_S + 10
         while time.time() < give_up_at:

@@ -229,7 +229,7 @@ class Flips:
         return all(view == views[0] for view in views)
 
     def said(self, node: int) -> list[str]:
-        """Returns the reason that the node logged for rejoining."""
+        """Returns the reason for rejoining from the node's log."""
         words = ("journal lost", "acceptor record lost", "rejoin")
         lines = [line for line in self.cluster.log(node).splitlines() if any(word in line for word in words)]
         return [json.loads(line).get("reason", line)[:200] for line in lines[:1]]
@@ -282,7 +282,7 @@ class Flips:
     # ------------------------------------------------------------ inspection
 
     def view(self, node: int) -> dict[str, Any]:
-        """Returns what stock git reads from every repository: the refs, HEAD, and whether the repository is intact."""
+        """Reads every repository with stock git. Returns the refs, HEAD, and whether the repository is intact."""
         seen: dict[str, Any] = {}
         for name in self.names:
             bare = self.cluster.folder_of(node, name)
@@ -323,14 +323,14 @@ class Flips:
 
 
 NOTES = {"synced", "value_sum", "boot", "nonce", "since_ms"}
-"""Columns that a crash may roll back or that each start increments, and the checksums that cover these columns."""
+"""Columns that may change in a crash or at startup, and the checksums over these columns."""
 
 
 def rows(path: Path) -> Any:
     """Reads a copy of the journal. Returns the integrity check's result and all essential rows, or the error if reading fails.
 
-    It omits data that any crash may lose (marks, transaction records, the peers' journal epochs), and data that is rebuilt
-    (bookmarks, the hash tree).
+    It omits data that may be lost in any crash (marks, transaction records, the peers' journal epochs), and data that is
+    rebuilt (bookmarks, the hash tree).
     """
     with tempfile.TemporaryDirectory(prefix="r3-rows-") as folder:
         for suffix in ("", "-wal"):

@@ -1,4 +1,4 @@
-"""Sends bad requests whose errors look like disk damage, and checks that they do not keep a node busy searching for damage.
+"""Sends bad requests that cause the same errors as disk damage. The node must not keep searching for damage because of them.
 
     python -m tests.longruns.repair.hostile --count 10000
 
@@ -119,7 +119,7 @@ def run(count: int, folder: Path) -> dict[str, Any]:
 
 
 def _found(cluster: Cluster, name: str, folder: Path) -> float:
-    """Corrupts a pack silently, and returns the seconds until it is repaired while a client keeps retrying."""
+    """Silently corrupts a pack while a client keeps retrying. Returns the time to repair, in seconds."""
     pack = max(cluster.bare(1, name).glob("objects/pack/*.pack"), key=lambda path: path.stat().st_size)
     kept = pack.stat()
     content = bytearray(pack.read_bytes())

@@ -28,12 +28,12 @@ def shown_fields(value: Any) -> str:
 """
 """The module ``native_fields``: ``replace`` and ``repr`` for the rewritten classes."""
 FOREIGN = ("AssertionError", "Table[")
-"""Native classes cannot inherit from these."""
+"""Base classes that mypyc's native classes cannot inherit from."""
 EQUALITY = """
 def __eq__(self, other: object) -> bool: return isinstance(other, Mapping) and dict(self.items()) == dict(other.items())
 def __ne__(self, other: object) -> bool: return not self.__eq__(other)
 """
-"""mypyc ignores the ``__eq__`` that a class inherits from ``Mapping``, and would compare objects by identity."""
+"""mypyc ignores an ``__eq__`` inherited from ``Mapping``, and would compare objects by identity."""
 CACHED = {"check_node_id", "check_txn_id", "check_oid", "check_digest", "check_stored_ref", "digest_of", "oid"}
 """Pure functions of strings."""
 CACHED_PROPERTIES = {"Register": "value", "VoterSet": "digest"}

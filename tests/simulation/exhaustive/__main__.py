@@ -83,7 +83,7 @@ def _chosen(names: list[str] | None) -> list[Bound]:
 
 
 def _in_parallel(bounds: list[Bound], options: argparse.Namespace) -> list[Found]:
-    """Runs each bound in its own process. Each process gets a share of the time that remains when it starts."""
+    """Runs each bound in its own process. When a process starts, it is allotted a share of the remaining time."""
     until = time.monotonic() + options.seconds
     left, lock = len(bounds), Lock()
 

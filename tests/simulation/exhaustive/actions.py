@@ -22,7 +22,7 @@ from node.protocol.recovery.incarnations import Incarnations
 
 
 class Cost(Enum):
-    """The events that a bound counts; see ``bounds.Bound``."""
+    """The events that count against a search's budget; see ``bounds.Bound``."""
 
     CRASH = "crashes"
     LOSS = "losses"
@@ -37,7 +37,7 @@ class Cost(Enum):
 
 
 TaggedMessage = TransportRequest | TransportReply | Enrol | AcceptorRecords | Enrolment | AcceptorPage | Delegate | Returned
-"""The messages between nodes that the search covers."""
+"""The inter-node messages covered by the search."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class Packet:
     to: NodeId
     message: TaggedMessage
     known: Incarnations = ()
-    """The newer incarnations that the sender has granted to other nodes (R4)."""
+    """The newer incarnations granted by the sender to other nodes (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,14 +60,14 @@ class Submit:
 
 @dataclass(frozen=True, slots=True)
 class WriteDone:
-    """The oldest running write ends, and the state machines are notified. ``refused`` means that it failed on a full disk."""
+    """The oldest running write ends, and the state machines are notified. ``refused`` is true if the disk was full."""
 
     refused: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Staged:
-    """Staging ends for the oldest change whose objects are being fetched."""
+    """The oldest running download of a change's objects ends."""
 
     problem: str = ""
 
@@ -82,7 +82,7 @@ class Timer:
 
 @dataclass(frozen=True, slots=True)
 class Learn:
-    """The node writes the commits of a peer's history (R2). ``known_committed`` is the position in the peer's summary."""
+    """The node writes commits fetched from a peer (R2). ``known_committed`` is the position reported in the peer's summary."""
 
     entries: tuple[HistoryEntry, ...]
     deleted_at_version: int
@@ -120,7 +120,7 @@ class Wipe:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A peer has stored this node's new incarnation, and replies with the peer's acceptor record (P14)."""
+    """A peer has stored this node's new incarnation, and replies with its own acceptor record (P14)."""
 
     sender: NodeId
     page: AcceptorPage
@@ -141,7 +141,7 @@ class Leave:
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """A rejoining node adopts the records of its sources, together with a peer's history (R4.3)."""
+    """A rejoining node adopts the acceptor records of its source nodes, together with one peer's history (R4.3)."""
 
     entries: tuple[HistoryEntry, ...]
     deleted_at_version: int
@@ -188,19 +188,19 @@ class Answered:
 
 @dataclass(frozen=True, slots=True)
 class Handed:
-    """A node hands this try to the owner of the round (C9)."""
+    """A node hands this push attempt off to the round's owner (C9)."""
 
     txn: TxnId
 
 
 @dataclass(frozen=True, slots=True)
 class LookedUp:
-    """A client asks for the outcome of all tries that were handed off so far (C12). A bound has at most one lookup."""
+    """A client asks for the outcome of all attempts handed off so far (C12). Each search has at most one such lookup."""
 
 
 @dataclass(frozen=True, slots=True)
 class RoundsEnded:
-    """The lookup reports the tries as aborted that are not in history up to ``version``."""
+    """The lookup's result: an attempt is reported as aborted unless it is in the history up to ``version``."""
 
     version: int
 
@@ -218,9 +218,9 @@ class Result:
     facts: tuple[Fact, ...]
     costs: tuple[Cost, ...]
     cut: str = ""
-    """The point within the step at which the node crashed, if it crashed before performing all effects."""
+    """The point in the step where the node crashed. Empty unless the node crashed before performing all effects."""
     broken: str = ""
-    """The invariant that this result breaks, regardless of the other nodes' state."""
+    """The invariant broken by this result, regardless of the other nodes' state."""
 
 
 def version_digest(position: Position) -> tuple[int, Digest]:

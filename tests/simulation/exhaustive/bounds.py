@@ -41,7 +41,7 @@ class Bound:
     pushes: tuple[tuple[int, str], ...]
     """Pairs of (node number, transaction name). Each push may arrive at any time. A name that ends in "p" has a pack, a name
     that begins with "c" is a creation, and "h124" is a handover to nodes 1, 2 and 4. A push whose name ends in "s"
-    arrives while its node is in doubt, and may be handed off (C9). "lookup" asks about the handed pushes (C12)."""
+    arrives while its node is in doubt, and may be handed off (C9). "lookup" asks for the outcome of such pushes (C12)."""
     budget: Budget
     crashers: tuple[int, ...] = (1,)
     """The nodes that may crash, at any point. If ``restarts`` is set, each may restart at any time."""
@@ -55,7 +55,7 @@ class Bound:
     unsettled: tuple[str, ...] = ()
     """Timers that never fire in this search."""
     copies: bool = True
-    """Whether a message may be delivered any number of times. Otherwise each loss or duplicate is charged to the budget."""
+    """If true, a message may be delivered any number of times. If false, each loss or duplicate is charged to the budget."""
     prompt: bool = False
     """Whether a write's result is delivered before any other event on its node. Crashes are still explored, both before the
     write is durable and before its result is delivered. The search skips only the node's other events during the write."""

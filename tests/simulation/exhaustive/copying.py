@@ -27,13 +27,13 @@ PAST = -1e6
 
 _PLAIN = (str, bytes, int, float, NoneType, Enum, frozenset, MappingProxyType, VoterSet)
 _FOR_PEOPLE = {("Doubt", "reason")}
-"""Attributes that hold human-readable text, which the protocol never reads."""
+"""Attributes with human-readable text. The protocol never reads them."""
 _REASONS = {"noes", "others"}
 """Dictionaries whose values are human-readable text."""
 _TIMES = {"held_until", "_until"}
 """The deadlines whose names do not follow the convention of ending in ``_at``."""
 _TIMING_ONLY = {"_pauses": 0, "_accepted_at": PAST}
-"""Attributes that only decide how long something waits, mapped to their normalized values."""
+"""Attributes that affect only waiting times, mapped to their normalized values."""
 
 
 class Keys:
@@ -80,7 +80,7 @@ class Keys:
         found: list[Hashable] = [cls.__name__]
         for name in _attributes(thing):
             if name == "_attempts":
-                setattr(thing, name, min(getattr(thing, name), 1))  # the number only decides how long the next pause is
+                setattr(thing, name, min(getattr(thing, name), 1))  # the count affects only the length of the next pause
                 found.append(getattr(thing, name))
             elif name in _TIMING_ONLY:
                 setattr(thing, name, _TIMING_ONLY[name])

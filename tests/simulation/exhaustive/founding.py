@@ -69,8 +69,8 @@ class Disk(NamedTuple):
     pushes: tuple = ()
     files: Files = Files()
     outdated: bool = False
-    """Whether the node has since reached a later state in the same cluster, using another data directory. Only the invariant
-    checks read this field."""
+    """Whether the node later advanced further in the same cluster, using another data directory. Only the invariant checks read
+    this field."""
 
 
 class Node(NamedTuple):
@@ -180,7 +180,7 @@ class Explorer:
         return State(_acquainted(nodes) if self.bound.founded and self.bound.founders > 1 else tuple(nodes))
 
     def _others(self, state, at):
-        """Returns the peers that this node knows. A sole founder knows none until the cluster has grown."""
+        """Returns the peers known to this node. A sole founder has no peers until the cluster has grown."""
         if state.nodes[at].disk.files.grown or self.bound.founders > 1:
             return [other for other in range(3) if other != at]
         return []
@@ -286,7 +286,7 @@ class Explorer:
         return _with_node(state, at, _left_new(self._compared(node, verdict.founders)[1], MEMBER))
 
     def _accept(self, state, receiver, sender):
-        """Whether the receiver accepts a message from the sender as coming from a member."""
+        """Whether the receiver treats the sender as a member and accepts its messages."""
         mine, theirs = state.nodes[receiver].disk, state.nodes[sender].disk
         known = mine.record.founders and not rules.foreign(mine.record.founders, theirs.record.founders)
         return known and theirs.record.state is MEMBER and merge_epochs(mine.seen[sender], theirs.epoch)[0]

@@ -1,4 +1,4 @@
-"""The history variables: a global record of the past events that the invariants need.
+"""The history variables: a global record of past events, used to check the invariants.
 
 They check the invariants of ``tests/simulation/scenarios/invariants.py`` using immutable values. There is a single history. No
 aborted change is committed, and no push is answered twice. A push that was answered "committed" is in the history, and a push
@@ -21,7 +21,7 @@ class HistoryVariables:
     """The record of past events. All fields are sorted, so that equal records compare equal."""
 
     history: tuple[tuple[int, Digest], ...] = ()
-    """The version and digest of every change that any journal has committed."""
+    """The version and digest of every change committed in any journal."""
     decided: tuple[tuple[int, Digest], ...] = ()
     aborted: tuple[Digest, ...] = ()
     outcomes: tuple[tuple[TxnId, OutcomeKind], ...] = ()
@@ -36,9 +36,9 @@ class HistoryVariables:
     """The initial voters and the voters after each decided handover, each with the version at which they take effect."""
     handed: tuple[TxnId, ...] = ()
     looked_up: tuple[TxnId, ...] = ()
-    """The tries that had been handed off when the lookup arrived."""
+    """The push attempts handed off before the lookup arrived."""
     ended: int | None = None
-    """The last version that may contain one of these tries, according to the lookup (C12)."""
+    """The last version that may contain an attempt from ``looked_up``, according to the lookup (C12)."""
 
     def in_force(self, version: int) -> VoterSet:
         return next(voters for since, voters in reversed(self.sets) if since <= version)

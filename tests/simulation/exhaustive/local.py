@@ -110,7 +110,7 @@ from tests.simulation.scenarios.invariants import Broken
 from tests.simulation.scenarios.values import REPOSITORY, delegate, file, genuine, handed_in, pack, sign, try_of, update
 
 TIMING = Timing(hold_s=0.0, turn_s=0.0, grace_s=0.0)
-"""All delays are zero. Delaying a claim equals a slow network (C7), and waiting for more votes only postpones an answer."""
+"""All delays are zero. A delayed claim is equivalent to a slow network (C7), and waiting for votes only postpones an answer."""
 
 DEADLINE_S = TIMING.prepare_s
 """Every deadline in a message is normalized to this value, since any timer may fire at any time."""
@@ -137,9 +137,9 @@ class Local:
         """All changes that this node has committed. They are durable up to ``durable_register``."""
         self.incarnation = FIRST
         self.enrolled: tuple[tuple[NodeId, int, str], ...] = ()
-        """The newest incarnation that each other node has requested, with the ID of that attempt. Stored durably (R4)."""
+        """The newest incarnation requested by each other node, with the ID of that rejoin attempt. Stored durably (R4)."""
         self.rejoining = False
-        """The durable mark that the node must rejoin (R4)."""
+        """A durable flag, set if the node must rejoin (R4)."""
         self.tried = 0
         """The highest incarnation that this node has ever requested. It is stored durably."""
         self.inputs: tuple[TxnId, ...] = ()
@@ -149,7 +149,7 @@ class Local:
         self.departure: Moved | None = None
         """The durable record of a dropped copy (P7)."""
         self.unrestored = False
-        """The durable mark that the repository must still be restored (P6)."""
+        """A durable flag, set if the repository must still be restored (P6)."""
         self.lost()
 
     def lost(self) -> None:
@@ -168,7 +168,7 @@ class Local:
         self.writes: tuple[RunningWrite, ...] = ()
         self.staging: tuple[Change, ...] = ()
         self.handed_in: tuple[tuple[TxnId, NodeId, TxnId], ...] = ()
-        """The ID, the sender and the try of each request that was handed to this node and has no answer yet."""
+        """The transaction ID, sender and attempt ID of each unanswered request handed off to this node."""
         self.catch_to = 0
         self.known_committed: tuple[Position, ...] = ()
 
@@ -178,7 +178,7 @@ class Local:
 
     @property
     def awaited(self) -> tuple[RunningWrite, ...]:
-        """The writes whose results the machines wait for."""
+        """The writes for which the state machines await a result."""
         return tuple([under for under in self.writes if not under.queued])
 
     @property
@@ -198,7 +198,7 @@ class Local:
         self.lost()
 
     def page(self) -> AcceptorPage:
-        """Returns the acceptor record that this node reports to a restoring peer (P14)."""
+        """Returns this node's acceptor record, as reported to a restoring peer (P14)."""
         held = HeldRecord(REPOSITORY, self.register.voters, self.record.promised, self.record.accepted, self.register.position)
         if self.departure and self.departure.committed.version > held.committed.version:
             held = HeldRecord(REPOSITORY, self.departure.voters, NO_BALLOT, None, self.departure.committed)
@@ -267,7 +267,7 @@ class Step:
     """Whether the machines receive each write's result before anything else happens at this node (``Bound.prompt``)."""
     out: list[actions.Packet | actions.Fact]
     facts: list[actions.Fact]
-    """Facts that no message carries, such as a journal's commits and a coordinator's decisions."""
+    """Facts that appear in no message, such as a journal's commits and a coordinator's decisions."""
     moments: list["Moment"]
     """The points at which a crash may happen."""
     costs: list[actions.Cost]
@@ -382,7 +382,7 @@ class Step:
         self._feed(Requested(number, sender, message))
 
     def _take_hand_off(self, sender: NodeId, message: Delegate) -> None:
-        """Submits the request, unless this node is behind the sender or another try of the request is still waiting."""
+        """Submits the request, unless this node is behind the sender or an earlier attempt is still pending."""
         local, txn = self.local, message.request.txn
         if local.register.position.version < message.committed.version or any(each[0] == txn for each in local.handed_in):
             self._leave(actions.Packet(local.me, sender, Returned(try_of(message), None)))
@@ -391,7 +391,7 @@ class Step:
             self._feed(handed_in(message, FAR))
 
     def _answer(self, submitted: TxnId, outcome: Outcome) -> None:
-        """Answers the node that handed the request in, or else the client."""
+        """Sends the outcome to the client or, for a handed-off request, to the sending node."""
         local = self.local
         waiter = next((each for each in local.handed_in if each[0] == submitted), None)
         if waiter is None:
@@ -568,7 +568,7 @@ class Step:
                     pass
 
     def _answer_rejoining(self, sender: NodeId, message: Enrol | AcceptorRecords) -> None:
-        """Grants an incarnation after persisting it and telling the state machines. A read-only request changes nothing."""
+        """Grants an incarnation: first persists it, then notifies the state machines. A read-only request changes nothing."""
         local = self.local
         table = {node: (number, epoch) for node, number, epoch in local.enrolled}
         known = table.get(sender, (FIRST, ""))
@@ -751,7 +751,7 @@ class Step:
 
 
 class _Half:
-    """A voter or a coordinator that is copied before it gets an event."""
+    """A voter or a coordinator that is copied before it receives an event."""
 
     def __init__(self, step: Step, name: str) -> None:
         self._step = step

@@ -73,7 +73,7 @@ class Parts:
         self._crashers = {n - 1 for n in bound.crashers} if bound.budget.crashes else set()
 
     def first(self) -> list[int]:
-        """Returns every node's part after its first start. Each has the new repository, unless the bound creates it."""
+        """Returns each node's state after its first start. The repository exists, unless the search creates it."""
         change = creation(self.voters)
         certificate = founding_certificate(change, self.voters)
         record, _ = CommitOp(REPOSITORY, change).on(AcceptorRecord())
@@ -192,7 +192,7 @@ class Parts:
         for txn in inputs if not local.rejoining else ():
             if txn == "lookup" and local.record.accepted is None:
                 continue  # a lookup before the first proposal only adds a claim
-            if not txn.endswith("s") or local.voter.record.in_doubt:  # other bounds cover the pushes that meet no change
+            if not txn.endswith("s") or local.voter.record.in_doubt:  # other bounds cover pushes with no change in doubt
                 yield Transition(actions.Submit(txn), None)
         if n in self._timed and budget.timers:
             yield from (
@@ -245,7 +245,7 @@ class Parts:
             yield transition
 
     def restores(self, number: int, row: Iterable[int]) -> Iterator[Transition]:
-        """Yields one restore event for each peer that is a member, is up and has enough history (R4.3)."""
+        """Yields one restore event for each running member that has enough history (R4.3)."""
         local = self.locals[number]
         if not local.restoring:
             return

@@ -5,7 +5,7 @@ Every undelivered message doubles the number of states. These messages are remov
 * claims, prepares and aborts to which the voter can only send a refusal or repeat an earlier answer, if the coordinator has
   permanently abandoned that ballot;
 * commits that the voter has already stored together with their certificate, or that belong to an earlier voter set;
-* answers to a hand-off that has ended. The next try has another ID;
+* answers to a hand-off that has ended. The next attempt has a different ID;
 * all messages to or for a node that is permanently down.
 
 Each removal is verified by delivering the message to a copy of the node. The delivery must change nothing and cause no relevant
@@ -23,7 +23,7 @@ class Pruner:
     """Decides which messages are obsolete, and remembers the results."""
 
     def __init__(self, parts: Parts, *, restarts: bool, prompt: bool) -> None:
-        """With ``prompt``, a claim that is already promised is answered at once, unless another write is running."""
+        """With ``prompt``, a claim for an already promised ballot is answered at once, unless another write is running."""
         self._prompt = prompt
         self._parts = parts
         self._restarts = restarts

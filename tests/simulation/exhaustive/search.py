@@ -35,9 +35,9 @@ class Found:
     decided_most: int = 0
     """The largest number of changes decided in one run. If the bound is too tight, no run decides the last request."""
     at_rest: int = 0
-    """The number of states without running work. From each of them, every majority settles even if all messages are lost."""
+    """The number of states with no running work. In these, every majority can settle even if all messages are lost."""
     settlings: int = 0
-    """The number of distinct settling runs. ``rounds_most`` is the largest number of timers that one run needed."""
+    """The number of distinct settling runs. ``rounds_most`` is the largest number of timers fired in any one run."""
     rounds_most: int = 0
     parts: int = 0
     """The number of distinct node parts. ``steps`` counts how often a real machine was run."""
@@ -130,7 +130,7 @@ class Search:
         return found
 
     def _problem(self, state: bytes) -> str:
-        """Describes what a majority fails to settle, starting from a state without running work. The cache ignores messages."""
+        """Checks that every majority can settle from an idle state, and describes any failure. The cache key omits messages."""
         *row, _, aux = self.space.unpacked(state)
         key = (state[:-8], self.space.history_vars_of[aux])
         known = self._rest.get(key)

@@ -25,13 +25,13 @@ class Settling:
         self._space = space
         self._known: dict[tuple[object, ...], str] = {}
         self.good: set[tuple[object, ...]] = set()
-        """The states that successful runs reached before each timer fired."""
+        """The states reached in successful runs, recorded just before each timer fired."""
         self.runs = 0
         self.rounds_most = 0
 
     def problem(self, row: Sequence[int], aux: int) -> str:
-        """Describes what stays unsettled from this state, or which invariant breaks on the way. Returns "" if every majority
-        settles everything."""
+        """Runs the check from this state. Returns a description of any unsettled work or broken invariant, or "" if every
+        majority settles everything."""
         members = range(len(row))
         bound = self._space.bound
         least = len(row) - bound.spare if bound.first else len(row) // 2 + 1
@@ -86,7 +86,7 @@ class _Run:
         return self._unsettled()
 
     def _apply(self, n: int, results: tuple[actions.Result, ...]) -> str:
-        """Applies the first result, in which the node does not crash. Returns the invariant that this result breaks, if any."""
+        """Applies the first result, in which the node does not crash. Returns the broken invariant, if any."""
         result = results[0]
         if result.broken:
             return result.broken

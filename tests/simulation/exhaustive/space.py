@@ -1,4 +1,4 @@
-"""The space of states: the successors of each state, and the invariants that they break.
+"""The state space: computes the successors of each state, and checks them against the invariants.
 
 **A state** consists of every node's part (``parts.py``), the messages in flight, and the auxiliary variables (``aux``): the
 history variables and the remaining budget (``history_variables.py``, ``bounds.py``). Each is identified by its number in a
@@ -32,7 +32,7 @@ Net = tuple[int, ...]
 """The sorted numbers of the messages in flight. Without ``Bound.copies`` a message may appear twice."""
 
 Move = tuple[int, "actions.Action | int", actions.Result, int, bool]
-"""(node, event or number of the message, its result, which of its messages is lost, whether the message is duplicated)"""
+"""(node, event or message number, result, index of the lost outgoing message, whether the message is duplicated)"""
 
 Next = tuple[bytes, str, Move]
 """(the next state, the invariant that is broken on the way, the event)"""
@@ -54,7 +54,7 @@ class Space:
         self._net_of: dict[Net, int] = {}
         self._aux_of: dict[tuple[HistoryVariables, Budget], int] = {}
         self.history_vars_of: list[int] = []
-        """For each entry of ``aux``, the ID of its history variables alone, ignoring the budget."""
+        """For each entry of ``aux``, the ID of its history variables without the budget."""
         self._history_vars: dict[HistoryVariables, int] = {}
         self._invariant_of: list[int] = []
         self._invariants: dict[object, int] = {}
@@ -262,7 +262,7 @@ class Space:
     # ------------------------------------------------------------ invariants
 
     def invariant(self, row: list[int], aux: int) -> str:
-        """Returns the cross-node invariant that this state breaks, or an empty string."""
+        """Checks the cross-node invariants in this state. Returns the broken one, or an empty string."""
         view_of, views = self.parts.view_of, self.parts.views
         key = (self._invariant_of[aux], *[view_of[n] for n in row])
         known = self._checked.get(key)

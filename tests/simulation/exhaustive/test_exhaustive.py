@@ -23,7 +23,7 @@ QUICK = [bound for bound in BOUNDS.values() if bound.quick]
 
 @pytest.mark.long
 @pytest.mark.parametrize("bound", QUICK, ids=lambda bound: bound.name)
-def test_no_interleaving_within_a_quick_bound_breaks_an_invariant(bound: Bound) -> None:
+def test_a_quick_search_finds_no_violation(bound: Bound) -> None:
     found = Search(bound).run(SECONDS_MAX, clock=time.process_time)
     assert not found.broken, "\n".join(found.trace)
     assert found.complete

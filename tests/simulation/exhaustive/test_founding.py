@@ -13,7 +13,7 @@ LATE = Bound("", emptied=2, returned=1, pushes=1)
 
 
 @pytest.mark.parametrize("bound", [GROWTH, LATE])
-def test_no_interleaving_within_a_small_bound_breaks_an_invariant(bound):
+def test_a_small_search_finds_no_violation(bound):
     explorer = Explorer(bound)
     assert explorer.run() > 1000
     assert all(explorer.steps[step] for step in ("fence", "rejoin", "push"))
@@ -28,12 +28,12 @@ def test_two_clusters_interfere_with_each_other_unless_founders_are_compared(mon
 
 
 @pytest.mark.slow
-def test_stale_answers_fence_an_intact_node_if_founding_has_no_second_round():
+def test_an_intact_node_is_wrongly_fenced_if_founding_has_no_second_round():
     with pytest.raises(Broken, match="intact directory is fenced"):
         Explorer(BOUNDS["first-start"]._replace(pushes=0), confirms=False).run()
 
 
-def test_empty_directories_create_a_second_cluster_if_no_file_is_kept_beside_the_key(monkeypatch):
+def test_wiped_nodes_form_a_second_cluster_if_no_membership_file_is_saved(monkeypatch):
     monkeypatch.setattr(founding._Folder, "record", None)
     with pytest.raises(Broken, match="a second cluster"):
         Explorer(GROWTH).run()
@@ -45,7 +45,7 @@ def test_the_real_journal_is_fenced_if_an_empty_journal_counts_as_evidence(monke
         Explorer(LATE).run()
 
 
-def test_a_restored_founder_forks_the_history_unless_the_node_list_is_saved_with_the_key(monkeypatch):
+def test_a_restored_founder_forks_the_history_without_its_saved_node_list(monkeypatch):
     async def do_nothing(*_):
         pass
 

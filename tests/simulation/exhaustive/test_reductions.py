@@ -44,7 +44,7 @@ def test_keeping_obsolete_messages_adds_states_but_no_new_histories(bound: Bound
 
 
 @each_small
-def test_explicit_losses_and_duplicates_reach_no_new_histories(bound: Bound) -> None:
+def test_modeling_losses_and_duplicates_explicitly_adds_no_new_histories(bound: Bound) -> None:
     free, aux = _explored(bound)
     once, aux_once = _explored(replace(bound, copies=False))
     counted, aux_counted = _explored(replace(bound, copies=False, budget=replace(bound.budget, losses=1, duplicates=1)))
@@ -57,7 +57,7 @@ def test_explicit_losses_and_duplicates_reach_no_new_histories(bound: Bound) -> 
 
 
 @pytest.mark.parametrize("name", ["forget-on-abort", "late-votes", "abort-alone"])
-def test_disabling_reductions_does_not_change_the_steps_needed_to_find_a_bug(name: str) -> None:
+def test_a_bug_is_found_in_as_many_steps_with_and_without_reductions(name: str) -> None:
     with PLANTS[name].planted():
         reduced, whole = (
             Search(replace(SMALL[2], reduced=reduced)).run(SECONDS_MAX, clock=time.process_time) for reduced in (True, False)

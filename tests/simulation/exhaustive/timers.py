@@ -1,4 +1,4 @@
-"""The deadlines that a node's machines wait for, and the effect when one passes.
+"""The pending deadlines of a node's state machines, and the effect of their expiry.
 
 To fire a timer, only its deadline is set to the past, and the machine gets a ``Tick``. ``copying.py`` explains why time is
 not modelled in any other way.

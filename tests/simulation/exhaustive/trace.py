@@ -11,7 +11,7 @@ from tests.simulation.scenarios.descriptions import describe, describe_op, descr
 
 
 def format_trace(space: Space, path: Sequence[int]) -> Iterator[str]:
-    """Yields a line for every step of ``path``, and then the invariant that the path breaks."""
+    """Yields a line for every step of ``path``, followed by the broken invariant."""
     state = space.first()
     for number, turn in enumerate(path, 1):
         after, broken, move = in_order(space, state)[turn]

@@ -28,11 +28,11 @@ class View:
     """The changes that are committed on the node's disk, and the last accepted change. Running writes do not count."""
     committed: int
     rejoining: bool
-    """A rejoining node counts as part of the failed minority. Other nodes store its lost data, unless too many have failed."""
+    """A rejoining node counts as part of the failed minority. Its lost data survives on other nodes, unless too many failed."""
     status: Status | None
     """The node's answer to a reader's query (R5), or ``None`` while the node is down."""
     known: Incarnations
-    """The incarnations that the node sends along with its answer to a reader."""
+    """The incarnations sent along with the node's answer to a reader."""
     departed_at: int
     """The version at which the node handed the repository over to other voters (P7)."""
 

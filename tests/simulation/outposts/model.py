@@ -1,4 +1,4 @@
-"""Models one branch at home and at its outposts. A commit is a bit, and a value is the set of commits that it contains.
+"""Models one branch at home and at its outposts. A commit is a bit, and a branch value is a set of commits.
 
 Each copy of the branch is an "end". Users commit, rewind the branch, and delete it, at any end and at any time. Jobs read
 the ends one after the other, and write later or never. A job that stops, or whose push has an unknown outcome, is modeled as
@@ -66,7 +66,7 @@ class Job(NamedTuple):
     outpost: End | None = None
     home: End | None = None
     follows_only: bool = False
-    """Whether the job read the home region before it read the outpost, as happens between two pages of one round."""
+    """Whether the job read the home region before the outpost. That happens between two pages of one round."""
 
 
 class State(NamedTuple):
@@ -75,7 +75,7 @@ class State(NamedTuple):
     moves: int = 0
     claims: int = 0
     owed: int = 0
-    """Commits that were acknowledged, and that no person has removed."""
+    """Acknowledged commits, except those removed by a user."""
 
 
 class Broken(Exception):
@@ -164,7 +164,7 @@ class Explorer:
         return Ends(f"r{number}", self.bound.policy, *registers, receipt)
 
     def _decide(self, number, job, outpost, home):
-        """Lists the pushes that the job may make, each with its target end, in the same order as ``Reconciler.run``."""
+        """Lists the job's possible pushes, each with its destination, in the same order as ``Reconciler.run``."""
         ends = self._ends(number, outpost, home)
         if not ends.recorded:
             return (("records", number, ends.record().updates),)
@@ -244,7 +244,7 @@ class Explorer:
                 yield f"{who} {what}", idle._replace(ends=ends, claims=state.claims + (what == "claims"))
 
     def _check_convergence(self, state):
-        """Every push to the home region increments a counter, so if the search terminates, the jobs eventually stop pushing."""
+        """Each push to the home region increments a counter, so if the search ends, the jobs cannot push forever."""
         home, quiet = state.ends[HOME], True
         for number, outpost in enumerate(state.ends[1:], 1):
             for _, target, updates in self._pushes(number, "a", outpost.refs, home.refs):

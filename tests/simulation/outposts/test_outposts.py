@@ -20,7 +20,7 @@ def test_the_copies_converge_without_losing_commits_or_repeating_updates(policy,
     assert min(counts["conflicts"], counts["rejected"], counts["quiet"]) > 0
 
 
-def test_recording_a_stale_read_checks_the_common_ref_even_when_it_is_unchanged():
+def test_recording_a_stale_read_also_checks_an_unchanged_common_ref():
     """Tested directly, because the search needs three moves and two jobs to find a violation (H8)."""
     explorer = Explorer(Bound(LAST, 1, 2, 0))
     home, outpost = explorer._first().ends

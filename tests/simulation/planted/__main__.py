@@ -1,4 +1,4 @@
-"""Searches for every planted bug, and prints how each was found. Exits with 1 if one survived."""
+"""Searches for every planted bug, and prints how each was found. Exits with 1 if any bug was not found."""
 
 import argparse
 import json

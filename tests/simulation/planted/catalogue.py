@@ -50,7 +50,7 @@ def _barrier_of_lowest(answers: list[Status]) -> Barrier:
 
 
 def _only_remember(self: Membership, peer: NodeId, epoch: JournalEpoch | None) -> bool:
-    """Also accepts answers from an outdated epoch. The real method checks the epoch again, which would hide the planted bug."""
+    """A replacement that also accepts outdated epochs. The real method rechecks the epoch, which would hide the planted bug."""
     if epoch is not None:
         self.counted(peer, epoch)
     return True

@@ -1,4 +1,4 @@
-"""Directed scenarios. Each is the shortest schedule that breaks an invariant without a certain rule, and passes with the rule.
+"""Directed scenarios. Each is the shortest schedule that passes normally but breaks an invariant if one rule is removed.
 
 Other rules nearly always compensate when one of these rules is missing, so random schedules need too many tries: two rules must
 fail at once, or five voters and a specific message order are needed. ``tests/simulation/scenarios/script.py`` defines
@@ -206,7 +206,7 @@ SCENARIOS: dict[str, str] = {
         start node-4
         start node-5
     """,
-    # node-1 is dead. node-2 finds its t1 and sends t1 to node-3, but that message is lost once. Only node-2 is in doubt.
+    # node-1 is dead. node-2 finds node-1's t1 and sends it to node-3, but the message is lost once. Only node-2 is in doubt.
     "found and lost": """
         cluster 3
         drop prepare node-1 node-3 99
@@ -300,7 +300,7 @@ SCENARIOS: dict[str, str] = {
         run 0.5
         answered t8
     """,
-    # node-3 misses the deletion and re-creation of the repository. Then it repacks the old packs that it still lists.
+    # node-3 misses the deletion and re-creation of the repository. Then it repacks the old packs, which it still lists.
     "joined too late": """
         cluster 3
         push node-1 t1 main - a pack
@@ -481,8 +481,8 @@ SCENARIOS: dict[str, str] = {
         run 3
         answered t1
     """,
-    # node-1 waits for a promise. Meanwhile node-2 commits t2 in a later round, and deletes its branch. node-1 catches up, and
-    # then gets the promise. If t2 had been handed to node-1, it would be proposed on a version that no recall has blocked.
+    # node-1 waits for a promise. Meanwhile node-2 commits t2 in a later round, and deletes t2's branch. node-1 catches up, and
+    # then gets the promise. If t2 had been handed to node-1, t2 would be proposed again on a version not blocked by any recall.
     "hand-off during a claim": """
         cluster 3
         handing
@@ -519,7 +519,7 @@ SCENARIOS: dict[str, str] = {
         run 0.2
         release
     """,
-    # node-1 commits t2, and deletes its branch in the same round. A duplicate of the hand-off then arrives.
+    # node-1 commits t2, and deletes t2's branch in the same round. A duplicate of the hand-off then arrives.
     "hand-off repeated": """
         cluster 3
         handing
@@ -533,7 +533,7 @@ SCENARIOS: dict[str, str] = {
         run 0.1
         release
     """,
-    # node-2 hears nothing of t2's commit. A repack then makes it catch up from a snapshot, which skips that version.
+    # node-2 is not told that t2 committed. After a repack, node-2 catches up from a snapshot, which skips t2's version.
     "hand-off skipped": """
         cluster 3
         handing
@@ -562,8 +562,8 @@ SCENARIOS: dict[str, str] = {
         run 1.5
         answered t2
     """,
-    # Only node-1 has accepted t2. The recall does not find t2, and only node-2 accepts the next try. Without "no change",
-    # node-1 would find t2 when it claims with node-3.
+    # Only node-1 has accepted t2. The recall does not find t2, and only node-2 accepts the next attempt. If "no change" were
+    # not proposed, node-1 would find t2 when it claims with node-3.
     "recall misses the proposal": """
         cluster 3
         handing
@@ -594,8 +594,8 @@ SCENARIOS: dict[str, str] = {
         run 0.15
         release
     """,
-    # Only node-1 has accepted t2, and node-2 has forgotten it. The lookup's claim does not find t2. Without "no change",
-    # node-1 would find t2 when it claims again.
+    # Only node-1 has accepted t2, and node-2 has forgotten t2. The lookup's claim does not find t2. If "no change" were not
+    # proposed, node-1 would find t2 when it claims again.
     "lookup misses the proposal": """
         cluster 3
         handing
@@ -614,7 +614,7 @@ SCENARIOS: dict[str, str] = {
         push node-1 t3 other - c
         run 0.5
     """,
-    # node-1 commits t2, and its answer is lost. node-2 must take the outcome from history.
+    # node-1 commits t2, but its answer is lost. node-2 must look up the outcome in the history.
     "answer to a hand-off lost": """
         cluster 3
         handing

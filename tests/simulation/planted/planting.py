@@ -14,7 +14,7 @@ from typing import Any
 
 
 class Stale(Exception):
-    """The core has changed: the text that a mutation replaces does not exist any more."""
+    """The core has changed, and no longer contains the text to be replaced by a mutation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class Mutation:
     rule: str
     """Where the rule is defined: a label in docs/rules.md, such as ``C3``, or a file name."""
     removes: str
-    """The behavior that the mutation removes."""
+    """The behavior removed by the mutation."""
     patches: tuple[Patch, ...]
     schedule: str = ""
     """A schedule that breaks an invariant when the rule is removed."""

@@ -70,8 +70,8 @@ def named(name: str) -> Mutation:
 
 
 def run_schedule(mutation: Mutation, seed: int) -> None:
-    """Runs a schedule from the mutation's profiles. It does not plant the mutation. The recorded seeds are those
-    of schedules without hand-offs, whose bugs have directed scenarios."""
+    """Runs a schedule from the mutation's profiles, without planting the mutation. Hand-offs are disabled, because the seeds
+    were recorded without them. Hand-off bugs have directed scenarios instead."""
     profiles = tuple(profile for profile in PROFILES if mutation.profile in ("", profile.name))
     Schedule(seed, profiles=profiles, hand_offs=False).run()
 

@@ -31,7 +31,7 @@ def test_every_scenario_and_seed_belongs_to_a_mutation() -> None:
 
 @pytest.mark.parametrize("mutation", CATALOGUE, ids=lambda mutation: mutation.name)
 def test_every_mutation_still_changes_the_core(mutation: Mutation) -> None:
-    """The text that the mutation replaces must exist, and the core must be restored afterwards."""
+    """The text to be replaced must exist, and the core must be restored afterwards."""
     before = [vars(patch.owner)[patch.name] for patch in mutation.patches]
     with mutation.planted():
         assert all(vars(p.owner)[p.name] is not old for p, old in zip(mutation.patches, before, strict=True))

@@ -16,7 +16,7 @@ class BoundedReader:
         self._node = node
         self.confirmation = Confirmation()
         self.stood_still_s = 0.0
-        """The time that the boot clock did not count because the machine was suspended."""
+        """The time missed by the boot clock while the machine was suspended."""
 
     def instant(self) -> Instant:
         node = self._node

@@ -107,7 +107,7 @@ class Node:
         self.sim = sim
         self.disk = Disk(Register(REPOSITORY, sim.voters), epoch=new_epoch(f"{name}-1"))
         self.up = self.open = self.restoring = False
-        """``up``: the process is running. ``open``: the node may serve (R4). ``restoring``: it restores the repository (P6)."""
+        """``up``: the process runs. ``open``: the node may serve (R4). ``restoring``: the repository is being restored (P6)."""
         self.epoch = 0
         self.requests = 0
         self.rate, self.skew_s, self.wall_skew_s = 1.0, 0.0, 0.0
@@ -171,7 +171,7 @@ class Node:
         self.feed(Tick())
 
     def crash(self, kept: int | None = None) -> None:
-        """Kills the process. All unsynced writes reach the disk, or only the first ``kept`` writes in a power cut."""
+        """Kills the process. All unsynced writes reach the disk, except in a power cut, where only the first ``kept`` do."""
         self.sim.occasions[Occasion.CRASHED] += self.open and self.learner.skipping
         self.up = self.open = self.restoring = False
         self.epoch += 1
@@ -202,7 +202,7 @@ class Node:
 
     @property
     def departure(self) -> Moved | None:
-        """The newest voter set that this node knows, if it is newer than the set stored with the node's replica (P7)."""
+        """The newest voter set known to this node, or ``None`` unless that set is newer than the one in its replica (P7)."""
         return self.disk.departure if self.disk.departed > self.register.voters.number else None
 
     def clock(self) -> float:
@@ -266,7 +266,7 @@ class Node:
             self.submit(txn, ChangeKind.MARK, ())
 
     def revive(self, txn: TxnId, word: str) -> None:
-        """Pushes a new branch that points to an object the node already has, without sending a pack (K3)."""
+        """Pushes a new branch that points to an existing object, without sending a pack (K3)."""
         register, brought = self.register, pack(word)
         completed = register.marked_packs and brought.name not in self.sim.invariants.reference.reached(register.refs)
         packs = (brought,) if completed else ()
@@ -278,11 +278,11 @@ class Node:
         self.submit(txn, ChangeKind.UPLOAD, (), lfs=LfsUpdate(adds=(file(word),)))
 
     def point(self, txn: TxnId, word: str) -> None:
-        """Pushes a pointer to a large file that this node has seen in the repository's file list (L4)."""
+        """Pushes a pointer to a large file, based on this node's view of the repository's file list (L4)."""
         self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), (pack(word),), after=self.register.deleted_at_version)
 
     def unneeded(self) -> tuple[Digest, ...]:
-        """Returns the large files that no pointer refers to (L5)."""
+        """Returns the unreferenced large files (L5)."""
         pointed = {POINTERS.get(name) for name in self.sim.invariants.reference.objects(self.register.packs)}
         return tuple(sorted(name for name in self.register.files if name not in pointed))
 
@@ -650,7 +650,7 @@ class Node:
         self._seal(to, tuple(self._boxes.pop(to)))
 
     def _seal(self, to: NodeId, messages: tuple[Message, ...]) -> None:
-        """Sends an envelope with this node's current epoch and the incarnations that it has granted (R4, M5)."""
+        """Sends an envelope with this node's current epoch and the incarnations granted by this node (R4, M5)."""
         envelope = Envelope(messages, self.disk.epoch if self.sim.amnesia else None, self.disk.incarnations)
         self.sim.conditions.transmit(self.sim, self, to, envelope)
 
@@ -738,7 +738,7 @@ class Node:
     # ------------------------------------------------------------ doubt
 
     def _settle_doubt(self, answers: Answers) -> None:
-        """Catches up to the version that a majority reported. If no node is ahead, settles the change with a claim (R1)."""
+        """Catches up to the version reported by a majority. If no node is ahead, settles the change with a claim (R1)."""
         if not answers:
             self._settling = False
             return

@@ -97,7 +97,7 @@ class Conditions:
             sim.after(delay_s, sender.deliver, to, envelope)
 
     def deliveries(self, sim: "Simulator", sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
-        """Returns one delay for each copy of the envelope that arrives. An empty result means that the envelope is lost."""
+        """Returns one delay for each delivered copy of the envelope. An empty result means that the envelope is lost."""
         return [self.network_s] if self.reaches(sim, sender, to) else []
 
     def absent(self, sim: "Simulator", sender: "Node", to: NodeId, envelope: Envelope) -> None:

@@ -25,9 +25,9 @@ class Delegation:
     def __init__(self, node: "Node") -> None:
         self._node = node
         self._waiting: dict[TxnId, tuple[NodeId, TxnId]] = {}
-        """The sender and the try of each request that was handed to this node and has no answer yet."""
+        """The sender and attempt ID of each unanswered request handed off to this node."""
         self._lookups: list[tuple[int, tuple[TxnId, ...]]] = []
-        """For each open lookup, this node's last round and all handed tries at the time when the lookup arrived."""
+        """For each open lookup, a snapshot taken on its arrival: this node's last round, and all attempts handed off so far."""
 
     @property
     def handed(self) -> list[Handed]:
@@ -41,7 +41,7 @@ class Delegation:
             node.after(node.sim.conditions.direct_delay(), node.feed, Returned(effect.txn, None))
 
     def receive(self, sender: NodeId, message: Delegate) -> None:
-        """Submits the request, unless this node is behind the sender or another try of the request is still waiting."""
+        """Submits the request, unless this node is behind the sender or an earlier attempt is still pending."""
         node, request = self._node, message.request
         if node.register.position.version < message.committed.version or request.txn in self._waiting:
             node._transmit(sender, Returned(try_of(message), None))
@@ -52,7 +52,7 @@ class Delegation:
         node.feed(handed_in(message, node.clock() + prepare_s, node.clock() + 2 * prepare_s))
 
     def returns(self, answer: Answer) -> bool:
-        """Sends the answer to the node that handed the request in. Returns false if the request is from a local client."""
+        """Returns the answer to the node that handed off the request. The result is false if the request has a local client."""
         if answer.submitted not in self._waiting:
             return False
         sender, txn = self._waiting.pop(answer.submitted)
@@ -60,7 +60,7 @@ class Delegation:
         return True
 
     def look_up(self) -> None:
-        """Asks for the outcome of every try that any node has handed off so far (C12)."""
+        """Asks for the outcome of every attempt handed off so far by any node (C12)."""
         node = self._node
         if node.coordinator._ending is None:  # the coordinator has dropped the earlier lookups, because it stopped voting
             self._lookups = []
@@ -68,7 +68,7 @@ class Delegation:
         node.feed(EndRounds())
 
     def rounds_ended(self, effect: RoundsEnded) -> None:
-        """Answers the first lookup, which made the coordinator act, and the others that arrived before the claim."""
+        """Answers the first lookup, which triggered the claim, and any other lookups that arrived before that claim."""
         sim, (first, *others) = self._node.sim, self._lookups
         for _, tries in (first, *(each for each in others if each[0] < effect.in_round)):
             sim.occasions[Occasion.LOOKED_UP] += bool(tries)
@@ -76,7 +76,7 @@ class Delegation:
         self._lookups = []
 
     def count(self, before: list[Handed], event: Event) -> None:
-        """Counts how the hand-offs ended that were open before the event."""
+        """Counts the hand-offs ended by this event, grouped by how they ended."""
         occasions = self._node.sim.occasions
         for each in before:
             if any(each is other for other in self.handed):

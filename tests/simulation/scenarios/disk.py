@@ -68,7 +68,7 @@ class Disk:
     loose: set[str] = field(default_factory=set)
     """Stages whose files are not fsynced."""
     objects: set[Digest] = field(default_factory=set)
-    """The packs that the register lists. A replaced pack is removed at the commit, which is sooner than on a real node."""
+    """The packs listed in the register. A replaced pack is removed at the commit, which is sooner than on a real node."""
     files: set[LargeFile] = field(default_factory=set)
     """The large files that are fsynced."""
     applied: int = 0
@@ -83,7 +83,7 @@ class Disk:
     """The identity of this journal and its write count (R4)."""
     member_record: MemberRecord = field(default_factory=lambda: MemberRecord(MemberState.MEMBER))
     enrolled: dict[NodeId, tuple[int, str]] = field(default_factory=dict)
-    """For each peer, the new incarnation that this node has granted to that peer, and the ID of the peer's rejoin attempt."""
+    """For each peer, the new incarnation granted by this node, and the ID of the peer's rejoin attempt."""
     set_back: bool = False
     """Whether a fault has rolled this disk back without any node noticing yet. Simulated nodes must not read this field."""
     attempt: str = ""
@@ -104,7 +104,7 @@ class Disk:
         self.applied = self.marked = 0
 
     def is_whole(self, version: int) -> bool:
-        """Whether the disk has all history up to ``version``, and all packs that the register lists (P3, P13)."""
+        """Whether the disk has all history up to ``version``, and all packs listed in the register (P3, P13)."""
         return (
             len(self.history) >= version
             and all(self.history)
@@ -136,7 +136,7 @@ class Disk:
 
     @property
     def latest(self) -> tuple[AcceptorRecord, Register]:
-        """The state that the next transaction sees."""
+        """The state visible to the next transaction."""
         if self.tail:
             last = self.tail[-1]
             return last.record, last.register
@@ -165,7 +165,7 @@ class Disk:
             self._add(done.entry)
 
     def learn(self, record: AcceptorRecord, register: Register, entry: HistoryEntry) -> None:
-        """Durably stores a committed change or a snapshot that a rejoining node has fetched."""
+        """Durably stores a committed change or a snapshot fetched during a rejoin."""
         self.record, self.register = record, register
         self._add(entry)
 

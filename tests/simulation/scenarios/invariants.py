@@ -11,7 +11,7 @@
 * If the repository has any branch, HEAD points to one.
 * Each change's stated value and each serving replica's value must equal the value computed from the full history (K6). A
   repack preserves the repository's objects (K1). No sweep removes an object that is or later becomes reachable (K3).
-* A voter that votes yes has every pack that its register lists, unless the repository has since been deleted.
+* A voter that votes yes has every pack listed in its register, unless the repository has since been deleted.
 * A voter accepts an upload only if it has the files (L1). The file of every reachable pointer exists (L5). No client acquires a
   lock that another client holds.
 * A snapshot changes neither ``promised`` nor ``accepted`` (K9). Skipped history is eventually backfilled, unless all disks that
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 
 
 SLOWEST_CLOCK = 0.8
-"""The rate of the slowest clock. A node with that clock reports ages that are too low by this factor."""
+"""The rate of the slowest clock. A node with that clock underestimates ages by this factor."""
 
 
 class Broken(AssertionError):
@@ -66,15 +66,15 @@ class Invariants:
         self._in_history: dict[str, int] = {}
         self._gone: set[str] = set()
         self.handed: list[TxnId] = []
-        """Every try that was handed off."""
+        """Every push attempt that was handed off."""
         self._closed: dict[TxnId, int] = {}
-        """For each handed try that was looked up, the last version that may contain it (C12)."""
+        """For each handed-off attempt covered by a lookup, the last version that may contain the attempt (C12)."""
         self._promised: dict[tuple[NodeId, int], Ballot] = {}
-        """The highest ballot that each node has promised in a message, by incarnation."""
+        """The highest ballot promised in a message, by node and incarnation."""
         self._voted: dict[tuple[NodeId, int], Ballot] = {}
         self._change_of: dict[TxnId, Digest] = {}
         self._destroyed: dict[NodeId, tuple[int, set[Digest]]] = {}
-        """The content of disks that a fault destroyed: the committed version, and accepted changes."""
+        """The former content of destroyed disks: the committed version, and the accepted changes."""
         self.acknowledged: dict[int, Position] = {}
         self._acknowledged_at: dict[int, float] = {}
         self.outcomes: dict[TxnId, list[Outcome]] = {}
@@ -85,9 +85,9 @@ class Invariants:
         self.reads = 0
         self.reference = ReferenceModel(sim.voters)
         self.skipped: set[str] = set()
-        """Requests that were in doubt when their node skipped their version by snapshot. Their final outcome is ``unknown``."""
+        """In-doubt requests whose node skipped their version by installing a snapshot. Their final outcome is ``unknown``."""
         self.judged: dict[str, int] = {}
-        """For each request, the version of the repository list that it was checked against (N5)."""
+        """For each request, the version of the repository list used to check the request (N5)."""
         self.spoilt = False
         """Whether a fault has changed a value in memory, in which case alarms are expected."""
 
@@ -111,7 +111,7 @@ class Invariants:
         self._sim.occasions[Occasion.SKIPPED] += after.committed.version > before.committed.version + 1
 
     def agrees(self, node: NodeId, register: Register, disk: Disk) -> None:
-        """Checks that a node that votes yes has all packs that its register lists."""
+        """Checks that a node voting yes has all packs listed in its register."""
         for each in register.packs.values():
             if each.version > self.reference.deleted_at_version and not disk.holds((each.pack,)):
                 raise Broken(f"{node} says yes at version {register.position.version} without the pack of {each.version}")
@@ -127,8 +127,8 @@ class Invariants:
             self._voted[key] = max(self._voted.get(key, NO_BALLOT), reply.ballot)
 
     def woken(self, node: NodeId, incarnation: int, record: AcceptorRecord, departed: int) -> None:
-        """Checks that a restarted node's record contains every promise and vote that the node sent in this incarnation.
-        Promises and votes in voter sets that the node has left are exempt."""
+        """Checks that a restarted node's record contains every promise and vote sent in this incarnation. Promises and votes
+        from the node's former voter sets are exempt."""
         key = (node, incarnation)
         if (told := self._promised.get(key, NO_BALLOT)) > record.promised and told.set_number >= departed:
             raise Broken(f"{node} promised {told}, and wakes with {record.promised}: a promise fell")
@@ -236,7 +236,7 @@ class Invariants:
                 raise Broken(f"{names(change)} {wrong}")
 
     def closed(self, tries: Iterable[TxnId], version: int) -> None:
-        """Records that a lookup has reported those of these tries as aborted that are not in history up to ``version``."""
+        """Records a lookup's result: each of ``tries`` is aborted unless it is in the history up to ``version``."""
         for txn in tries:
             self._closed[txn] = min(version, self._closed.get(txn, version))
             if (at := self._in_history.get(stem(txn), 0)) > version and txn in self._digests[at].txns:

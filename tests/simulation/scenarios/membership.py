@@ -56,9 +56,9 @@ if TYPE_CHECKING:
 
 HELLO_S = 1.0
 HEARTBEAT_S = 0.5
-"""How soon a heartbeat tells a node that its messages are refused as outdated."""
+"""The delay until a heartbeat tells a node that its messages are being refused as outdated."""
 KNOCK_S = 0.5
-"""The pause between hello messages, which a node sends while its new journal has no record of the cluster."""
+"""The pause between hello messages. A node sends them as long as its new journal has no record of the cluster."""
 RESTORE_PAUSE_S = 0.5
 
 
@@ -125,7 +125,7 @@ class Membership:
             self._consider()
 
     def _had_more(self, arrived: JournalEpoch | None) -> bool:
-        """Whether ``arrived`` counts more writes than this disk had at boot, which means that the disk was rolled back."""
+        """Whether the disk was rolled back, meaning that its write count at boot was lower than in the epoch ``arrived``."""
         epoch = self._node.disk.epoch
         return arrived is not None and (arrived.incarnation, arrived.writes) > (epoch.incarnation, epoch.writes_at_boot)
 
@@ -178,7 +178,7 @@ class Membership:
 
     @property
     def known(self) -> Incarnations:
-        """The newest incarnations that this node has granted or has heard of from peers."""
+        """The newest incarnations granted by this node or reported by its peers."""
         return merged(self._node.disk.incarnations, self._reported) if self._reported else self._node.disk.incarnations
 
     def refused(self, peer: "Node") -> bool:
@@ -212,7 +212,7 @@ class Membership:
     # ------------------------------------------------------------ answers to a rejoining node
 
     def enrol(self, sender: NodeId, message: Enrol) -> Enrolment:
-        """Grants an incarnation after persisting it and telling the state machines. A read-only request changes nothing."""
+        """Grants an incarnation: first persists it, then notifies the state machines. A read-only request changes nothing."""
         node, disk = self._node, self._node.disk
         known = disk.enrolled.get(sender, (FIRST, ""))
         if message.incarnation > known[0]:
@@ -386,7 +386,7 @@ class Membership:
         return ""
 
     def keep(self, incarnations: Incarnations) -> None:
-        """Adopts the incarnations that the source nodes report, including any that this node granted before its data loss."""
+        """Adopts the incarnations reported by the source nodes, including any granted by this node before its data loss."""
         disk = self._node.disk
         for peer, number in incarnations:
             if peer != self._node.name and number > disk.enrolled.get(peer, (FIRST, ""))[0]:

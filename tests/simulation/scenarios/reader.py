@@ -47,7 +47,7 @@ class Reading:
     began_at: float
     until: float
     seen: int
-    """The highest version that any client could have seen when the read began."""
+    """The highest version visible to any client when the read began."""
     on_served: Callable[[Register], None]
     pause_s: float = PAUSE_S
     asked: VoterSet | None = None

@@ -33,7 +33,7 @@ class ReferenceModel:
         """The objects of each joined or swept pack. A pushed pack contains a single object, which is named after the pack."""
         self._marked = 0
         self._stays: dict[int, set[str]] = {}
-        """For each mark, the objects that were reachable from refs when the mark was made."""
+        """For each garbage collection mark, the objects that were reachable from refs at that time."""
         self._had: set[str] = set()
         """Every object added since the repository was created. Ref values outside this set are not treated as objects."""
         self._files: dict[Digest, ListedFile] = {}

@@ -57,13 +57,13 @@ class Simulator:
         self.invariants = Invariants(self)
         self.on_log = on_log
         self.hand_offs = False
-        """Whether pushes may be handed to the owner of the round, as from level 3 (C9)."""
+        """Whether pushes may be handed off to the round's owner, as in clusters at level 3 or higher (C9)."""
         self.forgers = False
         """Whether messages may be forged. If so, an invalid certificate is refused instead of failing the test."""
         self.amnesia = amnesia
-        """Whether disks may be lost. If so, a starting node asks each peer which of its epochs that peer saw last (R4)."""
+        """Whether disks may be lost. If so, a starting node asks each peer for the last epoch received from this node (R4)."""
         self.unnoticed = self.rejoined = self.attempts = 0
-        """Three counters: rollbacks that no reachable node noticed, nodes that rejoined, and requested incarnations."""
+        """Three counters: rollbacks unnoticed by all reachable nodes, completed rejoins, and requested incarnations."""
         self._heap: list[tuple[float, int, Callable[..., object], tuple[Any, ...]]] = []
         self._count = 0
         self._values: dict[tuple[int, int], tuple[Register, Change, Register]] = {}

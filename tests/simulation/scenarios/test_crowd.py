@@ -100,7 +100,7 @@ def test_every_push_is_accepted_within_a_few_turns(nodes: int, clients: int, hop
 
 
 @pytest.mark.slow
-def test_a_crowd_that_hands_off_settles_on_one_owner() -> None:
+def test_concurrent_pushes_are_mostly_handed_off_to_one_owner() -> None:
     crowd = Crowd(5, 10, 0.06, hand_offs=True, hops=200).run()
     pushes, sent = len(crowd.waits_s), crowd.uneven.sent
     assert crowd.refused == 0

@@ -87,7 +87,7 @@ def delegate(effect: HandOff, committed: Position) -> Delegate:
 
 
 def handed_in(message: Delegate, deadline_at: float, patient_until: float = 0.0) -> Submitted:
-    """Returns what the owner submits when it receives a hand-off."""
+    """Converts a received hand-off into the request to be submitted by the round's owner."""
     return Submitted(
         message.kind,
         message.request,

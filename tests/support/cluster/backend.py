@@ -87,7 +87,7 @@ def http_backend(root: Path, workers: int) -> Iterator[Backend]:
 
 @contextmanager
 def _running(home: Path, name: str, *arguments: str) -> Iterator[None]:
-    """Runs a program in its own session, in the same way as a node."""
+    """Runs a program in its own session, just as nodes are run."""
     binary = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
     if binary is None:
         raise SystemExit(f"{name} is missing; on Debian or Ubuntu run: sudo apt-get install nginx-light fcgiwrap")

@@ -1,4 +1,4 @@
-"""Brokers for transport tests, with one class per source. Each broker loads the real definitions and has an admin user.
+"""Brokers for transport tests, with one class per way of running one. Each has the real definitions and an admin user.
 
 ``DockerBroker`` is testcontainers' RabbitMQ on fixed loopback ports, so that it returns at the same address after ``docker
 kill`` and ``docker start``. ``given_broker.py`` has the class for a broker given by URL.
@@ -75,7 +75,7 @@ class Broker(ABC):
 
     @abstractmethod
     def close(self) -> None:
-        """Stops the broker. For an external broker, only removes what the tests added."""
+        """Stops the broker. An external broker keeps running, and only the tests' additions are removed."""
 
     def kill(self) -> None:
         """Kills the broker with SIGKILL."""

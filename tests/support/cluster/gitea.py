@@ -1,4 +1,4 @@
-"""Runs Gitea with SQLite, for comparisons and imports. It refuses to run as root, so root starts it as ``nobody``."""
+"""Runs Gitea with SQLite, for comparisons and imports. Gitea refuses to run as root, so under root it runs as ``nobody``."""
 
 import os
 import shutil

@@ -88,7 +88,7 @@ class GivenVhost:
 
 
 def make_vhost(master: Management, name: str) -> None:
-    """Creates an empty vhost, replacing one that an earlier run left behind.
+    """Creates an empty vhost, replacing any left over from an earlier run.
 
     Raises:
         SourceRefused: the vhost exists, and was not created by a test.

@@ -46,14 +46,14 @@ ABORT_S = 0.6
 NODES = (1, 2, 3)
 READY_TIMEOUT_S = 60.0
 PATIENCE_S = 60.0
-"""The timeout for events that have no promised time limit. Limits that the product promises are asserted separately."""
+"""The timeout for events without a guaranteed time limit. The product's guaranteed limits are asserted separately."""
 UP_TIMEOUT_S = 300.0
 """Longer than the internal timeouts of ``gitquorum up``, so that the command can report what went wrong."""
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 
 GIT = os.environ.get("GITQUORUM_TEST_GIT", "git")
-OBJECT_FORMAT = os.environ.get("GITQUORUM_TEST_OBJECT_FORMAT", "sha1")
 """The git executable that clients use. The nodes use the git on ``PATH``."""
+OBJECT_FORMAT = os.environ.get("GITQUORUM_TEST_OBJECT_FORMAT", "sha1")
 
 
 _TXN = re.compile(r"\b\d{8}-[0-9a-f]{20}(?:\.\d+)?\b")
@@ -132,7 +132,7 @@ def _may_run_in_process(arguments: list[str]) -> bool:
 
 
 def git_environment(**more: str) -> dict[str, str]:
-    """An environment without the settings of the user who runs the tests."""
+    """Returns an environment without the current user's settings."""
     return {
         "PATH": os.environ["PATH"],
         "HOME": "/nonexistent",
@@ -220,7 +220,7 @@ class Cluster:
     broken: bool = False
     """Whether ``heal`` has failed."""
     _tainted: dict[int, str] = field(default_factory=dict)
-    """The nodes that a test has disturbed since ``up``, each with the kind of disturbance."""
+    """The nodes disturbed by a test since ``up``, each with the kind of disturbance."""
     _broker_tainted: bool = False
     _vhost: GivenVhost | None = None
     _marks: dict[int, int] = field(default_factory=dict)
@@ -279,7 +279,7 @@ class Cluster:
         assert not left, f"gitquorum down left {left}"
 
     def heal(self) -> None:
-        """Undoes a test's faults, and restores the state that the cluster had right after ``up``."""
+        """Undoes a test's faults, and restores the cluster to its state right after ``up``."""
         for node, how in list(self._tainted.items()):
             if how == "paused":
                 self.resume(node)
@@ -397,7 +397,7 @@ class Cluster:
         self._tainted.pop(node, None)
 
     def unread_connections(self, node: int) -> int:
-        """Counts this process's connections to the node that have bytes the node has not read. Ignores peer connections."""
+        """Counts this process's connections to the node that contain unread bytes. Ignores peer connections."""
         port, mine = self.base_port + node - 1, {each.laddr.port for each in psutil.Process().net_connections("tcp")}
         rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
         return sum(
@@ -483,7 +483,7 @@ class Cluster:
         return refs_of(git("ls-remote", self.url(node, name), cwd=self.folder).out)
 
     def refs(self, node: int, name: str) -> dict[str, str]:
-        """Returns the refs that the API reports from this node's local state."""
+        """Returns the refs from this node's local state, as reported by the API."""
         found: dict[str, str] = {}
         path: str | None = f"/repos/{name}/refs?limit=1000"
         while path is not None:
@@ -549,7 +549,7 @@ class Cluster:
     # ------------------------------------------------------------ the disk
 
     def bare(self, node: int, name: str) -> Path:
-        """Returns the repository's folder. It may lag by a second (F2), so this first forces an update by querying the size."""
+        """Returns the repository's folder. The folder may lag by a second (F2), so a size query first forces an update."""
         if self._tainted.get(node) != "paused":
             with suppress(NodeSilent):
                 self.local(node, f"/repos/{name}")

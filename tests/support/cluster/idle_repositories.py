@@ -78,8 +78,8 @@ async def list_idlers(
     per_change: int = UPDATES_PER_REQUEST_MAX,
     keys: Keys | None = None,
 ) -> None:
-    """Adds the idle repositories to the repository list. Each shares the blob of the repository that ``like`` names, as real
-    entries with equal voters do. The changes have certificates if ``keys`` are given."""
+    """Adds the idle repositories to the repository list. Each entry reuses the blob of the repository named by ``like``,
+    because real entries with the same voters also share a blob. The changes have certificates if ``keys`` are given."""
     journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
     try:
         register = (await journal.load(REGISTER.key, config.voters)).register
@@ -100,8 +100,8 @@ async def list_idlers(
 
 
 async def list_idlers_in_bulk(configs: Sequence[Config], numbers: range) -> None:
-    """Like ``list_idlers`` for all nodes, but ten times as fast. It writes only the rows of the refs, so the history lacks the
-    entries, and no node could catch up or rejoin. If a node has an index of the list, the entries are added to that too."""
+    """Like ``list_idlers`` for all nodes, but ten times as fast. It writes only the rows of the refs and no history, so no node
+    could catch up or rejoin afterwards. If a node has an index of the list, the index is updated too."""
     async with AsyncExitStack() as stack:
         journals = [SqliteJournal.open(each.data_dir, node=each.me, cluster=each.cluster) for each in configs]
         for journal in journals:
@@ -149,7 +149,7 @@ class Idlers:
     """Creates idle repositories, which all have the same commit."""
 
     def __init__(self, voters: VoterSet, keys: Keys | None = None, content: tuple[str, bytes] | None = None) -> None:
-        """``content`` is the commit and its pack. Objects that write the same repositories need the same content."""
+        """``content`` is the commit and its pack. Instances that write the same repositories must use the same content."""
         self._voters, self._keys = voters, keys
         tip, pack = content or commit(ZERO, "idle\n")
         with TemporaryDirectory() as folder:

@@ -64,7 +64,7 @@ async def refusal(objects: DiskObjects, pack: bytes, shallow: tuple[Oid, ...] = 
     return str(refused.value)
 
 
-async def test_a_small_pack_is_carried_inline_with_valid_checksums(objects: DiskObjects) -> None:
+async def test_a_small_pack_is_stored_inline_with_valid_checksums(objects: DiskObjects) -> None:
     things = history(2)
     async with await receive(objects, pack_of(*things)) as received:
         (pack,), (inline,) = received.packs, received.inline
@@ -155,7 +155,7 @@ async def test_a_large_truncated_pack_is_refused_too(objects: DiskObjects) -> No
 
 
 @pytest.mark.parametrize("name", [b".git", b".GIT", b"..", b"git~1", b"a/b"])
-async def test_file_names_that_harm_a_checkout_are_refused(objects: DiskObjects, name: bytes) -> None:
+async def test_file_names_that_are_unsafe_to_check_out_are_refused(objects: DiskObjects, name: bytes) -> None:
     file = blob()
     root = tree((b"100644", name, file))
     assert "fsck error" in await refusal(objects, pack_of(file, root, commit(root)))
@@ -168,7 +168,7 @@ async def test_hostile_gitmodules_is_refused(objects: DiskObjects) -> None:
 
 
 async def test_links_to_missing_objects_are_refused(objects: DiskObjects) -> None:
-    """Every object enters a repository through this check, so valid direct links prove connectivity (docs/design.md)."""
+    """Every object passes this check on entry, so checking only direct links proves connectivity (docs/design.md)."""
     file, root, tip = history()
     child = commit(root, tip)
     for held, missing in (((root, tip), file), ((file, tip), root), ((file, root, child), tip)):
@@ -208,7 +208,7 @@ async def test_a_thin_pack_is_completed_from_the_repository(objects: DiskObjects
         assert {new.oid, old.oid} <= oids_of(received)
 
 
-async def test_a_delta_bomb_of_a_few_hundred_bytes_is_refused_before_git_sees_it(objects: DiskObjects) -> None:
+async def test_a_tiny_delta_bomb_is_refused_without_running_git(objects: DiskObjects) -> None:
     base = blob(bytes(65536))
     copies = 8000
     delta = varint(65536) + varint(65536 * copies) + b"\x80" * copies
@@ -254,7 +254,7 @@ async def test_a_zlib_bomb_is_accepted_with_bounded_memory(tmp_path: Path) -> No
 
 
 @pytest.mark.slow
-async def test_cpu_time_is_bounded_and_the_refusal_names_the_limit(tmp_path: Path) -> None:
+async def test_a_pack_is_refused_when_it_exceeds_the_cpu_time_limit(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, cpu_s_max=1))
     body = b"PACK" + struct.pack(">LL", 2, 1) + entry_header(BLOB, 700 * MIB) + deflated_zeros(700)
     assert "CPU time" in await refusal(store, seal(body))
@@ -267,7 +267,7 @@ async def test_a_pack_above_the_size_limit_is_refused_during_the_upload(tmp_path
     await store.close()
 
 
-async def test_a_nearly_full_disk_accepts_nothing(tmp_path: Path) -> None:
+async def test_pushes_are_refused_on_a_nearly_full_disk(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=1 << 62))
     with pytest.raises(DiskRefused, match="disk full"):
         await receive(store, pack_of(*history()))
@@ -275,7 +275,7 @@ async def test_a_nearly_full_disk_accepts_nothing(tmp_path: Path) -> None:
     await store.close()
 
 
-async def test_a_client_that_vanishes_leaves_no_files(objects: DiskObjects) -> None:
+async def test_a_client_disconnect_leaves_no_files_behind(objects: DiskObjects) -> None:
     async def vanishing() -> AsyncIterator[bytes]:
         yield pack_of(*history(1, os.urandom(MIB)))[4:-50]
         raise ConnectionResetError("gone")
@@ -304,9 +304,7 @@ async def test_a_cancelled_push_stops_git_and_leaves_no_files(objects: DiskObjec
     assert len(_children()) == len(children) - 1
 
 
-async def test_large_packs_time_out_waiting_for_a_slot_but_small_packs_do_not_wait(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_only_large_packs_wait_for_a_slot_and_can_time_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quarantine, "TURN_WAIT_S", 0.05)
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, pushes_max=1))
     stuck = asyncio.Event()
@@ -363,7 +361,7 @@ async def test_a_shallow_push_is_refused_only_if_it_would_leave_a_gap_in_history
     assert await refusal(objects, pack_of(stranger), (stranger.oid,)) == "shallow update not allowed"
 
 
-async def test_examine_predicts_what_git_would_refuse(objects: DiskObjects) -> None:
+async def test_the_examine_method_predicts_refusals_by_git(objects: DiskObjects) -> None:
     register = await created(objects)
     first = history()
     file, root, tip = first
@@ -404,13 +402,13 @@ async def test_the_depth_of_nested_tags_is_limited(objects: DiskObjects) -> None
     assert "nested tags" in refused[RefName("refs/tags/v")]
 
 
-async def test_a_warm_process_sees_changes_that_were_applied_after_it_started(tmp_path: Path) -> None:
+async def test_a_prestarted_git_process_sees_later_changes(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     register = await created(store)
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
-    # A newly started git process receives this push, so that the prestarted process is older than the pushed objects.
+    # Use a new git process for this push, so that the prestarted process is older than the pushed objects.
     ((waiting, timer),) = warm_processes(store).items()
     warm_processes(store).clear()
     more = history(1, b"more\n", things[-1])
@@ -425,7 +423,7 @@ async def test_a_warm_process_sees_changes_that_were_applied_after_it_started(tm
     assert os.listdir(tmp_path / "data" / ".quarantine") == []
 
 
-async def test_a_warm_process_sees_only_its_assigned_repository(tmp_path: Path) -> None:
+async def test_a_prestarted_git_process_sees_only_its_assigned_repository(tmp_path: Path) -> None:
     """A link to an object of another repository counts as missing (G1)."""
     store, other = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0)), RepositoryName("alice", "other")
     register = await created(store)
@@ -444,7 +442,7 @@ async def test_a_warm_process_sees_only_its_assigned_repository(tmp_path: Path) 
     await store.close()
 
 
-async def test_a_warm_process_whose_folder_was_removed_is_not_used(tmp_path: Path) -> None:
+async def test_a_prestarted_git_process_is_not_used_if_its_folder_is_missing(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     register = await created(store)
     things = history()
@@ -459,7 +457,7 @@ async def test_a_warm_process_whose_folder_was_removed_is_not_used(tmp_path: Pat
 
 
 @pytest.mark.parametrize("blind", [False, True])
-async def test_a_push_starts_a_second_git_process_only_if_the_warm_process_missed_objects(tmp_path, monkeypatch, blind):
+async def test_git_is_run_again_only_if_the_prestarted_process_missed_objects(tmp_path, monkeypatch, blind):
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     register = await created(store)
     things = history()
@@ -481,7 +479,7 @@ async def test_a_push_starts_a_second_git_process_only_if_the_warm_process_misse
     await store.close()
 
 
-async def test_warm_processes_are_limited_and_exit_cleanly_when_idle(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_prestarted_processes_are_limited_and_exit_when_idle(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0, warm_idle_s=100, warm_max=1))
     before = len(_children())
     register = await created(store)
@@ -495,7 +493,7 @@ async def test_warm_processes_are_limited_and_exit_cleanly_when_idle(tmp_path: P
     await store.close()
 
 
-async def test_close_ends_the_warm_processes(tmp_path: Path) -> None:
+async def test_closing_the_store_stops_the_prestarted_processes(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     before = len(_children())
     register = await created(store)
@@ -507,7 +505,7 @@ async def test_close_ends_the_warm_processes(tmp_path: Path) -> None:
     assert list((tmp_path / "data" / ".quarantine").iterdir()) == []
 
 
-async def test_a_warm_process_that_died_is_not_used(tmp_path: Path) -> None:
+async def test_a_dead_prestarted_process_is_not_used(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     register = await created(store)
     things = history()
@@ -548,7 +546,7 @@ async def test_only_a_real_parent_header_counts_as_a_parent(objects: DiskObjects
 
 
 @pytest.mark.parametrize("cancelled", [False, True])
-async def test_a_git_process_that_hangs_on_a_small_pack_is_killed(tmp_path: Path, cancelled: bool) -> None:
+async def test_git_is_killed_if_it_hangs_on_a_small_pack(tmp_path: Path, cancelled: bool) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     async with await receive(store, pack_of(*history())) as first:
         await first.discard()

@@ -48,7 +48,7 @@ async def offered(objects: DiskObjects, folder: Path, *things: Thing) -> PackRef
     return await staged(objects, pack, content, index)
 
 
-async def test_a_joined_pack_has_the_objects_of_the_chosen_packs_and_no_others(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_a_merged_pack_contains_exactly_the_objects_of_its_inputs(objects: DiskObjects, tmp_path: Path) -> None:
     register, things = await with_pushes(objects, 4)
     loose, named = blob(b"no ref reaches this"), tag(things[2])
     register = await pushed(objects, register, pack_of(loose, named, things[9]), {"refs/tags/v1": named.oid}, "tag")
@@ -101,7 +101,7 @@ async def test_damaged_packs_are_neither_repacked_nor_trusted(objects: DiskObjec
         await objects.repacker.check(REPOSITORY, await offered(objects, tmp_path, *things[:6]), (first, second, third))
 
 
-async def test_a_joined_pack_in_memory_is_checked_too(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_a_merged_pack_is_also_verified_when_it_is_in_memory(objects: DiskObjects, tmp_path: Path) -> None:
     register, things = await with_pushes(objects, 2)
     pack, index = indexed(tmp_path, content := pack_of(*things))
     await objects.stage_inline([(pack, InlinePack(pack.sha256, content, index))])

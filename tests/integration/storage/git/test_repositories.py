@@ -1,4 +1,4 @@
-"""A repository on disk matches its register, regardless of its earlier content and of crashes."""
+"""A repository on disk always ends up matching its register, whatever it contained before and even after a crash."""
 
 import asyncio
 import os
@@ -82,7 +82,7 @@ async def test_a_push_stores_its_objects_and_refs_and_packs_are_read_only(object
     assert {path.stat().st_mode & 0o777 for path in packs} == {0o444}
 
 
-async def test_applying_twice_changes_nothing(objects: DiskObjects) -> None:
+async def test_applying_a_change_twice_has_no_further_effect(objects: DiskObjects) -> None:
     before = await created(objects)
     things = history()
     async with await receive(objects, pack_of(*things)) as received:
@@ -109,7 +109,7 @@ async def test_loose_and_packed_refs_are_created_moved_and_deleted(objects: Disk
     agree(objects, value)
 
 
-async def test_a_change_without_refs_moves_head(objects: DiskObjects) -> None:
+async def test_a_change_can_move_head_without_updating_any_ref(objects: DiskObjects) -> None:
     value, commits = await with_commits(objects)
     value = await apply(objects, value, moved(value, {"refs/heads/develop": commits[0]}))
     asked = replace(change_of(value).requests[0], head=RefName("refs/heads/develop"))
@@ -118,7 +118,7 @@ async def test_a_change_without_refs_moves_head(objects: DiskObjects) -> None:
     agree(objects, value)
 
 
-async def test_a_packed_ref_that_is_deleted_does_not_come_back(objects: DiskObjects) -> None:
+async def test_a_deleted_packed_ref_does_not_reappear(objects: DiskObjects) -> None:
     value, commits = await with_commits(objects)
     names = [f"refs/tags/v{number}" for number in range(30)]
     value = await apply(objects, value, moved(value, dict.fromkeys(names, commits[0])))
@@ -127,7 +127,7 @@ async def test_a_packed_ref_that_is_deleted_does_not_come_back(objects: DiskObje
     agree(objects, value)
 
 
-async def test_a_branch_name_can_be_reused_as_a_folder_of_branches_and_vice_versa(objects: DiskObjects) -> None:
+async def test_a_branch_can_be_replaced_by_a_folder_of_branches_and_vice_versa(objects: DiskObjects) -> None:
     value, commits = await with_commits(objects)
     value = await apply(objects, value, moved(value, {"refs/heads/a": commits[0]}))
     value = await apply(objects, value, moved(value, {"refs/heads/a": None, "refs/heads/a/b/c": commits[0]}))
@@ -139,7 +139,7 @@ async def test_a_branch_name_can_be_reused_as_a_folder_of_branches_and_vice_vers
     agree(objects, value)
 
 
-async def test_refs_of_many_small_pushes_are_eventually_packed(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_loose_refs_are_packed_after_many_small_pushes(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repositories, "LOOSE_REFS_MAX", 5)
     value, commits = await with_commits(objects)
     for number in range(9):
@@ -149,7 +149,7 @@ async def test_refs_of_many_small_pushes_are_eventually_packed(objects: DiskObje
     assert len(loose) <= 5
 
 
-async def test_a_ref_too_long_for_a_file_name_does_not_wedge_the_repository(objects: DiskObjects) -> None:
+async def test_a_ref_name_longer_than_the_file_name_limit_does_not_block_writes(objects: DiskObjects) -> None:
     value, commits = await with_commits(objects)
     value = await apply(objects, value, moved(value, {"refs/heads/" + "x" * 255: commits[0]}))
     await objects.materialise(value)
@@ -192,7 +192,7 @@ async def test_materialise_repairs_any_damage_to_refs_and_config(objects: DiskOb
     agree(objects, value)
 
 
-async def test_materialise_creates_a_missing_repository_and_removes_a_deleted_one(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_materialise_creates_missing_repositories_and_removes_deleted_ones(objects: DiskObjects, tmp_path: Path) -> None:
     value = register().applied(creation(register()))
     await objects.materialise(value)
     agree(objects, value)
@@ -201,7 +201,7 @@ async def test_materialise_creates_a_missing_repository_and_removes_a_deleted_on
     await objects.materialise(register())
 
 
-async def test_applying_a_change_again_repairs_a_crash_at_any_step(
+async def test_reapplying_a_change_recovers_from_a_crash_at_any_step(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """Simulates a crash before each file rename in ``node.storage``, one rename at a time."""
@@ -260,7 +260,7 @@ async def test_a_change_with_missing_objects_is_refused_and_moves_no_ref(objects
     agree(objects, value)
 
 
-async def test_one_staged_pack_serves_two_repositories(objects: DiskObjects) -> None:
+async def test_two_repositories_can_share_one_staged_pack(objects: DiskObjects) -> None:
     things = history(1, os.urandom(TINY_PACK_BYTES_MAX))
     other = RepositoryName("alice", "other")
     mine, theirs = await created(objects), await created(objects, other)
@@ -371,7 +371,7 @@ async def test_invalid_names_are_refused_as_paths(objects: DiskObjects, name: st
         objects.path(name)
 
 
-async def test_the_size_is_reported_and_an_absent_repository_raises_an_error(objects: DiskObjects) -> None:
+async def test_the_size_is_reported_only_for_an_existing_repository(objects: DiskObjects) -> None:
     with pytest.raises(RepositoryAbsent):
         await objects.reader.size_bytes(FOLDER)
     await with_commits(objects)
@@ -392,7 +392,7 @@ def refs_by_git_bytes(folder: Path) -> dict[RefName, str]:
     return {RefName(ref): oid for ref, oid in refs_by_git(folder).items()}
 
 
-async def test_many_packs_get_one_index_and_stay_intact(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_many_packs_get_a_multi_pack_index_and_stay_intact(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store_module, "NEW_PACKS", 4)
     value, parent = await created(objects), None
     for number in range(9):

@@ -29,7 +29,7 @@ def committed(file: Thing, *parents: Thing) -> tuple[Thing, Thing]:
 
 
 def changed(old: Thing) -> tuple[Thing, bytes]:
-    """Returns the file with a word appended, and the delta that stock git would send for it."""
+    """Returns the file with a word appended, together with the delta as stock git would send it."""
     size = len(old.content)
     steps = range(0, size, MIB)  # each copy instruction has four bytes of offset and three of size
     copies = b"".join(b"\xff" + at.to_bytes(4, "little") + min(MIB, size - at).to_bytes(3, "little") for at in steps)
@@ -56,7 +56,7 @@ async def test_a_file_larger_than_the_memory_limit_is_pushed_served_and_checked(
 
 
 @pytest.mark.slow
-async def test_a_changed_large_file_needs_twice_its_size_in_memory(tmp_path: Path) -> None:
+async def test_a_delta_for_a_large_file_needs_twice_the_file_size_in_memory(tmp_path: Path) -> None:
     old = blob(os.urandom(20 * MIB))
     new, delta = changed(old)
     before = committed(old)

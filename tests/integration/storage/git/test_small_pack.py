@@ -1,4 +1,4 @@
-"""Reading a pack on the event loop takes bounded work (G3)."""
+"""The work of reading a pack on the event loop is bounded (G3)."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Tests how the stage, which stores the packs of unapplied changes, verifies packs, limits their size and releases them."""
+"""The stage stores the packs of unapplied changes. These tests cover pack verification, size limits and cleanup."""
 
 import asyncio
 import os
@@ -136,8 +136,8 @@ async def test_a_medium_pack_is_staged_in_files_if_memory_is_half_full(objects: 
     assert [objects._stage.has(pack) for pack in packs] == [False, True, False]
 
 
-async def test_a_medium_pack_that_is_staged_in_files_is_not_held_in_memory(objects: DiskObjects, source: DiskObjects) -> None:
-    """A change that was accepted with the files has no copy in the journal, so it must be applied from the synced files."""
+async def test_a_medium_pack_staged_on_disk_is_not_also_kept_in_memory(objects: DiskObjects, source: DiskObjects) -> None:
+    """If the pack was on disk when the change was accepted, the journal has no copy. So the synced files must be used."""
     pack, inline = await medium(source)
     await objects.stage_downloaded(pack, Holder(inline.pack, inline.index).read)
     await objects.stage_inline([(pack, inline)])
@@ -243,7 +243,7 @@ async def test_a_resumed_download_keeps_its_partial_file(
     await objects.stage_downloaded(pack, holder.read)
 
 
-async def test_callers_that_want_the_same_pack_share_one_download(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_concurrent_requests_for_the_same_pack_share_one_download(objects: DiskObjects, source: DiskObjects) -> None:
     pack, holder = await large(source)
     holder.gate.clear()
     first, second, third = (asyncio.create_task(objects.stage_downloaded(pack, holder.read)) for _ in range(3))
@@ -257,7 +257,7 @@ async def test_callers_that_want_the_same_pack_share_one_download(objects: DiskO
     assert first.cancelled()
 
 
-async def test_a_download_that_nobody_waits_for_is_cancelled(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_download_is_cancelled_when_no_caller_is_waiting(objects: DiskObjects, source: DiskObjects) -> None:
     pack, holder = await large(source)
     holder.gate.clear()
     task = asyncio.create_task(objects.stage_downloaded(pack, holder.read))
@@ -282,9 +282,7 @@ async def test_a_download_shorter_than_announced_is_refused(objects: DiskObjects
         await objects.stage_downloaded(pack, holder.read)
 
 
-async def test_a_corrupt_download_is_discarded_and_starts_again(
-    objects: DiskObjects, source: DiskObjects, tmp_path: Path
-) -> None:
+async def test_a_corrupt_download_is_discarded_and_restarted(objects: DiskObjects, source: DiskObjects, tmp_path: Path) -> None:
     pack, holder = await large(source)
     right = holder.content
     holder.content = (right[0][:5000] + bytes([right[0][5000] ^ 1]) + right[0][5001:], right[1])
@@ -295,7 +293,7 @@ async def test_a_corrupt_download_is_discarded_and_starts_again(
     await objects.stage_downloaded(pack, holder.read)
 
 
-async def test_a_full_disk_refuses_a_download(source: DiskObjects, tmp_path: Path) -> None:
+async def test_a_download_is_refused_when_the_disk_is_full(source: DiskObjects, tmp_path: Path) -> None:
     pack, holder = await large(source)
     store = DiskObjects(tmp_path / "full", GitLimits(warm_max=0, free_bytes_min=1 << 62))
     with pytest.raises(DiskRefused):
@@ -328,7 +326,7 @@ async def test_the_search_for_missing_packs_handles_uppercase_names(objects: Dis
     assert await objects.missing(change) == ()
 
 
-async def test_discard_keeps_packs_that_another_change_needs(
+async def test_discarding_a_change_keeps_packs_needed_by_another_change(
     objects: DiskObjects, source: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A retried push is a new change with the same packs (C6)."""
@@ -379,7 +377,7 @@ async def test_writing_a_whole_register_releases_the_packs_of_older_changes(
     await until(lambda: staged(objects.path(str(NAME)).parents[1]) == {packs[2].sha256}, 5.0, 0.01)
 
 
-async def test_a_discarded_pack_can_be_claimed_again_for_a_while(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_discarded_pack_can_be_reused_for_a_short_time(objects: DiskObjects, source: DiskObjects) -> None:
     value = await created(objects)
     pack, holder = await large(source)
     await objects.stage_downloaded(pack, holder.read)
@@ -387,7 +385,7 @@ async def test_a_discarded_pack_can_be_claimed_again_for_a_while(objects: DiskOb
     assert await objects.missing(moved(value, {}, [pack], "again")) == ()
 
 
-async def test_open_pack_finds_nothing_in_a_repository_that_is_not_created_yet(objects: DiskObjects) -> None:
+async def test_no_pack_can_be_opened_before_the_repository_is_created(objects: DiskObjects) -> None:
     pack = PackRef(f"pack-{'0' * 40}", Digest("0" * 64), 32, Digest("0" * 64), 32)
     assert await objects.reader.open_pack("", pack, False, 0) is None
 
@@ -397,7 +395,7 @@ async def test_open_pack_returns_none_for_an_absent_pack(objects: DiskObjects, s
     assert await objects.reader.open_pack(str(NAME), pack, False, 0) is None
 
 
-async def test_open_pack_serves_from_the_repository_and_can_be_closed_early(objects: DiskObjects) -> None:
+async def test_a_pack_can_be_read_from_the_repository_and_closed_early(objects: DiskObjects) -> None:
     value = await created(objects)
     async with await receive(objects, pack_of(*history(1, os.urandom(900_000)))) as received:
         await received.promote()

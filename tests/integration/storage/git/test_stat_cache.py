@@ -1,4 +1,4 @@
-"""The stat cache reports files that another program changes in a repository, and ignores the node's own writes."""
+"""The stat cache reports changes made to a repository by other programs, and ignores the node's own writes."""
 
 import asyncio
 import os
@@ -24,7 +24,7 @@ async def trusted(objects: DiskObjects, name: str) -> None:
     assert await objects.checker.suspicion(name) == NONE
 
 
-async def test_writes_by_the_node_raise_no_suspicion(objects: DiskObjects) -> None:
+async def test_writes_by_the_node_itself_are_not_reported(objects: DiskObjects) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
     for number in range(40):
@@ -43,7 +43,7 @@ async def test_writes_by_the_node_raise_no_suspicion(objects: DiskObjects) -> No
     assert await objects.checker.suspicion(value.name) == NONE
 
 
-async def test_a_repository_is_not_suspected_while_it_is_being_written(objects: DiskObjects) -> None:
+async def test_a_repository_is_not_reported_as_modified_during_a_write(objects: DiskObjects) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
     seen: list[Suspicion] = []
@@ -74,7 +74,7 @@ def flipped(path: Path) -> None:
 
 
 def replaced(path: Path) -> None:
-    """Replaces the file with a copy that has the same times, as a backup tool does."""
+    """Replaces the file with a copy that has the same timestamps, as a backup tool does."""
     shutil.copy2(path, path.with_name("copy"))
     path.with_name("copy").replace(path)
 
@@ -83,7 +83,7 @@ def replaced(path: Path) -> None:
 @pytest.mark.parametrize(
     "pattern", ["HEAD", "config", "packed-refs", "refs/heads/new", "objects/pack/*.pack", "objects/pack/*.idx"]
 )
-async def test_every_file_that_another_program_touched_is_reported(
+async def test_every_file_modified_by_another_program_is_reported(
     objects: DiskObjects, pattern: str, harm: Callable[[Path], None]
 ) -> None:
     value = await filled(objects)
@@ -126,7 +126,7 @@ async def test_an_unreadable_or_missing_folder_is_detected_and_repaired(objects:
         assert await objects.checker.verify_refs(value) == []
 
 
-async def test_a_file_that_changes_while_it_is_examined_is_not_trusted(objects: DiskObjects) -> None:
+async def test_a_file_is_not_trusted_if_it_changes_during_the_check(objects: DiskObjects) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
     head = objects.path(value.name) / "HEAD"

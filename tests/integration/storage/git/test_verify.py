@@ -27,14 +27,14 @@ def flipped(path: Path, offset: int) -> bytes:
     return before
 
 
-async def test_a_repository_that_matches_its_register_has_no_findings(objects: DiskObjects) -> None:
+async def test_no_damage_is_found_in_an_intact_repository(objects: DiskObjects) -> None:
     value = await filled(objects)
     assert await objects.checker.verify_refs(value) == []
     assert await objects.checker.verify_objects(value.name) is None
 
 
 @pytest.mark.parametrize("name", ["HEAD", "config", "refs/heads/new", "refs/heads/b03"])
-async def test_a_flip_of_any_byte_of_a_small_file_is_detected_and_repaired(objects: DiskObjects, name: str) -> None:
+async def test_any_flipped_byte_in_a_small_file_is_detected_and_repaired(objects: DiskObjects, name: str) -> None:
     value = await filled(objects)
     path = objects.path(value.name) / name
     for offset in range(len(path.read_bytes())):
@@ -125,7 +125,7 @@ async def test_wrong_or_missing_files_are_detected_and_repaired(objects: DiskObj
     assert await objects.checker.verify_refs(value) == []
 
 
-async def test_a_deleted_repository_that_is_still_on_disk_is_detected(objects: DiskObjects) -> None:
+async def test_leftover_files_of_a_deleted_repository_are_detected(objects: DiskObjects) -> None:
     value = await filled(objects)
     from dataclasses import replace
 
@@ -233,7 +233,7 @@ async def test_syncing_a_repository_also_syncs_a_repaired_pack(objects: DiskObje
     assert {path, index, path.parent} <= set(synced)
 
 
-async def test_a_rescued_repository_is_taken_out_of_service_and_keeps_all_its_data(objects: DiskObjects) -> None:
+async def test_rescuing_a_repository_takes_it_out_of_service_and_keeps_its_data(objects: DiskObjects) -> None:
     value = await filled(objects)
     place = Path(await objects.cleanup.rescue(value, "node-3-7"))
     assert not objects.path(value.name).exists()

@@ -111,7 +111,7 @@ STRIKES: list[Strike] = [
 
 
 async def lived(tmp_path: Path) -> tuple[SqliteJournal, Path, Path]:
-    """Returns an open journal, its data directory, and a copy that lacks the last promise."""
+    """Returns an open journal, its data directory, and an older copy of that directory without the last promise."""
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await asyncio.to_thread(open_, data)
     await journal.epochs.found((journal.identity.journal,), 1)
@@ -138,7 +138,7 @@ async def test_no_promise_is_made_after_the_journal_files_are_moved_or_replaced(
 
 
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_the_loss_is_detected_even_without_a_write(tmp_path: Path, strike: Strike) -> None:
+async def test_the_loss_of_the_journal_is_detected_even_without_a_write(tmp_path: Path, strike: Strike) -> None:
     journal, data, old = await lived(tmp_path)
     await journal.check_gone()
     assert not journal.gone
@@ -149,7 +149,7 @@ async def test_the_loss_is_detected_even_without_a_write(tmp_path: Path, strike:
 
 
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_files_that_replaced_the_journal_are_not_modified(tmp_path: Path, strike: Strike) -> None:
+async def test_replacement_journal_files_are_not_modified(tmp_path: Path, strike: Strike) -> None:
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     before = contents(data) if data.exists() else {}
@@ -277,7 +277,7 @@ async def test_an_external_checkpoint_is_not_mistaken_for_an_older_copy(tmp_path
     await following.close()
 
 
-async def test_a_journal_that_stays_in_place_is_never_reported_as_gone(tmp_path: Path) -> None:
+async def test_an_untouched_journal_is_never_reported_as_missing(tmp_path: Path) -> None:
     journal, data, _ = await lived(tmp_path)
     for statement in ("PRAGMA wal_checkpoint(TRUNCATE)", "VACUUM", "PRAGMA wal_checkpoint(TRUNCATE)"):
         await alone(journal, statement)
@@ -300,7 +300,7 @@ async def test_no_promise_is_made_after_the_log_was_emptied(tmp_path: Path) -> N
     await journal.close()
 
 
-async def test_files_that_reappear_immediately_still_count_as_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_briefly_missing_files_are_still_reported_as_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the journal would stay failed until the node was restarted manually."""
     journal, _, _ = await lived(tmp_path)
     answers = ["it was removed", ""]
@@ -312,7 +312,7 @@ async def test_files_that_reappear_immediately_still_count_as_gone(tmp_path: Pat
 
 
 async def test_a_full_disk_is_not_mistaken_for_an_older_copy(tmp_path: Path) -> None:
-    """A write is counted and then rolled back, so the next transaction finds the earlier count."""
+    """The failed write is counted and then rolled back, so the next transaction reads a lower write count than expected."""
     journal, _, _ = await lived(tmp_path)
 
     def refuse(db: sqlite3.Connection) -> None:
@@ -379,7 +379,7 @@ async def test_the_original_files_are_not_trusted_if_overwritten_with_an_older_c
 
 
 @pytest.mark.usefixtures("hurry")
-async def test_reopening_waits_for_a_disk_and_reports_why_it_is_waiting(
+async def test_reopening_the_journal_waits_for_its_disk_and_reports_why(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     journal, data, old = await lived(tmp_path)
@@ -420,7 +420,7 @@ def test_an_unmounted_mount_point_is_not_accepted_as_the_disk(tmp_path: Path, mo
 
 
 @pytest.mark.parametrize("place", [FOLDER_NAME, str(DATABASE), f"{DATABASE}-wal"])
-async def test_a_node_whose_journal_was_removed_starts_again_and_rejoins(tmp_path: Path, place: str) -> None:
+async def test_a_node_restarts_and_rejoins_after_its_journal_is_removed(tmp_path: Path, place: str) -> None:
     node = Subject(tmp_path / "data", (A,), lambda kind, **facts: None, None, [], "first")
     await node.start()
     assert await node.create()

@@ -41,7 +41,7 @@ async def cluster(server: Bucket, tmp_path: Path) -> AsyncIterator[InProcessClus
         yield made
 
 
-async def test_every_node_serves_a_file_stored_only_in_the_bucket(cluster: InProcessCluster, tmp_path: Path) -> None:
+async def test_every_node_can_serve_a_file_from_the_bucket(cluster: InProcessCluster, tmp_path: Path) -> None:
     assert (await upload(cluster, A, LOGO)).kind is OutcomeKind.COMMITTED
     assert [await download(cluster, node, LOGO, offset=at) for node, at in ((B, 0), (C, 9))] == [LOGO, LOGO[9:]]
     assert not list(tmp_path.glob("*/.lfs"))
@@ -73,7 +73,7 @@ async def test_corrupt_content_is_neither_stored_nor_served(cluster: InProcessCl
     assert await cluster[C].service.files.offer(await cluster.read(C), [file_of(LOGO)]), "it may be sent again"
 
 
-async def test_uploads_are_read_back_from_a_bucket_that_ignores_checksums(server, tmp_path):
+async def test_uploads_are_verified_by_download_if_the_bucket_ignores_checksums(server, tmp_path):
     server.verifies = False
     async with InProcessCluster((A,), disks=tmp_path, **server.settings) as cluster:
         await cluster.create()
@@ -85,7 +85,7 @@ async def test_uploads_are_read_back_from_a_bucket_that_ignores_checksums(server
         assert len((await cluster.read(A)).files) == 2
 
 
-async def test_a_batch_tolerates_a_503_and_returns_429_only_for_retryable_errors(cluster, server, monkeypatch):
+async def test_a_batch_request_returns_429_only_for_retryable_bucket_errors(cluster, server, monkeypatch):
     monkeypatch.setattr(s3, "RETRY_PAUSES_S", (0, 0))
     await upload(cluster, A, b"logo")
     service, config = cluster[A].service, cluster.config(A)
@@ -128,7 +128,7 @@ async def test_a_lost_file_can_be_uploaded_again_without_permission_to_list_the_
         await files.unneeded("00", delete=False)
 
 
-async def test_health_reports_revoked_permissions_until_they_are_restored(server, tmp_path, monkeypatch):
+async def test_the_health_check_reports_revoked_permissions_until_they_are_restored(server, tmp_path, monkeypatch):
     for name in ("CHECK_S", "RECHECK_S"):
         monkeypatch.setattr(f"node.service.lfs.files.{name}", 0.02)
     async with InProcessCluster((A,), disks=tmp_path, **server.settings) as cluster:
@@ -160,7 +160,7 @@ async def test_only_old_unreferenced_files_are_pruned(cluster: InProcessCluster,
     assert await download(cluster, A, b"logo", fork) == b"logo"
 
 
-async def test_a_node_whose_clock_is_ahead_prunes_no_recent_file(cluster: InProcessCluster, server: Bucket) -> None:
+async def test_recent_files_are_not_pruned_even_if_the_node_clock_is_ahead(cluster: InProcessCluster, server: Bucket) -> None:
     await upload(cluster, A, b"logo")
     await cluster.delete()
     await cluster.create()

@@ -1,1 +1,1 @@
-"""The checkers that judge a run, with tests which show that they detect violations."""
+"""The checkers for a run's results, and tests proving that they detect violations."""

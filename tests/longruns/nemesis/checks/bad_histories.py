@@ -1,4 +1,4 @@
-"""Fixed histories: invalid ones, each with the reason why it is impossible, and valid ones that look invalid.
+"""Example histories: invalid ones, each with an explanation, and valid ones that look invalid.
 
 Each line has the form ``client start–end what = answer``, with letters as values.
 ``tests/longruns/nemesis/checks/test_linearizability.py`` requires the checker to reject every bad history and accept every good

@@ -16,7 +16,7 @@ from tests.longruns.nemesis.checks.repository_model import pushed
 from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Update, Value, shown
 
 MAINTENANCE = ("pack", "mark", "sweep", "handover", "label")
-"""Kinds of changes that move no ref, and that no client requests."""
+"""Kinds of internal change. They move no ref and are not requested by clients."""
 
 
 class Fault(Enum):
@@ -25,17 +25,17 @@ class Fault(Enum):
     LOST = "lost"
     """An acknowledged write is missing from a history, or is not at the acknowledged version."""
     GHOST = "ghost"
-    """A write is in a history although it was aborted, rejected, already present, or never requested."""
+    """A write is in a history although it was aborted, was rejected, had already been applied, or was never requested."""
     DIVERGENT = "divergent"
     """Two nodes hold different histories."""
     BROKEN = "broken chain"
     """A history has a gap, or a change that does not apply to the state before it."""
     STALE = "stale"
-    """A strong read or a write is ordered before another operation, although it began after that operation had finished."""
+    """A strong read or a write began after another operation had finished, but is ordered before that operation."""
     FUTURE = "future"
     """A read saw a write that had not begun yet."""
     WRONG_VALUE = "wrong value"
-    """The value that a read returned does not match the version that the read reported."""
+    """A read returned a value that does not match its reported version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ def check_chains(operations: Sequence[Operation], histories: Mapping[int, Sequen
 
 
 def check_histories(histories: Mapping[int, Sequence[Change]]) -> list[Violation]:
-    """Checks the histories alone. With the repository list enabled, a recreated repository restarts its version numbers."""
+    """Checks only the histories. With the repository list enabled, a recreated repository restarts its version numbers."""
     return _divergence(histories) + replay(max(histories.values(), key=len, default=()))[1]
 
 
@@ -149,12 +149,12 @@ def _applied(state: Value, change: Change) -> tuple[bool, Value]:
 
 
 def base_of(transaction: str) -> str:
-    """Strips the counter that is appended to a transaction ID when a push is retried after a definite abort."""
+    """Strips the retry counter from a transaction ID. The counter is added when a push is retried after a definite abort."""
     return transaction.partition(".")[0]
 
 
 def _owners(operations: Sequence[Operation], chain: Sequence[Change]) -> tuple[dict[int, list[Operation]], list[Violation]]:
-    """Maps each version to its operations. Reports operations whose version differs from the one reported to the client."""
+    """Maps each version to its operations. Reports an operation if its client was told a different version."""
     found: list[Violation] = []
     named = {base_of(each.transaction): each for each in operations if each.writes and each.transaction}
     nameless: dict[tuple[str, tuple[Update, ...]], list[Operation]] = {}

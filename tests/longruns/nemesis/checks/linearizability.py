@@ -21,7 +21,7 @@ from enum import Enum
 from typing import Generic, Protocol, TypeVar
 
 CONFIGURATIONS_MAX = 200_000
-"""The most configurations visited per returning call. Real histories need a few hundred; reaching the limit takes seconds."""
+"""The limit on configurations per returning call. Real histories need a few hundred; reaching the limit takes seconds."""
 
 State = TypeVar("State", bound=Hashable)
 Action = TypeVar("Action", contravariant=True)
@@ -34,7 +34,7 @@ class Model(Protocol[State, Action]):
     initial: State
 
     def step(self, state: State, action: Action) -> tuple[State, ...]:
-        """Returns the states that ``action`` can lead to. Returns () if the action's result is impossible in ``state``."""
+        """Returns the possible states after ``action``, or an empty tuple if the action's result is impossible in ``state``."""
 
     def reads(self, action: Action) -> bool:
         """Whether the action never changes the state."""
@@ -58,7 +58,7 @@ class Verdict(Enum):
 
 @dataclass(frozen=True)
 class Finding(Generic[Act]):
-    """A verdict. ``stuck`` is the call that cannot be explained. ``states`` and ``pending`` are from just before it returns."""
+    """A verdict. ``stuck`` is the unexplained call. ``states`` and ``pending`` describe the moment just before it returns."""
 
     verdict: Verdict
     configurations: int
@@ -81,7 +81,7 @@ def check_each(
 
 
 class _Search(Generic[State, Act]):
-    """Tracks all configurations that are consistent with the calls that have returned so far."""
+    """Tracks all configurations consistent with the calls completed so far."""
 
     def __init__(self, model: Model[State, Act], configurations_max: int) -> None:
         self._model = model
@@ -135,7 +135,7 @@ class _Search(Generic[State, Act]):
         return done
 
     def _return(self, bit: int) -> bool:
-        """Keeps only the configurations in which this call can return. Returns False if the search visits too many."""
+        """Keeps only the configurations in which this call can return. Returns False if the configuration limit is exceeded."""
         kept: set[tuple[State, int]] = set()
         todo = list(self._configurations)
         seen = set(todo)

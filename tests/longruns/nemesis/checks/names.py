@@ -1,11 +1,11 @@
-"""Checks operations whose names pass between repositories (N4, N5). Repositories are identified by their IDs.
+"""Checks operations on names that move between repositories (N4, N5). Repositories are identified by their IDs.
 
-1. A push belongs to the repository whose history contains it, and a read to the repository whose objects it shows.
+1. A push belongs to the repository that has the push in its history. A read belongs to the repository that has its objects.
 2. Each repository's history must be a linearization of the operations that belong to it.
 3. Each name is a register that holds an ID. A rename to the name writes the register, and every other use of the name reads
-   it. That register must be linearizable, so a request reaches only a repository that its name resolved to during the request.
+   it. That register must be linearizable, so a request reaches a repository only if the name resolved to it during the request.
 
-Names and refs are not linearizable together, and need not be: a push may commit just after its former name has passed on.
+Names and refs are not linearizable together, and need not be: a push may commit just after its repository was renamed.
 """
 
 import math
@@ -23,7 +23,7 @@ class Use:
 
     operation: Operation
     ids: tuple[str, ...]
-    """The ID that the name resolved to, or the IDs that a rename may have given the name to."""
+    """The ID to which the name resolved. For a rename, the IDs that may have received the name."""
     takes: bool = False
 
     def __str__(self) -> str:
@@ -47,7 +47,7 @@ class NameModel:
 
 @dataclass
 class FamilyFindings:
-    """The results for repositories that share their names."""
+    """The results for a group of repositories that swap names."""
 
     operations: dict[str, list[Operation]]
     """The creations, pushes and reads of each ID."""
@@ -56,8 +56,8 @@ class FamilyFindings:
 
 
 def check_family(operations: Sequence[Operation], histories: Mapping[str, Mapping[int, Sequence[Change]]]) -> FamilyFindings:
-    """Checks all operations on a family's names, given each node's final history of each ID. An ID is also its repository's
-    first name. No two pushes may have the same updates, and no repository may be read while it has no refs."""
+    """Checks the operations on a group of repositories that swap names, given their final histories on each node. An ID is also
+    the repository's first name. No two pushes may have the same updates, and no repository may be read while it has no refs."""
     chains = {id_: max(each.values(), key=len, default=()) for id_, each in histories.items()}
     belonging, violations = _attributed(operations, chains)
     for id_, own in belonging.items():
@@ -70,7 +70,7 @@ def check_family(operations: Sequence[Operation], histories: Mapping[str, Mappin
 def _attributed(
     operations: Sequence[Operation], chains: Mapping[str, Sequence[Change]]
 ) -> tuple[dict[str, list[Operation]], list[Violation]]:
-    """Returns the operations of each ID, and reports those that belong to no repository or to several."""
+    """Groups the operations by repository ID, and reports any that belong to no repository or to several."""
     pushed = {id_: {request.updates for change in chain for request in change.requests} for id_, chain in chains.items()}
     values = {id_: {(update.ref, update.new) for updates in each for update in updates} for id_, each in pushed.items()}
     belonging: dict[str, list[Operation]] = {id_: [] for id_ in chains}
@@ -97,8 +97,8 @@ def _attributed(
 
 
 def _out_of_order(operations: Sequence[Operation], chain: Sequence[Change]) -> Iterable[Violation]:
-    """Checks that no operation ended before another one began that precedes it in the history. Unlike ``check_chains``, it
-    includes unknown pushes. A search for some valid order would take too long, because these pushes never conflict."""
+    """Checks that the order of the history agrees with real time. Unlike ``check_chains``, it includes pushes with an unknown
+    outcome. A search for some valid order would take too long, because these pushes never conflict."""
     versions = {request.updates: change.version for change in chain for request in change.requests if request.updates}
 
     def place(each: Operation) -> tuple[int, bool, float]:
@@ -113,8 +113,8 @@ def _out_of_order(operations: Sequence[Operation], chain: Sequence[Change]) -> I
 
 
 def _calls(operations: Sequence[Operation], belonging: Mapping[str, Sequence[Operation]]) -> dict[str, list[Call[Use]]]:
-    """Returns the uses of each name. An unknown push that took effect has read its name at some time after its start. An
-    unknown rename may have renamed any repository of the family at any time after its start, or none."""
+    """Returns the uses of each name. If a push took effect but its outcome is unknown, it read the name at any time after its
+    start. A rename with an unknown outcome may have renamed any one repository at any time after its start, or done nothing."""
     calls: dict[str, list[Call[Use]]] = {}
     last_end = max((each.end for each in operations), default=0.0)
 

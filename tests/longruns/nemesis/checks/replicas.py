@@ -26,7 +26,7 @@ from tests.longruns.nemesis.history import ZERO, Operation, Outcome
 from tests.support.cluster.harness import GIT, git_environment, refs_of
 
 SETTLED_TIMEOUT_S = 60.0
-"""The timeout for settling after the faults. A change takes two deadlines, and detecting a dead broker takes up to 18 s."""
+"""The timeout for settling after the faults. A change can take two deadline periods, and detecting a dead broker up to 18 s."""
 
 HISTORY_TIMEOUT_S = 150.0
 """The additional time allowed for fetching missing history. After failed downloads, a node pauses for up to 30 s."""
@@ -143,8 +143,8 @@ async def _replica(cluster: FaultyCluster, number: int, name: str) -> Replica | 
 def _certified(
     seen: FinalChecks, keys: Mapping[str, Sequence[str]], name: str, number: int, replica: Replica, last: VoterSet
 ) -> None:
-    """Verifies certificates offline, using only public keys. It uses OpenSSL, whereas nodes use libsodium. If a node has
-    only inferred that a change committed, the change has no certificate until one is needed."""
+    """Verifies certificates offline, using only public keys. It uses OpenSSL, whereas nodes use libsodium. If a node has only
+    inferred that a change committed, the change has no certificate until one is needed."""
     voters = next((each.old for each in replica.handovers.values()), last)
 
     def verify(node: NodeId, message: bytes, signature: bytes) -> bool:
@@ -197,7 +197,7 @@ def _certificate(data: Mapping[str, Any]) -> Certificate:
 
 
 def look_at_disks(cluster: FaultyCluster, seen: FinalChecks, acknowledged: Mapping[str, set[str]]) -> None:
-    """Checks the disks of stopped nodes. The ``acknowledged`` oids, and all objects that they reach, must be readable."""
+    """Checks the disks of stopped nodes. All objects reachable from the ``acknowledged`` oids must be readable."""
     for name, replicas in seen.replicas.items():
         for number, replica in replicas.items():
             bare = cluster.nodes[number].place.data / seen.folders[name]

@@ -1,7 +1,7 @@
 """Models a repository sequentially, as a ref table or ``None``, and converts a run's operations into calls on that model.
 
-Aborted, rejected and unsent operations change nothing and are left out, so a read that returns one of their values is
-a violation. A refusal is never a violation: the server may refuse for its own reasons, such as being behind.
+Aborted, rejected and unsent operations change nothing and are left out. So it is a violation if a read returns one of their
+values. A refusal is never a violation: the server may refuse for its own reasons, such as being behind.
 """
 
 import math
@@ -35,7 +35,7 @@ class RepositoryModel:
 
 
 def pushed(state: Value, updates: Sequence[Update]) -> Value:
-    """Returns the ref table after an atomic push that names each ref once, or ``None`` if an old value does not match."""
+    """Returns the ref table after an atomic push, or ``None`` if an old value does not match. No ref may be updated twice."""
     if state is None or not all(_fits(state, update) for update in updates):
         return None
     table = dict(state) | {update.ref: update.new for update in updates}
@@ -43,14 +43,14 @@ def pushed(state: Value, updates: Sequence[Update]) -> Value:
 
 
 def _fits(state: Refs, update: Update) -> bool:
-    """Whether the update's old value matches the ref. For speed it builds no table, as it runs often for each pending push."""
+    """Whether the update's old value matches the ref. It runs often for each pending push, so it avoids building a table."""
     if update.old != ZERO:
         return (update.ref, update.old) in state
     return all(ref != update.ref for ref, _ in state)
 
 
 def calls_of(operations: Iterable[Operation]) -> list[Call[Operation]]:
-    """Returns the operations that a linearizable history has to explain, as calls."""
+    """Converts the operations into calls. Omits those that are irrelevant to linearizability."""
     return [
         Call(each.start, each.end if each.outcome is Outcome.COMMITTED else math.inf, each)
         for each in operations

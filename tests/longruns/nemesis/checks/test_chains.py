@@ -122,7 +122,7 @@ def named(operation: Operation, transaction: str) -> Operation:
     return replace(operation, transaction=transaction)
 
 
-def test_two_pushes_with_equal_updates_but_different_outcomes_are_distinguished() -> None:
+def test_identical_pushes_with_different_outcomes_are_distinguished() -> None:
     """Two clients delete the same ref, and only one of the deletions takes effect."""
     lines = """
     A 0–1 create =committed v1

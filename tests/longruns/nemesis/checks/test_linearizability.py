@@ -42,7 +42,7 @@ def test_removing_one_operation_makes_a_bad_history_linearizable(history: Writte
     assert Verdict.LINEARIZABLE in without
 
 
-def test_the_finding_names_the_call_that_cannot_be_explained() -> None:
+def test_the_finding_identifies_the_unexplained_call() -> None:
     stale = next(history for history in BAD if history.name.startswith("stale"))
     finding = check(MODEL, calls_of(stale.operations))
     assert finding.stuck is not None

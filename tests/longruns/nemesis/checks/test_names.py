@@ -1,4 +1,4 @@
-"""The checker of renames accepts every order that the rules allow, and finds each planted violation."""
+"""The rename checker accepts every valid order of operations, and finds each planted violation."""
 
 from dataclasses import replace
 
@@ -16,7 +16,7 @@ b 0–1 create =committed v1
 a 2–3 push a:none→a =committed v2
 b 2–3 push b:none→b =committed v2
 """
-"""In these histories, the first word of a line is the name that the client used."""
+"""In these histories, the first word of a line is the repository name used by the client."""
 
 
 def rename(name: str, to: str, start: float, renamed: str = "", outcome: Outcome = Outcome.COMMITTED) -> Operation:

@@ -46,7 +46,7 @@ class LoadOptions:
     pause: float = 0.0
     """Seconds between two pushes of a client."""
     again: int = 1
-    """0 disables the client that re-pushes a branch. It uses a different node for each push, which delays the other clients."""
+    """0 disables the client that re-pushes a branch. That client changes nodes for each push, and so delays the others."""
     kill_every: float = 0.0
     sweep_every: float = 0.0
     join_packs: int = 128
@@ -72,7 +72,7 @@ class LoadRun:
         return Client(f"node-{(node := NODES[number % len(NODES)])}", self.cluster.url(node), self.name, 60.0)
 
     def read(self, number: int) -> None:
-        """Repeatedly clones and then fetches three times. git verifies that it has every object that the refs reach."""
+        """Repeatedly clones and then fetches three times. git verifies that all reachable objects have arrived."""
         node, copy = NODES[number % len(NODES)], self.cluster.folder / f"reader-{number}"
         for turn in count():
             if self.over.is_set():

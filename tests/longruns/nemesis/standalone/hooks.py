@@ -73,7 +73,7 @@ class Judge:
         return (204 if fate == "taken" else 500), {}
 
     def _fate(self) -> str:
-        """Picks a response. The first picks go through every kind of response, so that even a short run covers all kinds."""
+        """Picks a response. Every kind is used once at the start, so that even a short run covers them all."""
         return next((fate for fate in FATES if not self.faults[fate]), self._chance.choices([*FATES], [*FATES.values()])[0])
 
     def _check(self, posted: Posted) -> None:

@@ -46,7 +46,7 @@ class Rounds:
     def play(self, fault: str, together: int, *, rival: bool) -> None:
         taker, *peers = self._chance.sample(NODES, 3)
         names = [self._cluster.create(f"unknown/r{next(self._numbers)}") for _ in range(together)]
-        for name in names:  # the receiving node now owns the round, so it proposes without a claim
+        for name in names:  # makes the receiver own the round, so that it proposes without a claim
             self._commit(taker, name)
         unknown = self._push_into_fault(fault, taker, peers, names)
         self._lose_disk(fault, taker, peers)

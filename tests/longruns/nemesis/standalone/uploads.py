@@ -43,7 +43,7 @@ class Run:
         """Held while the disks are checked after an upload, and while a disk is destroyed."""
 
     def upload(self, number: int) -> None:
-        """Uploads a file, retrying until it gets a 200, as git-lfs does."""
+        """Uploads a file, retrying until the server responds with 200, as git-lfs does."""
         rng = random.Random(f"{self.seed} {number}")
         content = rng.randbytes(1000) * int(1000 * rng.uniform(min(1, self.mb), self.mb))
         file = file_of(content)
