@@ -7,7 +7,7 @@ from node.config import Config
 from node.protocol.consensus.outcome import Outcome
 
 REST_ROOTS = RESERVED - {SYSTEM, "operator", "anonymous", "everybody", "all", "read", "write", "admin"}
-"""First path segments that are never an owner's name. The other reserved names may own repositories that predate accounts."""
+"""First path segments that never name an owner. Other reserved names can: their repositories may predate accounts."""
 
 
 def base_url(config: Config, scope: Scope) -> str:
@@ -17,7 +17,7 @@ def base_url(config: Config, scope: Scope) -> str:
 
 
 def transaction_path(outcome: Outcome) -> str:
-    """The path includes the repository and base version, so any node can answer even if all records of the transaction are
-    lost. Repository names need no escaping."""
+    """Returns a transaction's URL path. It includes the repository and base version, so any node can answer even if all
+    records of the transaction are lost. Repository names need no escaping."""
     path, base = f"/transactions/{outcome.txn}", outcome.base
     return f"{path}?repo={base.repository}&base={base.version}" if base else path

@@ -1,4 +1,4 @@
-"""The ASGI application. FastAPI serves REST, and separate applications serve git, peers and the web UI. Each has middleware.
+"""The ASGI application. FastAPI serves REST. Git, peers and the web UI each have their own application and middleware.
 
 Three of FastAPI's features are switched off: its documentation pages (they load scripts from other sites), its redirects for
 trailing slashes (they would change git URLs), and its telemetry (it is not used, and costs time on every request).
@@ -148,7 +148,7 @@ def create_app(
         app.include_router(router, dependencies=authorizer)
     app.state.config = config
     app.sub_path = SubPath.of(config, service) if config else None
-    app.state.routers = routers  # FastAPI wraps routers and hides their methods, which a 405 response must list
+    app.state.routers = routers  # a 405 response must list the allowed methods, but FastAPI hides them
     app.add_middleware(routed)
     app.add_middleware(RequestMiddleware, request_log, rest=config)
     return app
@@ -168,7 +168,7 @@ def _forwarded(app: ASGIApp, config: Config, forwarding: HttpForwarding, ssh: Ss
 
 class _Application(FastAPI):
     """FastAPI, extended to report its own errors as problem documents. ``smart_http`` and ``replicate`` bypass FastAPI's
-    routing, because its overhead per request exceeds the whole cost of answering a peer's query."""
+    routing, because the routing alone takes longer than answering a peer's query."""
 
     sub_path: SubPath | None = None
     forwarded: ASGIApp | None = None

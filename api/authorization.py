@@ -33,7 +33,7 @@ class On(Enum):
     NOTHING = "nothing"
     """Open to every client, with any credential or none."""
     SELF = "self"
-    """Any valid credential is enough. The handler or service checks the rights once it knows the request's target."""
+    """Any valid credential is enough. The handler or service checks the rights later, when the request's target is known."""
     CLUSTER = "cluster"
     REPOSITORY = "repository"
     """The repository named in the path."""
@@ -88,7 +88,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,
     ("GET", "/transactions/{transaction_id}"): ANYBODY,  # the transaction's record names the repository
     ("GET", "/access"): ANYBODY,  # filtered to the records that the caller may edit
-    ("GET", "/access/log"): ANYBODY,  # filtered to changes of those records
+    ("GET", "/access/log"): ANYBODY,  # filtered to changes of records that the caller may edit
     ("PATCH", "/access"): ANYBODY,  # the body names the records
     ("POST", "/tokens"): ANYBODY,  # the body names the holder
     ("GET", "/-/quotas/{owner}"): ANYBODY,  # filtered to what the caller may read
@@ -134,9 +134,9 @@ GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
 """The right that each git service requires, both for the advertisement and for the requests that follow it."""
 
 NOT_FORWARDED = frozenset({f"{_ONE}/voters", f"{_ONE}/outposts", f"{_ONE}/outposts/{{region}}"})
-"""Repository routes that a node can serve even if it does not store the repository."""
+"""Routes that are never forwarded, because a node can serve them without storing the repository."""
 ON_VOTERS = frozenset({f"{_ONE}/replicas", f"{_ONE}/sweep"})
-"""Reads that a read replica cannot answer."""
+"""Read routes that must run on a voter rather than on a read replica."""
 
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
 """Routes that are not tied to a repository and are requested very often, for example by every CLI command."""
@@ -169,7 +169,7 @@ class Authorizer:
                 name = request.state.name = nearest(access, found, request.scope) if has_outpost_route(path) else found
             elif path.startswith(("/scrub/", "/repair/")) and access.snapshot.lists.enabled:
                 lists, typed = access.snapshot.lists, named(request)
-                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # accept ids from alarms, but prefer names
+                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms print ids; a name wins over an id
                 request.state.name = typed if is_id or "id" in request.query_params else lists.resolve(typed)
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
             self._rate_limiter.count(client_of(access, who, request.scope))
@@ -192,7 +192,7 @@ async def admitted(
     read: bool = False,
 ) -> Who:
     """Authorizes and identifies the caller. Refused requests are rate-limited by address, because an invalid token has no name.
-    ``read`` marks a request that changes nothing, even though it requires more than read access.
+    Set ``read`` for a request that changes nothing but requires more than read access.
 
     Raises:
         AccessRefused, Problem.
@@ -216,7 +216,7 @@ async def admitted(
 
 
 def note(access: Access, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
-    """Logs every operator request and every read of a non-public repository, because history records neither."""
+    """Logs every operator request and every read of a non-public repository, because history does not record them."""
     if access.open:
         return
     if who.holder == CLUSTER or (reads and repository and not access.snapshot.repository(repository).public):
@@ -264,7 +264,7 @@ def by(request: Request) -> Credential:
 
 
 def named(request: Request) -> RepositoryName:
-    """Returns the repository in the URL path. The name is resolved if the route needs a repository right, else it is an ID."""
+    """Returns the repository in the URL path. It is a name if the route needs a repository right, and otherwise an ID."""
     resolved: RepositoryName | None = getattr(request.state, "name", None)
     return resolved or RepositoryName.parse("{owner}/{repo}".format_map(request.path_params))
 
@@ -286,7 +286,7 @@ def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
     """Returns the secret in a request's ``Authorization`` headers, or an empty string if there is no such header.
 
     With ``basic``, the secret may also be the Basic password or user name. REST refuses Basic from browsers, which attach a
-    saved password even to cross-site requests. Browsers send ``Origin`` whenever another site could write or read.
+    saved password even to cross-site requests. Any browser request that another site could exploit has ``Origin``.
 
     Raises:
         Problem: 400 if the headers have any other form.

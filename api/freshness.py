@@ -41,7 +41,7 @@ class Freshness:
 
 
 def freshness_of(consistency: Sequence[str], min_version: Sequence[str], config: Config) -> Freshness:
-    """Parses all values of the two headers. An invalid value raises a ``Problem`` (400) that lists the allowed ones."""
+    """Parses the consistency and minimum-version headers. Raises a ``Problem`` (400) that lists the allowed values."""
     return Freshness(_consistency(consistency, config), _version(min_version))
 
 

@@ -26,5 +26,5 @@ def require_complete(register: Register) -> None:
 
 
 def is_about_content(path: str) -> bool:
-    """Whether a path of the REST APIs names something in a repository, rather than the repository or its settings."""
+    """Whether a REST path refers to a repository's contents, rather than to the repository itself or its settings."""
     return bool((found := _BELOW_REPOSITORY.search(path)) and found[1] not in _SETTINGS)

@@ -15,7 +15,7 @@ _CONSISTENCY, _MIN_VERSION = CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HE
 
 
 def has_outpost_route(path: str) -> bool:
-    """Whether an outpost may serve this REST route. Outposts serve refs and contents, not settings, history, locks or forks."""
+    """Whether an outpost may serve this REST route. Outposts serve only refs and contents."""
     if path.removeprefix(_GITHUB).startswith(_SETTINGS + _METADATA):
         return False
     return path in _NATIVE or (path.startswith(_GITHUB) and path != f"{_GITHUB}forks")
@@ -32,5 +32,5 @@ def nearest(access: Access, name: RepositoryName, scope: Scope) -> RepositoryNam
 
 
 def region_of(name: RepositoryName) -> str:
-    """Returns the region of the outpost that serves a request, or an empty string for the home repository."""
+    """Returns the region of the outpost that serves a request, or an empty string if the home repository serves it."""
     return name.outpost.region if isinstance(name, Resolved) and name.outpost else ""

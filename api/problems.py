@@ -1,7 +1,7 @@
 """The catalogue of error types, and their encoding as ``application/problem+json`` (RFC 9457).
 
-Each type has a stable URI path (``/problems/<slug>``, served and documented), a status and a title. ``detail`` says what to do
-about this occurrence. Problems never echo long client input, and never show a traceback.
+Each type has a stable URI path (``/problems/<slug>``, served and documented), a status and a title. ``detail`` tells the
+client what to do in this case. Problems never echo long client input, and never show a traceback.
 """
 
 import json

@@ -10,7 +10,7 @@ _RANGE = re.compile(rb"bytes=([0-9]{1,18})-([0-9]{1,18})?")
 
 
 def range_of(header: bytes, size: int) -> tuple[int, int] | None:
-    """Parses a single range with a start offset into (first, end). Other forms are ignored (RFC 9110). Raises ``Problem``."""
+    """Parses ``bytes=N-`` or ``bytes=N-M`` into (first, end). Other forms are ignored (RFC 9110). Raises ``Problem``."""
     found = _RANGE.fullmatch(header.strip())
     if found is None or (found[2] and int(found[2]) < int(found[1])):
         return None

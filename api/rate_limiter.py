@@ -38,7 +38,7 @@ class RateLimiter:
         self._archives = TokenBuckets()
 
     def count(self, client: str) -> None:
-        """Counts one request. The limit does not apply to operators, or in an open cluster, where clients have no names.
+        """Counts one request. Operators are exempt. So are the clients of an open cluster, because they have no names.
 
         Raises:
             Problem: 429.

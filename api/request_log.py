@@ -1,7 +1,7 @@
 """Counts and logs the result of each request when its response ends.
 
 The HTTP status does not identify the result (W1): stock git receives "too busy" and "no quorum" with status 200, and a clone
-may fail after a 200. So the code that writes such a response records its meaning in the request's ``RequestLogEntry``.
+may fail after a 200. So the code that writes such a response records the real result in the request's ``RequestLogEntry``.
 """
 
 import re
@@ -36,7 +36,7 @@ log = structlog.get_logger(__name__)
 
 @dataclass(slots=True)
 class RequestLogEntry:
-    """One request's log fields. Only ``route`` and ``result`` become metric labels, because their values are fixed (W3)."""
+    """One request's log fields. Only ``route`` and ``result`` are metric labels, as they have few possible values (W3)."""
 
     request_id: str
     route: str = "rest"

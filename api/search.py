@@ -1,4 +1,4 @@
-"""``/repos/{owner}/{repo}/search``: ``git grep``, run by the workers of the web UI within their limits."""
+"""``/repos/{owner}/{repo}/search``: runs ``git grep`` in the web UI's worker pool, under that pool's limits."""
 
 from typing import Annotated
 

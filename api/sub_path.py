@@ -61,7 +61,7 @@ class SubPath:
         return with_root
 
     def _is_owner(self, scope: Scope, following: str) -> bool:
-        """Whether a proxy has already stripped the prefix, and the path now starts with an owner that has the same name."""
+        """Whether the path starts with an owner named like the prefix. If so, a proxy has already stripped the real prefix."""
         owner = self._parts[1].lower()
         if following in _ROUTES:
             return False

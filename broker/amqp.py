@@ -104,7 +104,7 @@ class AmqpTransport:
             self.counters[OUTDATED] += 1
             return True
         if self._publisher.link.user == self._codec.me and user != opened.sender:
-            # The broker verifies user_id. If this node logs in under its node id, every node is expected to do so.
+            # The broker verifies user_id. If this node's broker user is its node id, the same is expected of every node.
             return self._refuse("wrong user", f"{opened.sender}'s message came from {user}")
         if self._mailbox is not None:
             self._mailbox.deliver(opened.sender, opened.messages)

@@ -55,7 +55,7 @@ _FROM_NEWEST_EPOCH = frozenset(name for name, kind in BY_NAME.items() if kind.fr
 
 MESSAGES_MAX = 64
 MESSAGES_BYTES_MAX = 1024 * 1024
-"""The limits on the number and total size of an envelope's messages. A larger message is sent alone (M2)."""
+"""The limits on the number and total size of an envelope's messages. A message above the size limit is sent alone (M2)."""
 
 _log = logging.getLogger(__name__)
 log = structlog.get_logger()
@@ -132,8 +132,8 @@ class Codec:
         levels: LevelState | None = None,
         wall_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
     ) -> None:
-        """If ``members`` is given, other senders are refused without a signature check. Without ``levels``, the codec works
-        at the highest level."""
+        """If ``members`` is given, non-members are refused before their signature is checked. Without ``levels``, the codec
+        uses the highest cluster level."""
         self.cluster = cluster
         self.me = me
         self.origins = origins

@@ -38,7 +38,7 @@ DELIVERY_BYTES_MAX = 512 * 1024**2
 """RabbitMQ's maximum message size. A message above pika's limit would cause a disconnect, and be redelivered each time."""
 BACKOFF_FIRST_S = 0.1
 BACKOFF_LAST_S = 2.0
-"""The longest pause between attempts, chosen so that writes resume within 5 s of a broker's return."""
+"""The longest pause between attempts. It is chosen so that writes resume within 5 s after a broker is back."""
 
 _log = logging.getLogger(__name__)
 # Silence pika, which logs up to ten tracebacks for one lost connection. The callbacks receive the same information.
@@ -63,8 +63,8 @@ def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callabl
 
 
 class _Lookup:
-    """A DNS lookup whose callback never runs after cancellation. pika's own lookup runs the callback if it finished just before
-    being cancelled, and pika then opens a socket for a connection that is already closed."""
+    """A DNS lookup whose callback never runs after cancellation. pika's own lookup still runs the callback if the result came
+    just before the cancellation. pika then opens a socket for a connection that is already closed."""
 
     def __init__(self, addresses: Awaitable[Any], on_done: Callable[[Any], None]) -> None:
         self._on_done = on_done
@@ -90,7 +90,7 @@ class _Services(_AsyncioIOServicesAdapter):
         return _Lookup(coro, on_done)
 
     def create_streaming_connection(self, *arguments: Any, **named: Any) -> Any:
-        """Fails at once if the broker resets a new connection. pika would raise in the event loop and wait for its timeout."""
+        """Fails at once if the broker resets a new connection. pika alone would raise in the event loop, and then time out."""
         try:
             return super().create_streaming_connection(*arguments, **named)
         except ValueError as error:
@@ -98,7 +98,7 @@ class _Services(_AsyncioIOServicesAdapter):
 
 
 class Session:
-    """One connection to the broker, which is open until ``lost`` is done."""
+    """One connection to the broker. The ``lost`` future completes when the connection closes."""
 
     def __init__(self, parameters: pika.URLParameters, on_blocked: Callable[[str], None]) -> None:
         """Must run inside the loop."""
@@ -146,7 +146,7 @@ class Session:
     async def call(
         self, method: Callable[..., Any], *, what: str, channel: Any = None, timeout_s: float = CALL_TIMEOUT_S
     ) -> Any:
-        """Runs one AMQP method, given as ``method(callback)``. The call fails if a spare ``channel`` closes."""
+        """Runs one AMQP method, given as ``method(callback)``. The call fails if the given spare ``channel`` closes."""
         answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         if channel is not None:
             channel.add_on_close_callback(self.guard(lambda _, reason: _resolve(answer, LinkLost(_describe(reason)))))
@@ -199,7 +199,7 @@ class Link:
         probe: Callable[[Session], Awaitable[None]] | None = None,
     ) -> None:
         """``name`` is shown for the connection in RabbitMQ's management UI. ``url`` is a comma-separated list of brokers.
-        ``turned`` is set whenever ``up`` may have changed. ``probe`` makes a call that a working broker answers."""
+        The ``turned`` event is set whenever ``up`` may have changed. ``probe`` checks that the broker responds."""
         self.name = name
         self.reconnects = 0
         self.callback_errors = 0
@@ -229,7 +229,7 @@ class Link:
 
     @property
     def address(self) -> str:
-        """The address of the connected broker or, while the link is down, of the broker that ``problem`` describes."""
+        """The address of the connected broker. While the link is down, it is the broker that ``problem`` refers to."""
         return self._address
 
     @property
@@ -356,7 +356,7 @@ def _describe(error: BaseException) -> str:
 
 
 def _inner(error: BaseException) -> BaseException | None:
-    """Returns the cause of a pika exception, found in its workflow's attempts, a phase's exception, or its first argument."""
+    """Returns the cause of a pika exception. pika stores it in a list of attempts, an attribute, or the first argument."""
     attempts = getattr(error, "exceptions", None)
     found = attempts[-1] if attempts else getattr(error, "exception", None) or next(iter(error.args), None)
     return found if isinstance(found, BaseException) else None

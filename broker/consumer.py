@@ -26,7 +26,7 @@ UNACKNOWLEDGED_MAX = PREFETCH // 4
 _log = logging.getLogger(__name__)
 
 Deliver = Callable[[str | None, bytes], bool]
-"""Takes the publisher's broker user and the body. Returns whether the message is accepted; a rejected one is dead-lettered."""
+"""A function of the publisher's broker user and the message body. It returns false to dead-letter the message."""
 
 
 class Consumer:

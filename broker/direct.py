@@ -39,9 +39,9 @@ TURN_S = 60.0
 """How long a download waits for a free connection to the peer, if all connections are transferring packs."""
 CHUNK_BYTES = 256 * 1024
 HOLD_S = 1.0
-"""How long a response is held open, so that it can carry messages back to the requesting peer, usually the reply."""
+"""How long a response is held open, so that it can carry messages (usually the reply) back to the requesting peer."""
 HELD_MAX = 8
-"""The limit on responses held open for one peer. More would use up the connections that the peer needs for queries."""
+"""The limit on responses held open for one peer. A higher limit would leave the peer no connections for queries."""
 SEND_TIMEOUT_S = HOLD_S + 2.0
 STOP_S = 0.5
 """How long a stopping node continues to send pending messages, usually its last votes."""
@@ -83,7 +83,7 @@ class HttpPeers:
         return self._mutual.client(peer) if self._mutual else self._by_authorities()
 
     def set_urls(self, urls: Mapping[NodeId, str]) -> None:
-        """Replaces the peers, and closes the connections to those that have left or moved."""
+        """Replaces the peers' URLs. Closes the connections to peers that were removed or have a new URL."""
         before, self._urls = self._urls, {node: url.rstrip("/") for node, url in urls.items() if node != self.codec.me}
         for pools, size in (
             (self._quick, CONNECTIONS_PER_PEER),
@@ -128,7 +128,7 @@ class HttpPeers:
             self._outstanding -= 1
 
     async def show_voucher(self, to: NodeId, voucher: bytes) -> bytes:
-        """Implements ``ports.ShowVoucher``. Any certificate is accepted, as the voucher and reply are signed and not secret."""
+        """Implements ``ports.ShowVoucher``. Accepts any certificate, as both messages are signed and contain no secret."""
         if to not in self._urls or self._stopped:
             raise PeerUnreachable(f"{to} is not a peer")
         peer = HttpPeer(self._urls[to], 1, unverified_context)
@@ -254,7 +254,7 @@ class DirectTransport:
     One request carries messages in both directions: the response is held briefly, to carry the next envelope for the sender.
     So a vote needs no request of its own, and can reach a peer that this node cannot connect to.
 
-    Messages in a response are lost if the peer has disconnected, which this node notices only by the peer's silence. Commits
+    Messages in a response are lost if the peer has disconnected, and this node gets no error when that happens. Commits
     are never resent, so they are never put in a response."""
 
     name = "direct"
@@ -333,7 +333,7 @@ class DirectTransport:
                 self._mailbox.deliver(opened.sender, opened.messages)
 
     async def receive(self, opened: Opened) -> bytes:
-        """Delivers a peer's messages. Returns the next envelope for that peer, or empty bytes if none comes in ``HOLD_S``."""
+        """Delivers a peer's messages. Returns the next envelope for that peer, or ``b""`` if none is ready in ``HOLD_S``."""
         if self._mailbox is None:
             raise PeerUnreachable("this node is stopping")
         self._mailbox.deliver(opened.sender, opened.messages)

@@ -25,7 +25,7 @@ REQUEST_BYTES_MAX = OBJECTS_BYTES_MAX + HEADER_BYTES_MAX
 
 REQUESTS = "mail"
 REPLIES = "answers"
-"""The names that replace a kind's ``word`` when an envelope contains several requests or several replies."""
+"""Used instead of a kind's ``word`` for an envelope that contains several requests or several replies."""
 MANY = "gitquorum.mail.v1"
 """The AMQP property ``type`` of an envelope with several messages."""
 
@@ -39,7 +39,7 @@ class Kind:
     """The last part of ``/replicate/{word}``, and of a routing key."""
     bytes_max: int
     answers: tuple[str, ...] = ()
-    """The ``word`` of each kind that may answer this one. It is empty for replies and for commits."""
+    """The possible reply kinds, each given by its ``word``. Empty for commits and for kinds that are themselves replies."""
     from_newest_epoch: bool = False
     """If true, the message reports a repository's state, and is accepted only from its sender's newest epoch (R4). Heartbeats
     and rejoin messages are used to compare epochs, so they are accepted from any epoch."""

@@ -4,8 +4,8 @@ It does not use publisher confirms. The peer's vote serves as the confirmation, 
 peer (a classic queue lost 2,978 of 2,978 unconfirmed messages to a ``kill -9``; a publish to a missing queue is confirmed). For
 the same reason messages are not persistent. The ``mandatory`` flag is set, so an unroutable message is returned at once.
 
-An envelope with one message has that message's kind as AMQP ``type`` and in its routing key. An envelope with several messages
-counts their kinds in its headers (M6).
+For an envelope with one message, the AMQP ``type`` and the routing key name that message's kind. For an envelope with several
+messages, the headers give the number of messages of each kind (M6).
 """
 
 import asyncio
@@ -25,15 +25,15 @@ from node.protocol.messages import Message, Prepare
 from node.protocol.model.ids import NodeId
 
 EXPIRATION_MS = 24 * 60 * 60 * 1000
-"""This expiry only cleans up old messages, such as copies on ``gitquorum.inspect``. Queues that nodes consume have a shorter
-limit (``topology.py``)."""
+"""The message expiry. It only cleans up old messages, such as copies on ``gitquorum.inspect``. The nodes' own queues have a
+shorter limit (``topology.py``)."""
 
 VERSIONED = ("position", "base", "committed")
 """The fields that may hold a message's position. The first one that is set is used."""
 NAMED_MAX = 10
 """The limit on how many repositories the headers of one envelope list."""
 UNSENT_BYTES_MAX = 64 * 1024 * 1024
-"""The limit on buffered output. Output piles up for a few seconds until a paused or unreachable broker is disconnected."""
+"""The limit on buffered output. If a broker is paused or unreachable, output piles up for seconds before the disconnect."""
 
 
 class Publisher:

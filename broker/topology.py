@@ -105,7 +105,7 @@ class Topology:
 
 @dataclass(frozen=True, slots=True)
 class Permissions:
-    """One user's permissions, as the regular expressions that RabbitMQ expects; ``topics`` are (exchange, write, read)."""
+    """One user's permissions, as RabbitMQ regular expressions. Each entry of ``topics`` is (exchange, write, read)."""
 
     user: str
     configure: str
@@ -116,7 +116,7 @@ class Permissions:
 
 @dataclass(frozen=True, slots=True)
 class BrokerLimits:
-    """What one user, or the whole vhost, may have open at once."""
+    """The limits on open connections, channels and queues, for one user or for the whole vhost."""
 
     connections: int
     channels: int | None = None
@@ -146,7 +146,7 @@ def routing_key(sender: NodeId, receiver: NodeId, word: str) -> str:
 
 
 def for_node(node: NodeId, inspect_length: int, queue_type: QueueType = "classic") -> Topology:
-    """What ``node`` declares when it connects: the shared parts, and its own queues."""
+    """Returns the topology that ``node`` declares when it connects: the shared parts, and its own queues."""
     return for_cluster([node], inspect_length, queue_type)
 
 
@@ -182,8 +182,8 @@ def permissions(node: NodeId) -> Permissions:
     queue, and read on the exchange and on the topic. So a node cannot bind its queue to another node's messages or dead
     letters. Permission to configure includes deleting, but the inspect queue is the only shared part that a node may configure.
 
-    A node must be able to redeclare and rebind whatever was deleted. So it could still give its own queues other arguments,
-    including a dead-letter key in another node's name, and use its own id in bindings of the shared queues and exchanges.
+    A node must be able to redeclare and rebind anything that was deleted. So it can still change its own queues' arguments,
+    even to a dead-letter key in another node's name. It can also bind the shared queues and exchanges with its own id.
     """
     own = "|".join(re.escape(queue) for queue in (inbox(node), replies(node)))
     shared = "|".join(re.escape(name) for name in (EXCHANGE, DEAD_EXCHANGE, DEAD_QUEUE, INSPECT_QUEUE))
@@ -258,14 +258,14 @@ def definitions(
 
 
 def definitions_of_new(node: str, password: str, members: Sequence[NodeId]) -> dict[str, Any]:
-    """Returns the user and the raised limits to import into a running broker for a new node. The node declares its queues."""
+    """Returns the definitions to import into a running broker for a new node: its user and higher limits, but no queues."""
     alone = definitions([NodeId(node)], {node: password}, 0)
     alone["parameters"][0]["value"] = dict(vhost_limits(members))
     return {part: alone[part] for part in ("users", "permissions", "topic_permissions", "parameters")}
 
 
 def _word(node: NodeId) -> str:
-    """Encodes a node id as one word of a routing key. Dots separate words, and ids may contain dots but no percent sign."""
+    """Encodes a node id as one word of a routing key. Dots separate words, so they are percent-encoded. Ids have no ``%``."""
     return node.replace(".", "%2E")
 
 

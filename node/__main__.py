@@ -74,7 +74,7 @@ def serve(
 
 def main(arguments: list[str] | None = None) -> int:
     """Runs the command. Every expected failure becomes one line on stderr and an exit code."""
-    if arguments is None:  # if arguments are passed, this runs inside the caller's process, whose GC must stay enabled
+    if arguments is None:  # a caller that passes arguments shares this process, so leave its GC enabled
         gc.disable()  # ``resume_collection`` enables it again
     try:
         app(arguments, standalone_mode=True)

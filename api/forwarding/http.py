@@ -39,7 +39,7 @@ _HOP_BY_HOP = frozenset(
 ) | {b"x-request-id", CONTEXT_HEADER.encode(), SIGNATURE_HEADER.encode(), OFFER_HEADER.encode()}
 _PRINTABLE = bytes(range(0x21, 0x7F)).replace(b"#", b"")
 _IN_A_PATH = "/:@!$&'()*+,;=\\"
-"""The characters that stay unescaped. A voter would refuse an escaped backslash."""
+"""The characters that are not escaped in a forwarded path. Backslash is included, because voters refuse it when escaped."""
 _END: Message = {"type": "http.request", "body": b"", "more_body": False}
 
 
@@ -124,7 +124,7 @@ class HttpForwarding:
 
 
 class _Body:
-    """Buffers a small request body, because the create and fork handlers read the repository's name from it."""
+    """Buffers a small request body for resending, because the create and fork handlers consume it before forwarding."""
 
     def __init__(self, receive: Receive) -> None:
         self.kept = bytearray()

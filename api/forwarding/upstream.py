@@ -4,8 +4,8 @@ The body is sent only after ``100 Continue``. So a voter that is down, frozen, o
 the next voter can be tried. Once a body has been sent, the outcome is unknown unless the voter answers.
 
 A request is first sent as an offer. A voter that is cut off from the others declines the offer before reading or doing
-anything. If no voter accepts, the first one that declined gets the request anyway: it can still serve a local read, or report
-which nodes are missing from the quorum. Release 0.3.0 ignores the offer header and never sends it.
+anything. If no voter accepts, the request goes to the first voter that declined. That voter can still serve a local read, or
+report which nodes are missing from the quorum. Release 0.3.0 ignores the offer header and never sends it.
 """
 
 import asyncio
@@ -29,11 +29,11 @@ from node.service.routing import NodeRouting, RoutedRequest
 PATH = "/replicate/forward/"
 CONTEXT_HEADER, SIGNATURE_HEADER = "x-gitquorum-forwarded", "x-gitquorum-signature"
 OFFER_HEADER = "x-gitquorum-offer"
-"""Marks a request that the voter may decline; the value is ``read`` or ``write``. A voter that declines sends ``declined``."""
+"""Marks a request as an offer, with the value ``read`` or ``write``. A voter declines by returning the value ``declined``."""
 
 CONNECT_S, IDLE_S = 2.0, 12.0
 SILENT_S = 5.0
-"""How long a voter that has accepted a request may appear to be down before this node abandons the request."""
+"""An accepted request is abandoned after its voter has appeared to be down for this long."""
 STALL_S = 3600.0
 """How long to wait for data from a live voter after the whole request has been sent."""
 PIECE_BYTES = 256 * 1024
@@ -44,7 +44,7 @@ _ERRORS = (aiohttp.ClientError, OSError)
 
 
 class VoterLost(Exception):
-    """The connection to a voter failed after it may have acted on the request."""
+    """The connection to a voter failed, and the voter may already have acted on the request."""
 
     def __init__(self, node: NodeId, txn: TxnId) -> None:
         super().__init__(f"{node}, which stores this repository, stopped answering")
@@ -58,7 +58,7 @@ class VoterLost(Exception):
 class Outgoing:
     repository: RepoId
     method: str
-    """The method is GET or HEAD if the request is safe to repeat, and otherwise POST, as aiohttp would retry PUT and DELETE."""
+    """GET or HEAD if the request is safe to repeat. All other requests use POST, because aiohttp retries PUT and DELETE."""
     target: str
     """Percent-encoded path below ``PATH``, with the query."""
     context: str
@@ -68,19 +68,19 @@ class Outgoing:
     headers: Sequence[tuple[str, str]] = ()
     body: Callable[[], AsyncIterator[bytes]] | None = None
     buffered: bool = False
-    """Whether ``body`` can be resent. If so, the request can go to the next voter when a voter reports that it did nothing."""
+    """Whether ``body`` can be resent to the next voter after a voter reports that it did not process the request."""
     node: NodeId | None = None
     """If set, the only node to try."""
 
 
 class Upstream:
-    """This node's connections for forwarding. Each client request uses at most one."""
+    """The connections over which this node forwards requests. Each client request uses at most one connection."""
 
     def __init__(self, routing: NodeRouting, tls: Callable[[NodeId], ssl.SSLContext | None]) -> None:
         self.routing = routing
         self._tls = tls
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
-        """The client sessions. The key is true for the session that opens a new connection for every request."""
+        """The client sessions, keyed by whether the session opens a new connection for every request."""
 
     async def close(self) -> None:
         for session in list(self._sessions.values()):
@@ -161,7 +161,7 @@ class Upstream:
 
 
 class _Request(aiohttp.ClientRequest):
-    """Suppresses aiohttp's stray exception when a connection closes before ``100 Continue``. Reading the response fails too."""
+    """Suppresses aiohttp's redundant exception when a connection closes before ``100 Continue``. The next read fails anyway."""
 
     async def write_bytes(self, *args: Any, **kwargs: Any) -> None:
         with suppress(ConnectionError):
@@ -199,7 +199,7 @@ class _Attempt:
             yield piece
 
     def refused(self, response: aiohttp.ClientResponse) -> bool:
-        """Whether another voter should get the request. Only a response from the voter's handler echoes the signature."""
+        """Whether to try another voter. A response that echoes the signature came from the voter's handler, and is final."""
         if SIGNATURE_HEADER in response.headers:
             return False
         certain = response.status == HTTPStatus.MISDIRECTED_REQUEST

@@ -38,7 +38,7 @@ UPLOAD_PACK_V2 = (
 RECEIVE_PACK = b"report-status report-status-v2 delete-refs side-band-64k quiet atomic ofs-delta push-options"
 
 _OLD_GIT = re.compile(rb"git/2\.(29|3[0-9]|40)\.")
-"""In a SHA-256 clone, these versions reject the usual placeholder line of an empty SHA-1 repository."""
+"""Git versions that, when pushing from a SHA-256 clone, reject the usual placeholder line of an empty SHA-1 repository."""
 
 PIECE_BYTES = 64 * 1024
 """The size of one piece. A stalled client ties up a few pieces in memory. Annotated tags can double the size of a piece."""
@@ -49,7 +49,7 @@ Lines = Callable[[Mapping[RefName, Ref], Sequence[RefName]], list[str]]
 
 
 async def prepared(advertise: Callable[[Register], Iterator[bytes]], register: Register) -> Iterator[bytes]:
-    """Calls ``advertise``, which lists and sorts the refs. That happens in a thread if the refs are read from disk (N7)."""
+    """Calls ``advertise`` to list and sort the refs. The call runs in a thread if the refs must be read from disk (N7)."""
     return advertise(register) if register.refs.resident is register.refs else await asyncio.to_thread(advertise, register)
 
 
@@ -91,11 +91,11 @@ def receive_pack(register: Register, before: bytes = b"", user_agent: bytes = b"
 
 
 def _other_formats(register: Register) -> bytes:
-    """Offers the remaining formats, so that git sends a first push in any format. The node either takes the format of that
-    push or explains its refusal.
+    """Advertises the other object formats, so that git sends the first push whatever its format. The node then either adopts
+    that format or explains why it refuses the push.
 
-    The separator is a tab. git accepts it, and other clients take the text for a part of the agent. With a space, go-git would
-    refuse the repeated capability."""
+    The formats are separated by tabs. git accepts tabs, and other clients treat the text as part of the agent string. With
+    spaces, go-git would refuse the repeated capability."""
     return b"".join(b"\t" + _capability(each) for each in ObjectFormat if each is not register.object_format)
 
 

@@ -31,7 +31,7 @@ PACE_BYTES_S = 256
 
 
 class BodyRefused(Exception):
-    """The body was rejected, and none of it was used. Resending the same body can help only after a timeout."""
+    """The body was rejected, and none of it was used. Retrying with the same body helps only if the cause was a timeout."""
 
 
 class ClientGone(BodyRefused):

@@ -39,7 +39,7 @@ class Budget:
     """The memory that all large requests share."""
 
     def __init__(self, request_bytes_max: int, waiting_max: int) -> None:
-        """``waiting_max`` limits the queue length. The connection limit is not enough: requests stay queued on disconnect."""
+        """``waiting_max`` limits the queue length. The connection limit cannot, as requests stay queued after a disconnect."""
         self.held = 0
         self._bytes_max = max(BYTES_MAX, AT_ONCE_MIN * request_bytes_max)
         self._queue_slots = waiting_max
@@ -68,7 +68,7 @@ class Budget:
         self._freed.set()
 
     def keep(self, key: Hashable, body: bytes) -> bytes:
-        """Stores a body, and holds its reserved memory until the last ``drop``. Returns the first body stored under ``key``."""
+        """Stores a body, whose memory stays reserved until the last ``drop``. If ``key`` exists, returns the existing body."""
         if key in self._copies:
             self.release(len(body))
         copy = self._copies.setdefault(key, _Copy(body))

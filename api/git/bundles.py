@@ -1,4 +1,4 @@
-"""Bundle URIs (git's ``Documentation/technical/bundle-uri``): a clone downloads most objects as a file that caches may keep.
+"""Bundle URIs (git's ``Documentation/technical/bundle-uri``): a clone downloads most objects as one cacheable file.
 
     command=bundle-uri                   returns the URL of the newest bundle, if there is one
     GET bundles/KEEPER-SHA256.bundle     returns the bundle, from the node that stores it
@@ -29,7 +29,7 @@ from node.services import Service
 PATH = re.compile(r"bundles/([0-9a-f]{8})-([0-9a-f]{64})\.bundle")
 
 CACHED_S = 300
-"""How long a shared cache may serve a bundle before it checks that the bundle is still public and not withdrawn."""
+"""How long a shared cache may serve a bundle before checking that the bundle is still public and has not been withdrawn."""
 
 _SHARED: Header = (b"cache-control", b"public, max-age=%d, must-revalidate" % CACHED_S)
 _PRIVATE: Header = (b"cache-control", b"private, no-store")

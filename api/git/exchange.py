@@ -6,7 +6,7 @@ client that stops reading does not tie up a process.
 If a response starts before the request has been read completely, the rest of the request is drained, within limits, before the
 response ends and the connection closes. Otherwise a client that is still sending would see a reset instead of the response.
 
-An error (``problems.Problem``) can replace a response that has not started. For its first request, stock git prints only
+An error (``problems.Problem``) can replace a response that has not started. On its first request, stock git prints only
 plain-text errors (``remote: …``), so it gets plain text; all other clients get RFC 9457. For the later requests of a fetch,
 git prints an error only if it is an ``ERR`` packet in a 200 response, so retryable errors are sent in that form.
 """
@@ -164,6 +164,6 @@ class GitExchange:
 
 
 def take_txn(scope: Scope) -> TxnId | None:
-    """Returns the transaction ID that a forwarding node chose for this push. Later calls return ``None``, to prevent reuse."""
+    """Returns the push's transaction ID, if a forwarding node chose one. Later calls return ``None``, to prevent reuse."""
     txn: TxnId | None = scope.get("state", {}).pop("txn", None)
     return txn

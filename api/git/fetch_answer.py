@@ -32,7 +32,7 @@ class FetchAnswer:
         self._request = request
         self._notice = NoticeInserter(exchange.moved)
         self._left_out = b""
-        """The start of git's output that the client has already received."""
+        """The prefix to strip from git's output, because it has already been sent to the client."""
         self.waited = False
         """Whether the client was told to wait. If so, the HTTP status has been sent and can no longer report an error."""
         self.begun = False
@@ -69,7 +69,7 @@ class FetchAnswer:
             await self._exchange.write(piece)
 
     async def refuse(self, said: str) -> None:
-        """Sends an error in the error side-band, to a client that was told to wait. Git prints the error and exits."""
+        """Sends an error to a queued client, in the error side-band. Git prints the error and exits."""
         self.begun = True
         await self._exchange.write(pkt(b"\x03" + printable_lines(said).encode()[:ERROR_BYTES_MAX] + b"\n") + FLUSH_PKT)
 

@@ -40,7 +40,7 @@ class BadFetchRequest(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Nothing:
-    """A lone flush packet, with which a client tests whether it may POST (git's ``probe_rpc``)."""
+    """A lone flush packet. Clients send it to test whether they may POST (git's ``probe_rpc``)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class LsRefs:
     symrefs: bool = False
     unborn: bool = False
     prefixes: tuple[str, ...] = ()
-    """Selects refs by prefix. An empty tuple selects all refs. Invariant: the prefixes are sorted; none starts with another."""
+    """The ref prefixes to list; empty means all refs. Invariant: they are sorted, and no prefix starts with another prefix."""
     object_format: ObjectFormat = ObjectFormat.SHA1
 
     def wanted(self, names: Sequence[RefName]) -> Sequence[RefName]:
@@ -80,7 +80,7 @@ class Objects:
     quiet: bool
     """Whether the client has disabled progress messages."""
     object_format: ObjectFormat | None = None
-    """The format that the client expects. A v0 request names none."""
+    """The object format that the client expects, or ``None`` for a v0 request."""
 
 
 FetchRequest = Nothing | BundleUri | LsRefs | Objects
@@ -103,7 +103,7 @@ def read_request(body: bytes, version: int) -> FetchRequest:
 
 
 def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
-    """Parses a v0 request. After ``done`` without haves, git sends NAK and then uses side-bands, if the client offered them."""
+    """Parses a v0 request. If it has ``done`` and no haves, git sends NAK and then uses side-bands, if the client has them."""
     if not (isinstance(first, bytes) and first.startswith(b"want ")):
         raise BadFetchRequest("a fetch must begin with a want line")
     want, oid, *capabilities = first.split(b" ")
@@ -161,8 +161,8 @@ def _add(asked: "_Hash", line: bytes | Special) -> None:
 
 
 def _v2_head(lines: Iterator[bytes | Special]) -> tuple[bytes, ObjectFormat, Special | None]:
-    """Returns the command, the client's object format, and the packet that ends the capabilities. Any order is accepted, as by
-    git's own server (``serve.c``), because git 2.30 sends the object format before the command."""
+    """Returns the command, the client's object format, and the packet that ends the capabilities. Like git's own server
+    (``serve.c``), it accepts the lines in any order, because git 2.30 sends the object format before the command."""
     command, object_format = b"", ObjectFormat.SHA1
     end: Special | None = None
     for line in lines:

@@ -1,4 +1,4 @@
-"""Translates the push commands that name a kept ref, which is a conflict ref or its copy below ``refs/recovered/``.
+"""Translates push commands for kept refs. A kept ref is a conflict ref, or a copy of one below ``refs/recovered/``.
 
 ``git push --mirror`` and ``--prune`` delete every advertised ref that the client lacks, and a kept ref may be the only ref to
 an acknowledged push. So kept refs are not advertised to pushes (``advertise.py``). git then sends zero as the old value when it

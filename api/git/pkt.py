@@ -61,7 +61,7 @@ class PktParser:
         self._consumed = 0
 
     def feed(self, data: bytes) -> None:
-        """Appends input. The caller must first read all complete packets, so that at most a partial packet is buffered."""
+        """Appends input. The caller must first read all complete packets, so that at most one partial packet is buffered."""
         self._buffer += data
 
     def next_packet(self) -> bytes | Special | None:

@@ -35,7 +35,7 @@ class PushRequest:
     shallow: tuple[Oid, ...] = ()
     options: tuple[bytes, ...] = ()
     refusal: str = ""
-    """Describes the exceeded limit, if any. It is sent in the report, because git shows only the status of an HTTP error."""
+    """Describes the exceeded limit, if any. The text goes into the push report, because git hides the text of HTTP errors."""
     object_format: ObjectFormat = ObjectFormat.SHA1
 
     @property
@@ -56,7 +56,7 @@ class PushRequest:
 
     @property
     def sends_pack(self) -> bool:
-        """git sends a pack, perhaps an empty one, unless every command deletes a ref."""
+        """Whether a pack follows. git sends one, possibly empty, unless every command deletes a ref."""
         return not all(command.deletes for command in self.commands)
 
 

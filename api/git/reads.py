@@ -1,4 +1,4 @@
-"""Chooses the read consistency for each step of git's protocol. Each read records its position in the exchange."""
+"""Chooses the read consistency for each step of git's protocol. Each read stores the version it saw in the exchange."""
 
 import asyncio
 from contextlib import suppress
@@ -14,15 +14,15 @@ from node.service.routing import current
 from node.services import Service
 
 READ_TO_PUSH_S = 0.3
-"""How long a push waits for the newest refs. It is short, so that a push does not wait twice for unresponsive peers."""
+"""How long a push waits to read the newest refs. The wait is short, as the write will wait for unresponsive peers again."""
 
 _FRESHNESS = (CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode())
 
 
 async def read(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """Reads the repository at the requested consistency, once for each request that shows refs or objects. A fetch after an
-    advertisement reads again, because a request must not rely on an earlier one's result (R5), and git can fetch exact IDs
-    without listing refs first."""
+    """Reads the repository at the requested consistency. Every request that shows refs or objects does its own read, even a
+    fetch that follows an advertisement. A request must not rely on the result of an earlier request (R5), and git can fetch
+    exact IDs without listing refs first."""
     exchange.consistency = fresh.consistency
     register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=exchange.client)
     exchange.position = register.position
@@ -38,7 +38,7 @@ async def to_fetch(service: Service, exchange: GitExchange, name: RepositoryName
 
 async def for_capabilities(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """Reads the local copy, because the v2 capabilities reveal only that the repository exists. Peers are asked later, for the
-    refs. If the request for refs is certain to fail, the error is raised now, because git displays errors best at this step."""
+    refs. If that later request is certain to fail, the error is raised now, because git displays errors best at this step."""
     register = await service.reads.require_exists(name, fresh.consistency, client=exchange.client)
     if register.takes_any_format:  # the capabilities name the object format, and this node may have missed the first push
         return await read(service, exchange, name, fresh)
@@ -47,7 +47,7 @@ async def for_capabilities(service: Service, exchange: GitExchange, name: Reposi
 
 
 async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """Returns the refs that a push is compared with. If no majority is reachable, the local state is enough: the coordinator
+    """Returns the refs to advertise for a push. If no majority is reachable, the local state is enough: the coordinator
     rechecks the old values and reports, for each ref, which nodes are missing from the quorum. But if the repository is missing
     locally, this node waits as long as necessary for its peers' answer, because the repository may have just been created.
 

@@ -106,7 +106,7 @@ async def answer_push(
 
 
 async def refuse_oversized(exchange: GitExchange, what: Problem) -> None:
-    """Refuses the push on the error side-band: git hides the text of HTTP errors, and a report would have to list every ref."""
+    """Refuses a push on the error side-band, because git hides HTTP error text and a report would have to list every ref."""
     exchange.log_entry.refuse(what)
     exchange.linger = (LINGER_BYTES, LINGER_S)
     await exchange.answer(HTTPStatus.OK, RESULT, pkt(f"\x03nothing was written: {what.detail}\n".encode()) + FLUSH_PKT)
@@ -150,8 +150,8 @@ async def _push(
     pack: AsyncIterator[bytes],
     band: SideBand,
 ) -> tuple[Outcome | NodeError, Mapping[str, str | None]]:
-    """Returns the outcome (or the error that prevented the write) and ``Translated.written_as``. If the response has not
-    started, most errors are raised instead, unless the client is stock git, which shows only the status of an HTTP error."""
+    """Returns the outcome (or the error that prevented the write) and ``Translated.written_as``. Most errors are raised instead
+    if the response has not started. Stock git is the exception, because it shows only the status of an HTTP error."""
     commands: Sequence[Command] = request.commands
     written_as: Mapping[str, str | None] = {}
     try:

@@ -33,8 +33,8 @@ def report(
     url: str,
     written_as: Mapping[str, str | None] = MappingProxyType({}),
 ) -> bytes:
-    """Returns the unpack status, then one line per command. ``url`` is this node's URL, where an unknown outcome can be
-    queried. ``written_as`` comes from ``kept_refs.py``."""
+    """Returns the unpack status, then one line per command. ``url`` is this node's URL, at which the user can look up an
+    unknown outcome. ``written_as`` comes from ``kept_refs.py``."""
     match outcome:
         case Outcome():
             unpack, reasons = "ok", _reasons(commands, outcome, atomic=atomic, url=url)

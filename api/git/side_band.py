@@ -23,11 +23,11 @@ PENDING_BYTES_MAX = 64 * 1024
 
 _DATA_MAX = PACKET_BYTES_MAX - 5
 _COLOR = re.compile(r"(\x1b\[[0-9;]*m)")
-"""The only control sequences that are allowed, so that an operator's ``pre_receive`` program can color its output."""
+"""Matches color codes, the only control sequences allowed in the output of an operator's ``pre_receive`` program."""
 
 
 class SideBand:
-    """The response to one push. Unless the client requested side-bands (``enabled``), it receives only the plain report."""
+    """The response to one push. If the client did not request side-bands (``enabled``), only the plain report is sent."""
 
     def __init__(self, exchange: GitExchange, *, enabled: bool, quiet: bool) -> None:
         self._exchange = exchange
@@ -54,7 +54,7 @@ class SideBand:
             self._timer = asyncio.get_running_loop().call_later(KEEPALIVE_S, self._tick)
 
     async def finish(self, report: bytes, remark: str) -> None:
-        """Sends pending output, then ``remark``, then the report. git shows ``remark`` even in quiet mode, as hook output.
+        """Sends pending output, then ``remark``, then the report. git shows ``remark`` as hook output, even in quiet mode.
 
         Raises:
             ClientStalled: the client has stopped reading.

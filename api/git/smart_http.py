@@ -163,7 +163,7 @@ class SmartHttp:
             version = _protocol_version(exchange)
 
             async def read() -> Register:
-                """Checks access again, because a client could stall its request and finish it after its access is revoked."""
+                """Checks access again, because a client could stall its request until after its access is revoked."""
                 await self._service.access.require(await self._credential(scope), GIT[what], name)
                 return await reads.to_fetch(self._service, exchange, name, fresh)
 

@@ -36,7 +36,7 @@ class Route:
 _ONE = "/repos/{owner}/{repo}"
 
 ROUTES = (
-    # The routes for settings come first, because the route of a branch also matches its protection.
+    # The settings routes come first, because the branch route would also match a branch's protection URL.
     *(Route(method, path, needs, partial(settings.serve, handler)) for method, path, needs, handler in settings.ROUTES),
     Route("GET", "/", EVERYBODY, root.links),
     Route("GET", "/meta", EVERYBODY, root.meta),
@@ -111,7 +111,7 @@ _ROOTS = frozenset(route.path.split("/")[3] for route in ROUTES) - {""}
 _ALIASES = {PREFIX: f"{PREFIX}/", graphql.PATH: f"{PREFIX}/graphql"}
 _BELOW_REPOSITORY = re.compile(rb"(.*?/api/v3/repos/[^/]+/[^/]+/[^/]+/)(.*)")
 _AFTER_CREATION = re.compile(rf"(PATCH|PUT|POST) {PREFIX}/repos/[^/]+/[^/]+(/topics|/pages|/vulnerability-alerts)?")
-"""The requests with which Terraform completes a new repository. If one fails, Terraform marks the repository as tainted."""
+"""Terraform sends these requests right after creating a repository. If one fails, it marks the repository as tainted."""
 _TAINTED = " If Terraform has just created this repository, the next apply DELETES it, unless you first run terraform untaint."
 _CONTROL = re.compile(r"[\x00-\x1f]")
 

@@ -114,7 +114,7 @@ async def commit(req: ApiRequest) -> Response:
         req.require_refs()
     result = await req.run("commit", rev, page=paging.page, per_page=paging.size)
     req.link(paging, result.total)
-    if req.media == "sha":  # clients send the ID that they have as If-None-Match
+    if req.media == "sha":  # clients send their last known commit ID in If-None-Match
         req.headers["etag"] = f'"{result.oid}"'
     return req.answer(result, media_type=TEXT if req.media in ("sha", *_AS_TEXT) else JSON)
 

@@ -1,8 +1,8 @@
 """Selects the repositories to list, for both REST and GraphQL. Every filter is either applied or refused.
 
-A listing scans only the names on which the caller can have a right, and lets other tasks run between batches of names. Voters
-are queried only up to the end of the requested page. GitHub's pages are numbered, so a deep page also gets a cursor, with
-which the next request need not count the earlier pages again.
+A listing scans only the names that the caller could have access to, and lets other tasks run between batches of names. Voters
+are queried only up to the end of the requested page. GitHub's pages are numbered, so a late page also gets a cursor. The
+cursor saves the next request from counting the earlier pages again.
 """
 
 import asyncio
@@ -26,25 +26,25 @@ from node.protocol.model.register import Register
 COUNTED_MAX = 20_000
 """The maximum number of repositories to count beyond the requested page."""
 CURSOR_FROM = 1000
-"""A page that ends at this offset or later has a cursor. Voters are not queried about the pages before it."""
+"""Pages that end at this offset or later get a cursor. For such pages, voters are not queried about earlier repositories."""
 SCAN_S = 20.0
 VISIBILITIES = ("public", "private", "internal")
 
 
 class Filter(NamedTuple):
     matches: Callable[[RepoId], bool]
-    """Takes a repository's name in lower case."""
+    """The filter predicate. Its argument is a repository's name in lower case."""
     related_to: str | None = None
-    """If set, only names that ``Reach.of`` returns for this holder can match."""
+    """If set, the listing is limited to the names that ``Reach.of`` returns for this holder."""
 
 
 class Selected(NamedTuple):
     found: list[Register]
     total: int
-    """The number of matches, which may include repositories on other pages that are still being created. Counting may stop
-    ``COUNTED_MAX`` matches after the page."""
+    """The number of matches. Outside this page, repositories that are still being created may be counted too. Counting may
+    stop ``COUNTED_MAX`` matches after the page."""
     cursor: str
-    """The offset of the next page and the last name before it, or an empty string."""
+    """Encodes the next page's offset and this page's last name. Empty if the page has no cursor."""
 
 
 def filter_of(req: ApiRequest) -> Filter:
@@ -117,9 +117,9 @@ async def _turn(req: ApiRequest) -> AsyncIterator[None]:
 
 
 async def _readable(req: ApiRequest, owner: str, wanted: Filter, after: str) -> AsyncGenerator[list[RepoId], None]:
-    """Yields pages of the IDs of the matching repositories that the caller may read, sorted by name."""
+    """Yields the IDs of matching repositories in pages, sorted by name. Omits repositories that the caller may not read."""
 
-    def may_read(name: RepoId) -> bool:  # a check by name does not read the list
+    def may_read(name: RepoId) -> bool:  # checking by name avoids reading the repository list
         return right_to_record(req.snapshot, req.who, name) >= Right.FETCH
 
     async with aclosing(_names(req, owner, wanted.related_to, after)) as pages:
@@ -131,7 +131,7 @@ async def _names(
     req: ApiRequest, owner: str, related_to: str | None, after: str
 ) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
     access, directory = req.snapshot, req.service.directory
-    unlisted = REGISTER.key if req.service.access.open and access.lists.enabled else None  # as in the native list
+    unlisted = REGISTER.key if req.service.access.open and access.lists.enabled else None  # the native API hides it too
     reach = await (directory.reach(access, req.who) if related_to is None else directory.related(access, related_to))
     async with aclosing(directory.names(owner and f"{owner}/", reach, after)) as pages:
         async for page in pages:

@@ -140,7 +140,7 @@ def _protection(req: ApiRequest) -> Callable[[str], bool]:
 async def _page(
     req: ApiRequest, paging: Paging, wanted: Callable[[str], bool], *, newest_first: bool = False, is_slow: bool = False
 ) -> list[RefName]:
-    """Pass ``is_slow`` if ``wanted`` matches patterns, because matching can block the event loop even if there are few refs."""
+    """Returns one page of refs. Set ``is_slow`` if ``wanted`` matches patterns, which can block the loop even for few refs."""
 
     def select() -> list[RefName]:
         return sorted(filter(wanted, visible(req.register.refs)), key=_version if newest_first else None, reverse=newest_first)

@@ -32,7 +32,7 @@ from node.workers.objects.calls import CallResult
 from node.workers.objects.shapes import Json, timestamp
 
 TAG_POLLS, TAG_POLL_S = 20, 0.25
-"""How long a release waits for a tag that may have been pushed to an outpost."""
+"""How long a release waits for its tag to arrive, in case the tag was pushed to an outpost."""
 NAME_LENGTH_MAX = 255
 
 _Name = Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
@@ -160,7 +160,7 @@ def _file_name(given: str) -> str:
 
 
 async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
-    """Creates or edits a release. Publishing creates the tag if it is missing, so the request is validated before that step."""
+    """Creates or edits a release. The request is validated first, because publishing creates the tag if it is missing."""
     if asked.generate_release_notes or asked.discussion_category_name:
         raise problem("invalid-request", "gitquorum has no pull requests or discussions, so it cannot generate notes or posts.")
     req.service.metadata.check_level()

@@ -29,7 +29,7 @@ _PROFILE = {
     **dict.fromkeys(("created_at", "updated_at"), timestamp(0)),
 }
 _UNSUPPORTED = ("license_template", "gitignore_template", "homepage", "team_id", "is_template", "custom_properties")
-"""These fields of a new repository are refused from gh. Other programs may send them, because release 0.3.0 ignored them."""
+"""Unsupported fields of a new repository. They are refused only from gh, since release 0.3.0 ignored them for all clients."""
 
 
 class _NewRepository(Struct):
@@ -47,7 +47,7 @@ class _NewFork(Struct):
 
 
 async def user(req: ApiRequest) -> Response:
-    """Answers for every valid name, because any name can own repositories. Hides from guests which accounts exist."""
+    """Describes an owner. Any valid name is accepted, as it could own repositories. Guests cannot tell which accounts exist."""
     named, access = "owner" in req.parts, req.service.access
     login = check_owner(req.parts["owner"].lower()) if named else req.login
     await req.identify()
@@ -72,7 +72,7 @@ async def organizations(req: ApiRequest) -> Response:
 
 
 async def public_organizations(req: ApiRequest) -> Response:
-    """Lists a user's public memberships, as GitHub does. Every membership is private in gitquorum."""
+    """Lists a user's public memberships. The list is always empty, because every membership is private in gitquorum."""
     check_owner(req.parts["owner"].lower())
     return req.answer([])
 
@@ -86,7 +86,7 @@ async def index(req: ApiRequest) -> Response:
 
 
 async def by_id(req: ApiRequest) -> Response:
-    """Answers as ``show`` does."""
+    """Like ``show``, but finds the repository by its numeric ID."""
     await req.identify()
     if req.signed_in:
         await req.service.access.try_refresh()  # another node may just have created the repository
@@ -108,7 +108,7 @@ async def show(req: ApiRequest, status: int = 200) -> Response:
 async def create(req: ApiRequest) -> Response:
     """Creates a repository. Unlike on GitHub, the repository is private by default."""
     if from_terraform(req.request.headers):  # other clients are not checked, because gh asks for issues and a wiki by default
-        fixed.repository_settings(req)  # if Terraform's update after the creation were refused, it would delete the repository
+        fixed.repository_settings(req)  # check now: if the later update failed, Terraform would delete the repository
     elif req.request.headers.get("user-agent", "").startswith("GitHub CLI"):
         fixed.check({name: value for name, value in fixed.fields(req).items() if value and name in _UNSUPPORTED}, {})
     asked = req.decode_body(_NewRepository)
@@ -183,7 +183,7 @@ def organization_of(req: ApiRequest, login: str) -> Json:
 
 
 def summary(req: ApiRequest, register: Register) -> Json:
-    """Describes a repository without its dates, which only its history records."""
+    """Describes a repository. Its dates are omitted, because they would have to be read from history."""
     permissions = {name: req.may(right, register.repository) for name, right in PERMISSIONS.items()}
     name = req.full_name(register)
     req.backend.numbers[str(github.number_of(register.repository))] = register.repository

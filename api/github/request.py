@@ -68,7 +68,7 @@ class Paging(NamedTuple):
 
 
 def from_terraform(headers: Mapping[str, str]) -> bool:
-    """Whether the client is GitHub's Terraform provider, which asks for this preview in every request."""
+    """Whether the client is GitHub's Terraform provider, recognized by an API preview that it always requests."""
     return "stone-crop-preview" in headers.get("accept", "")
 
 

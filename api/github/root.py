@@ -1,4 +1,4 @@
-"""The routes that clients use to check the server's address and their token, and the error message for unsupported features."""
+"""The routes with which clients check the server's address and their token. Also the message for unsupported features."""
 
 import re
 
@@ -38,7 +38,7 @@ _LINKS = {
 
 
 async def links(req: ApiRequest) -> Response:
-    """Lists every link that typed clients require."""
+    """Serves the API root, with every link that statically typed clients require."""
     await req.identify()
     return req.answer({f"{name}_url": f"{req.site_url}{PREFIX}{path}" for name, path in _LINKS.items()})
 

@@ -52,7 +52,7 @@ class Call:
         return await reads.read(self.service, self.exchange, self.name, reads.freshness(self.exchange))
 
     async def json(self, shape: type[T]) -> T:
-        """Decodes the body. HTML forms cannot send the required media type, so other sites cannot exploit saved passwords."""
+        """Decodes the body. Requiring a media type that HTML forms cannot send stops cross-site use of saved passwords."""
         if self.exchange.headers.get(b"content-type", b"").partition(b";")[0].strip().lower() != MEDIA_TYPE:
             raise problem("unsupported-media-type", f"send {MEDIA_TYPE.decode()}")
         body = b"".join([piece async for piece in self.exchange.body.pieces(JSON_BYTES_MAX, "the request")])
@@ -67,7 +67,7 @@ class Call:
         await self.exchange.answer(status, MEDIA_TYPE, msgspec.json.encode(document))
 
     def committed(self, outcome: Outcome) -> None:
-        """Raises unless the change is committed. An unknown outcome becomes a 503, because git-lfs can only retry it."""
+        """Raises unless the change is committed. An unknown outcome becomes a 503, as git-lfs's only option is to retry."""
         self.exchange.log_entry.transaction = outcome.txn
         self.exchange.position = outcome.position or self.exchange.position
         match outcome.kind:

@@ -12,7 +12,7 @@ RIGHTS = {"download": Right.FETCH, "upload": Right.WRITE}
 
 
 def action(access: Access, by: Credential, name: RepositoryName, direction: str, url: str, shown: str = "") -> dict[str, Any]:
-    """Returns the LFS action for a repository at ``url``. If no ticket can be issued, it uses the client's header ``shown``."""
+    """Returns the LFS action for a repository at ``url``. Without a ticket, it reuses ``shown``, the client's own header."""
     ticket = access.ticket(by, name.key, max(RIGHTS[direction], Right.READ))
     secret = f"Bearer {ticket}" if ticket else shown
     header = {"header": {"Authorization": secret}} if secret else {}

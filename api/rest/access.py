@@ -184,7 +184,7 @@ class AccessRoutes:
         )
 
     async def whoami(self, request: Request) -> Response:
-        """Show the caller's identity, and the highest permission that its token allows."""
+        """Show the caller's identity, and the highest permission that the caller's token allows."""
         access = self._service.access
         who = await visitor(access, by(request))
         shown = WhoAmI(
@@ -200,7 +200,7 @@ class AccessRoutes:
         return answer(shown)
 
     async def show(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
-        """The records that the caller may edit."""
+        """List the access records that the caller may edit."""
         access, after = self._service.access, read_cursor(cursor)
         await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
         who = await visitor(access, by(request))
@@ -216,7 +216,7 @@ class AccessRoutes:
     async def log(
         self, request: Request, fresh: Fresh, account: Account = None, since: Since = 0, limit: HistoryLimit = 100
     ) -> Response:
-        """List the changes to records that the caller may edit, with author and time. Any page may be empty."""
+        """List who changed which record, and when. Only records that the caller may edit appear, so any page may be empty."""
         about = None if account is None else check_owner(account)
         page = await self._service.access_log.page(since, limit, fresh.consistency, fresh.at_least)
         access = self._service.access
@@ -235,7 +235,7 @@ class AccessRoutes:
         return answer(shown, headers=headers)
 
     async def _created_ms(self, name: RecordName) -> float:
-        """Returns when the current repository got this name. Before that, the name may have belonged to another owner."""
+        """Returns when this name was given to its current repository. Earlier, the name may have belonged to another owner."""
         if "/" not in name:
             return 0
         lists = self._service.access.snapshot.lists
@@ -293,7 +293,7 @@ class AccessRoutes:
 
 
 def _editable(access: Snapshot, who: Who, after: str, count: int) -> list[str]:
-    """Returns the next records that the caller may edit. It runs in a thread, because there may be 100,000 records."""
+    """Returns the next records that the caller may edit. Runs in a thread, because there may be 100,000 records."""
     names = (name for name in sorted(access.records) if name > after)
     return list(islice((name for name in names if right_to_record(access, who, check_name(name)) >= Right.ADMIN), count))
 

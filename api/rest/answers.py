@@ -39,6 +39,6 @@ def read_headers(register: Register | None, consistency: ReadConsistency) -> dic
 
 
 def link_next(request: Request, **query: str | int | None) -> dict[str, str]:
-    """A Link header (RFC 8288). It is relative, so it is valid behind any proxy. A value of ``None`` is left out."""
+    """Builds a relative Link header (RFC 8288), which is valid behind any proxy. Parameters set to ``None`` are omitted."""
     given = {name: value for name, value in query.items() if value is not None}
     return {"Link": f'<{request.url.path}?{urlencode(given)}>; rel="next"'}

@@ -82,7 +82,7 @@ def check_media_type(request: Request) -> None:
 
 
 def as_utf8(body: bytes) -> bytes:
-    """Converts JSON that an editor or a shell has saved, perhaps as UTF-16 or with a byte order mark. Raises ``Problem``."""
+    """Converts JSON to plain UTF-8. Editors and shells may save UTF-16 or add a byte order mark. Raises ``Problem``."""
     if body.isascii() and b"\0" not in body[:4]:
         return body
     try:

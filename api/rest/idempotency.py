@@ -36,7 +36,7 @@ class KeyMemory:
         self._contents: OrderedDict[str, Content] = OrderedDict()
 
     def check(self, key: str | None, content: Content) -> None:
-        """Raises ``Problem`` (422) if this node saw ``key`` with other content."""
+        """Raises ``Problem`` (422) if this node has already seen ``key`` in a request with different content."""
         if key is None:
             return
         if self._contents.setdefault(key, content) != content:

@@ -1,4 +1,4 @@
-"""Lists the large files that a repository points to but does not store. Admins mark such files lost with ``PATCH /access``."""
+"""Lists large files that a repository references but does not store. Admins can mark them as lost with ``PATCH /access``."""
 
 from bisect import bisect_right
 
@@ -15,11 +15,11 @@ from node.service.read.reads import Consistency
 from node.services import Service
 
 SEARCH_WAIT_S = 1.5
-"""How long a request waits for the search. The search continues, so a later request gets its result."""
+"""How long a request waits for the search. The search continues after the timeout, so a later request can use the result."""
 
 
 class MissingFilePage(BaseModel):
-    """The large files that pointers in a repository name, and that were never uploaded to it."""
+    """Large files that are referenced in a repository but were never uploaded."""
 
     model_config = example(
         {
@@ -61,7 +61,7 @@ class MissingFileRoutes:
     async def list_missing_files(
         self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100
     ) -> Response:
-        """The Git LFS files that the repository's commits point to, and that were never uploaded."""
+        """List the Git LFS files that are referenced by the repository's commits but were never uploaded."""
         service, after = self._service, read_cursor(cursor)
         client = client_of(service.access, request.state.who, request.scope)
         register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=client)

@@ -84,7 +84,7 @@ class NameRoutes:
         return self._answer(request, name, outcome)
 
     async def trash(self, request: Request, cursor: Cursor = None, limit: Limit = 100, owner: Owner = None) -> Response:
-        """Deleted repositories of the owners that the caller administers."""
+        """List the deleted repositories. Only owners administered by the caller are included."""
         found = await self._service.names.trash(by(request), read_cursor(cursor), limit + 1, (owner or "").lower())
         shown = [
             Trashed(id=key, repo_id=each.name, deleted_by=last.by, deleted_at=at(last.at_ms), expires_at=at(each.until_ms))
@@ -96,7 +96,7 @@ class NameRoutes:
         return answer(page, headers=link_next(request, cursor=following, limit=limit, owner=owner) if following else None)
 
     async def configure(self, request: Request) -> Response:
-        """Set how long the trash keeps repositories. It applies only to later deletions."""
+        """Set how long the trash keeps repositories. The setting applies only to later deletions."""
         days = (await read_json(request, _Settings, self._config)).days
         await self._service.names.set_trash_days(days, by=by(request))
         return answer(TrashSettings(days=days))

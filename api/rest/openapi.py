@@ -1,4 +1,4 @@
-"""The OpenAPI document: FastAPI's description of the routes, plus what FastAPI cannot infer and an example of every response.
+"""The OpenAPI document: FastAPI's description of the routes, extended with further details and an example of every response.
 
 ``docs/generate_openapi.py`` writes it to ``docs/openapi.json``, and a test compares the two.
 """
@@ -25,7 +25,7 @@ COMMON_PROBLEMS += ("wrong-host", "headers-too-large", "internal-error", "busy")
 COMMON_PROBLEMS += ("bad-header", "unauthenticated", "forbidden", "access-unknown", "too-many-requests")
 READ_PROBLEMS = ("read-unavailable", "no-answer", "storage-failed", *COMMON_PROBLEMS)
 FRESHNESS_PROBLEMS = ("version-not-reached", *READ_PROBLEMS)
-"""The problem types that a read can return if it accepts the two ``freshness`` headers."""
+"""The problem types of read routes that accept the two ``freshness`` headers."""
 WRITE_PROBLEMS = ("quorum-not-reached", "no-answer", "storage-failed", *COMMON_PROBLEMS)
 BODY_PROBLEMS = ("malformed-json", "body-too-large", "unsupported-media-type", "key-reused")
 
@@ -79,7 +79,7 @@ def documented(
 
 @cache
 def _problem_responses(slugs: tuple[str, ...]) -> Responses:
-    """Describes these problem types by status. Routes with the same problem types share the result, so do not change it."""
+    """Groups the descriptions of these problem types by status. The result is shared between routes, so do not modify it."""
     found: Responses = {}
     for slug in slugs:
         kind = KINDS[slug]
@@ -107,7 +107,7 @@ def with_etag(responses: Responses) -> Responses:
 
 
 def body_of(schema: Mapping[str, Any]) -> dict[str, Any]:
-    """Describes a request body that FastAPI cannot infer, because msgspec decodes it."""
+    """Describes a request body for OpenAPI. FastAPI cannot infer the schema, because msgspec decodes the body."""
     return {"requestBody": {"required": True, "content": {"application/json": {"schema": schema}}}}
 
 

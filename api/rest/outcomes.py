@@ -38,8 +38,8 @@ def committed(name: RepositoryName, outcome: Outcome, me: NodeId) -> dict[str, A
 
 
 def committed_on(outcome: Outcome) -> list[NodeId]:
-    """Returns the nodes that voted yes, and so are known to have stored the change durably. If the outcome comes from
-    history, the votes are not known, so the certificate's signers are returned."""
+    """Returns the nodes that voted yes, and so are known to have stored the change durably. An outcome read from history has
+    no votes, so the certificate's signers are returned instead."""
     voted = {report.node for report in outcome.votes if report.vote == "yes"}
     if outcome.certificate is not None:
         voted |= {vote.node for vote in outcome.certificate.votes}
@@ -70,7 +70,7 @@ def unsettled(name: RepositoryName, outcome: Outcome) -> Response:
 
 
 def raise_aborted(outcome: Outcome) -> NoReturn:
-    """Raises the 503 for an aborted change. It has not happened and never will, so a retry is safe."""
+    """Raises the 503 for an aborted change. The change was not applied and never will be, so a retry is safe."""
     reason = outcome.reason or "quorum not reached"
     raise problem(
         "quorum-not-reached",

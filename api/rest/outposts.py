@@ -101,7 +101,7 @@ class OutpostRoutes:
             )
 
     async def index(self, name: Name) -> Response:
-        """List a repository's outposts according to this node. This also works while the node is cut off."""
+        """List a repository's outposts, as known to this node. This works even while the node is cut off."""
         return self._of(name)
 
     async def configure(self, request: Request, name: Name, region: Region) -> Response:
@@ -131,7 +131,7 @@ class OutpostRoutes:
     async def conflicts(
         self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100
     ) -> Response:
-        """The values that have lost a conflict between home and an outpost."""
+        """List the ref values that lost a conflict between the home region and an outpost."""
         service, after = self._service, read_cursor(cursor)
         client = client_of(service.access, request.state.who, request.scope)
         register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=client)

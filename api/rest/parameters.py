@@ -1,4 +1,4 @@
-"""The parts of REST requests outside their bodies: names, cursors, limits, consistency, idempotency keys. All are strict.
+"""Strictly parses the path, query and headers of REST requests: names, cursors, limits, consistency and idempotency keys.
 
 Unknown or repeated query parameters are refused: a client that misspells ``limit`` should get an error.
 """
@@ -100,7 +100,7 @@ def key_of(request: Request) -> str | None:
 
 
 def only(*names: str) -> Callable[[Request], Awaitable[None]]:
-    """A dependency that refuses query parameters other than ``names``, and repeated ones."""
+    """Returns a dependency that refuses repeated query parameters, and any parameter that is not in ``names``."""
 
     async def check(request: Request) -> None:
         seen: set[str] = set()
@@ -120,7 +120,7 @@ def write_cursor(text: str) -> str:
 
 
 def read_cursor(cursor: str | None) -> str:
-    """Returns the text that was passed to ``write_cursor``, or an empty string. An invalid cursor raises ``Problem`` (422)."""
+    """Decodes a cursor from ``write_cursor``; no cursor gives an empty string. Raises ``Problem`` (422) if it is invalid."""
     if cursor is None:
         return ""
     try:

@@ -50,7 +50,7 @@ class QuotaRoutes:
         return answer(Quota(name=str(name), used_bytes=used, quota_bytes=limit))
 
     async def of_owner(self, request: Request, owner: Owner) -> Response:
-        """The usage and quota of an account or a group. The account itself or the group's members may read them."""
+        """The usage and quota of an account or a group. Visible to the account itself, or to the group's members."""
         name = check_owner(owner)
         await self._service.access.require(by(request), Right.READ, name)
         used, limit = await self._service.quotas.usage(name)

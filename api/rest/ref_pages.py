@@ -11,7 +11,7 @@ from node.protocol.model.register import Register
 REFS_INLINE_MAX = 5_000
 """With more refs than this, the names are sorted in a thread, and the sorted list is cached for the next page."""
 ORDERS_MAX = 2
-"""The number of sorted lists to cache. 100,000 names take 1 MB, or 8 MB once their repository is evicted from memory."""
+"""How many sorted lists are cached. A list of 100,000 names takes 1 MB, or 8 MB after its repository has left memory."""
 
 
 class RefPages:

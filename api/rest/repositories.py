@@ -310,7 +310,7 @@ class RepositoryRoutes:
         return await self._service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
 
     async def index(self, request: Request, cursor: Cursor = None, limit: Limit = 100, owner: Owner = None) -> Response:
-        """List repositories, each from a local read on one of its voters. The version is 0 if no voter answers."""
+        """List repositories. Each entry comes from a local read on one of its voters. The version is 0 if no voter answers."""
         after = read_cursor(cursor)
         if after:
             _check_cursor_key(after)
@@ -331,7 +331,7 @@ class RepositoryRoutes:
         def readable(repository: RepoId) -> bool:
             access = self._service.access
             if repository == REGISTER.key and access.open and access.snapshot.lists.enabled:
-                return False  # clients of an open cluster expect only the repositories that they have created
+                return False  # in an open cluster, clients expect to see only repositories they created
             return right_of(access.snapshot, who, repository) >= Right.FETCH
 
         directory, found = self._service.directory, list[Register]()

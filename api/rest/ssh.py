@@ -1,4 +1,4 @@
-"""``/-/ssh``: publishes the SSH host keys without authentication. Over TLS, this is a safe way to obtain them."""
+"""``/-/ssh``: publishes the SSH host keys without authentication. Clients can trust the keys if they fetch them over TLS."""
 
 from urllib.parse import urlsplit
 
@@ -27,7 +27,7 @@ class SshRoutes:
         )
 
     async def host_keys(self, request: Request) -> Response:
-        """Lines for `known_hosts`: as text with their fingerprints, or as JSON if `Accept` asks for that."""
+        """List the host keys as `known_hosts` lines. The response is text with fingerprints, unless `Accept` asks for JSON."""
         url = urlsplit(self._config.ssh_url)
         host = url.hostname if url.port in (None, 22) else f"[{url.hostname}]:{url.port}"
         keys = self._service.status.state().host_keys

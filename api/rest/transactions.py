@@ -57,8 +57,8 @@ class TransactionRoutes:
         )
 
     async def show(self, request: Request, transaction_id: TxnPath, repo: RepoQuery = None, base: BaseQuery = None) -> Response:
-        """Show the outcome, the votes with their reasons, and the timings. If ``repo`` and ``base`` are given, as in the URL
-        that comes with an unknown outcome, any node can report the outcome even if no record is left."""
+        """Show the outcome, the votes with their reasons, and the timings. With ``repo`` and ``base``, any node can report the
+        outcome even if no record is left. The URL returned for an unknown outcome includes both parameters."""
         admin = is_admin(self._service.access, request)
         record = await find(self._service, by(request), check_txn_id(transaction_id), base_of(repo, base), admin=admin)
         if record is None:
@@ -75,8 +75,8 @@ def is_at_outpost(access: Access, record: TransactionRecord) -> bool:
 
 
 async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, *, admin: bool) -> TransactionRecord | None:
-    """Finds a transaction, for REST and the web UI. Returns ``None`` if it does not exist or ``by`` may not see it. Both cases
-    take the same steps, so a client cannot tell them apart. Raises the same errors as ``Outcomes.at``."""
+    """Finds a transaction, for REST and the web UI. Returns ``None`` if it does not exist or is hidden from the caller. Both
+    cases take the same steps, so a client cannot tell them apart. Raises the same errors as ``Outcomes.at``."""
     judged_by = service.access.snapshot
     record = await service.outcomes.transaction(txn, by=by, earlier=admin)
     if base is not None:
@@ -90,7 +90,7 @@ async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, 
 
 
 async def _confirm_rights(access: Access, by: Credential) -> None:
-    """Refreshes the access records: ``decide`` queries a majority, unless the caller is a cluster admin and has all rights."""
+    """Refreshes the access records from a majority, as a side effect of ``decide``. Cluster admins skip the refresh."""
     decision = await access.decide(by, Right.ADMIN)
     if decision.answer is Ruling.UNKNOWN:
         raise AccessRefused(decision)

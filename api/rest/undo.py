@@ -64,7 +64,7 @@ class UndoRoutes:
     async def reflog(
         self, request: Request, name: Name, fresh: Fresh, ref: RefFilter = "", until: Until = VERSION_MAX, limit: Limit = 100
     ) -> Response:
-        """Updates of refs, newest first. A page ends after a whole version, so it may exceed the limit."""
+        """List ref updates, newest first. A version is never split across pages, so a page may exceed the limit."""
         register = await self._service.reads.read(name, fresh.consistency, fresh.at_least, client=self._client(request))
         entries, following = await reflog(self._service.inspector, register, ref, until, limit)
         headers = read_headers(register, fresh.consistency)

@@ -50,7 +50,7 @@ class VoterRoutes:
         )
 
     async def show(self, name: Name) -> Response:
-        """The nodes that store the repository and vote on it, and the nodes that it is moving to."""
+        """List the repository's voters, and the target nodes of any move in progress."""
         location, target, read_replicas = await self._service.directory.where(name)
         voters = location.voters.nodes
         shown = Voters(

@@ -36,7 +36,7 @@ class ClientTransport(asyncio.Transport):
         self._corked = b""
 
     def uncork(self) -> None:
-        """Sends the buffered head, if there is one, without waiting for another write."""
+        """Sends any buffered response headers without waiting for another write."""
         head, self._corked = self._corked, None
         if head:
             self._inner.write(head)
@@ -74,7 +74,7 @@ class ClientTransport(asyncio.Transport):
             self._corked = bytes(data)
         else:
             head, self._corked = self._corked, None
-            # Avoid writelines: on Python 3.12.1 and 3.13.0 it was seen to leave a dead socket registered with the loop.
+            # Avoid writelines: on Python 3.12.1 and 3.13.0, it can leave a dead socket registered with the loop.
             self._inner.write(b"".join((head, data)))
 
     def drop(self, size: int) -> None:

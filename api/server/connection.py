@@ -36,7 +36,7 @@ from node.common.counts import Load
 from node.common.platform.system import TCP_NOTSENT_LOWAT
 
 PLUG_BYTES = 16 * 1024
-"""Between sendfile calls, this many bytes of the file are sent by an ordinary write, so that asyncio's flow control applies."""
+"""How many bytes of a file are sent by an ordinary write between sendfile calls, so that asyncio's flow control applies."""
 TLS_PLUG_BYTES = 128 * 1024
 """The size of each write over TLS, where the whole file is sent with ordinary writes."""
 
@@ -50,7 +50,7 @@ RELAYED = "relayed"
 _PEERS_PATH = "/replicate/"
 _FORWARDED = "/replicate/forward/"
 _FOR_CLIENTS = (_FORWARDED, "/replicate/delegate")
-"""The paths on which a peer asks this node to serve a client."""
+"""The paths that peers use to pass a client's request to this node."""
 
 
 class ConnectionPhase(Enum):
@@ -82,8 +82,8 @@ class Connections:
         self.served: set[Any] = set()
         """uvicorn's own set of connections, minus those in ``leaving``."""
         self.sending = asyncio.Lock()
-        """Held for one event loop iteration before each piece of a file is sent, so that many concurrent downloads do not
-        starve other events."""
+        """A download holds this lock for one event loop iteration before sending each piece, so that many concurrent downloads
+        do not starve other events."""
 
     def admits(self) -> bool:
         admitted = len(self.served) <= self.limits.connections_max
@@ -192,7 +192,7 @@ class Connection(HttpToolsProtocol):
             self._on_parse_error(error)
 
     def eof_received(self) -> bool | None:  # type: ignore[override]
-        """Keeps a half-closed connection open for the response, unless the request is incomplete or came from a browser."""
+        """Keeps a half-closed connection open to send the response, unless the request is incomplete or came from a browser."""
         self.transport.end_of_input()
         if self._phase is not ConnectionPhase.ANSWER:
             return None
@@ -214,7 +214,7 @@ class Connection(HttpToolsProtocol):
 
     def _feed(self, data: bytes) -> None:
         """Feeds the parser. While headers are being read, the parser gets no more bytes than the header limit allows."""
-        while data and self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):  # the URL can raise the limit
+        while data and self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):  # forwarded requests get a higher limit
             room = self._limits.header_bytes_max - self._head_bytes
             piece, data = data[:room], data[room:]
             self._head_bytes += len(piece)
@@ -436,7 +436,7 @@ class Connection(HttpToolsProtocol):
 
     @property
     def needs_peers(self) -> bool:
-        """Whether the current request may need peers to connect to this node, to fetch a pack or to vote."""
+        """Whether peers may need to connect to this node (to fetch a pack or to vote) before the current request can finish."""
         cycle = self.cycle
         if cycle is None or cycle.response_complete:
             return False
@@ -444,7 +444,7 @@ class Connection(HttpToolsProtocol):
 
     @property
     def expects_request(self) -> bool:
-        """Whether a request is about to arrive. Clients retry a dropped request only if it was sent on a reused connection."""
+        """Whether a request is about to arrive. Draining waits for it, as clients retry only requests on reused connections."""
         waits = self._phase is ConnectionPhase.HEAD or (self._phase is ConnectionPhase.IDLE and self.cycle is None)
         return waits and self.loop.time() - self._since < self._limits.first_request_s
 

@@ -1,7 +1,7 @@
 """Defines the timeouts, sizes and counts that limit each client connection.
 
 The application's own limits (JSON, packs, fetches) are settings in ``node.config``. The ones here belong to HTTP itself, and
-cite the precedents that they follow. ``Limits.of`` combines the two.
+cite the defaults of other servers as precedents. ``Limits.of`` combines both sets of limits.
 """
 
 from dataclasses import dataclass, replace
@@ -26,10 +26,10 @@ class Limits:
     keep_alive_s: float = 30.0
     """The idle timeout. It exceeds aiohttp's 15 s, so that a peer's pool never reuses a socket that is closing."""
     body_stall_s: float = 30.0
-    """A client must send at least ``body_bytes_min`` of its body within each period this long (``Config.body_timeout_s``)."""
+    """In each period of this length (``Config.body_timeout_s``), a client must send at least ``body_bytes_min`` of its body."""
     body_bytes_min: int = 1024
     write_stall_s: float = 30.0
-    """The time in which a client must read at least ``write_bytes_min`` of the data buffered for it."""
+    """In each period of this length, a client must read at least ``write_bytes_min`` of the pending output."""
     write_bytes_min: int = 16 * 1024
     linger_s: float = 2.0
     """How long a refused client's input is read and discarded, so that a TCP reset does not destroy the response."""
@@ -45,8 +45,8 @@ class Limits:
     """How long a newly opened connection may take to send its request after SIGTERM."""
 
     def for_forwarding(self) -> "Limits":
-        """Returns the limits for a request that a peer forwards. The peer adds headers, a path prefix and a copy of the host's
-        name, and its escaping can multiply the length of what the client sent."""
+        """Returns the higher limits for a forwarded request. The peer adds headers, a path prefix and a copy of the host name.
+        It also escapes the client's data, which can make that data several times longer."""
         return replace(
             self,
             header_bytes_max=8 * self.header_bytes_max,

@@ -47,8 +47,8 @@ _HEADER = b"x-request-id"
 
 
 class RequestMiddleware:
-    """Wraps one application. For a REST application, ``rest`` is the node's configuration. Requests are then rejected if they
-    do not accept JSON, or if their ``Host`` is unknown."""
+    """Wraps one application. For a REST application, pass the node's configuration as ``rest``. Requests are then rejected if
+    they do not accept JSON, or if their ``Host`` is unknown."""
 
     def __init__(
         self,

@@ -54,8 +54,8 @@ async def serve(
     cut: asyncio.Event | None = None,
 ) -> bool:
     """Serves until SIGTERM, SIGINT or ``stop``, then drains. Setting ``cut`` stops the server without waiting for requests.
-    Returns whether a signal was received at any point. Uses TLS if there is a ``certificate``. While ``busy()`` is true, this
-    port stays open for the sake of requests that arrived on another port.
+    Returns whether a signal was received at any point. Uses TLS if there is a ``certificate``. The port stays open while
+    ``busy()`` is true, because requests that arrived on another port may need it.
 
     Raises:
         OSError: the address cannot be listened on.
@@ -161,7 +161,7 @@ class FrontServer(uvicorn.Server):
         await self._exits.wait()
 
     def _tick(self) -> None:
-        """Updates the date and enforces timeouts. This continues during a drain, which slow clients must not prolong."""
+        """Updates the date and enforces timeouts. It also runs during a drain, so that slow clients cannot delay shutdown."""
         loop, connections = asyncio.get_running_loop(), self._connections
         self.server_state.default_headers = [(b"date", format_date_time(time.time()).encode()), *self.config.encoded_headers]
         pause_s = CROWDED_TICK_S if connections.crowded or connections.leaving or self.should_exit else TICK_S
@@ -201,7 +201,7 @@ class FrontServer(uvicorn.Server):
             task.cancel()
 
     async def _close_port(self, listeners: Sequence[socket.socket]) -> None:
-        """Closes the port after accepting its backlog. Otherwise connections that clients consider open would be reset."""
+        """Accepts all pending connections, then closes the port. Closing first would reset those connections."""
         loop, accepted = asyncio.get_running_loop(), []
         for listener in listeners:
             loop.remove_reader(listener)

@@ -19,7 +19,7 @@ HANDSHAKE_RECORD = 22
 RECORD_BYTES_MAX = 16 * 1024
 """The maximum payload of one TLS record."""
 UNREAD_BYTES_MAX = 1024**2
-"""Once this much output is unread, a client that triggers more TLS replies (by sending KeyUpdate) is disconnected."""
+"""Once this much output is unread, a client is disconnected if it triggers further TLS replies by sending KeyUpdate."""
 
 log = structlog.get_logger(__name__)
 
@@ -124,7 +124,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         except ssl.SSLWantReadError:
             return b"".join(pieces), False
         except ssl.SSLZeroReturnError:
-            pass  # treat this as an empty read; ``ssl`` raises it if this side has also shut down
+            pass  # ``ssl`` raises this error if this side has also shut down; treat it as an empty read
         return b"".join(pieces), True
 
     def _give_up(self, error: ssl.SSLError) -> None:

@@ -27,7 +27,7 @@ _DATA_BYTES_MAX = PACKET_BYTES_MAX - 5
 
 
 class _Conversion(NamedTuple):
-    """The request to send to git, rewritten to ask for a plain tar, with the client's original format and compression level."""
+    """The client's request, rewritten to ask git for a plain tar. Also stores the original format and compression level."""
 
     request: bytes
     form: Form

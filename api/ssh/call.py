@@ -60,7 +60,7 @@ class Call:
 
     @asynccontextmanager
     async def request(self, route: str, *, pack: ObjectFormat | None = None, shows: bool = True) -> AsyncIterator[GitExchange]:
-        """Authorizes and logs each request separately (S2). Set ``shows`` to audit a response that reveals refs or objects.
+        """Authorizes and logs each request separately (S2). ``shows`` marks responses that reveal refs or objects, for audit.
 
         Raises:
             Failed: for every refusal.
@@ -109,5 +109,5 @@ class Call:
 
 
 def not_found(reason: str) -> str:
-    """Adds the message prefix by which VS Code recognizes a missing repository."""
+    """Prefixes the message with the text that VS Code uses to recognize a missing repository."""
     return f"Repository not found: {reason}"

@@ -28,7 +28,7 @@ _OPEN_ENDED = {b"transfer-encoding": b"chunked"}
 
 
 class Channel:
-    """A command's sockets. ``exits`` carries the exit code, and closes on disconnect. EOF on ``data`` only ends the input."""
+    """A command's sockets. ``exits`` carries the exit code and closes on disconnect. EOF on ``data`` is not a disconnect."""
 
     def __init__(self, data: socket.socket, exits: socket.socket, address: str, config: Config) -> None:
         data.setblocking(False)
@@ -37,7 +37,7 @@ class Channel:
         self.client_url = config.client_url
         """The URL of the node that the client connected to."""
         self.ssh_url = config.ssh_url
-        """The SSH URL of that node."""
+        """The SSH URL of the node that the client connected to."""
         self.txn: TxnId | None = None
         """The ID that a forwarding node chose for the command's push."""
         self._data = data
@@ -103,14 +103,14 @@ class Channel:
             self._loop.remove_reader(self._data)
 
     def ends(self) -> bool:
-        """Whether the next input is a flush packet, which means that the client wants nothing more."""
+        """Whether the next input is a flush packet, which means that the client has no further requests."""
         return self._unread.startswith(FLUSH_PKT)
 
     def unread(self, data: bytes) -> None:
         self._unread = data + self._unread
 
     def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes, None]:
-        """Yields the input, under the time limits for request bodies. The caller must find the end. Raises ``BodyRefused``."""
+        """Yields input under the request body time limits. The caller decides where it ends. Raises ``BodyRefused``."""
         return RequestBody(self._receive, _OPEN_ENDED, self._config).pieces(bytes_max + READ_BYTES, what)
 
     async def packets(self, bytes_max: int, what: str, share: Share) -> AsyncGenerator[bytes | Special, None]:
@@ -152,7 +152,7 @@ class Channel:
         return {"type": "http.disconnect"}
 
     def _pack(self, object_format: ObjectFormat) -> Receive:
-        """Returns a ``receive`` that stops after the pack's checksum, as JGit and libgit2 keep their input open (S5)."""
+        """Returns a ``receive`` that stops after the pack's checksum, because JGit and libgit2 send no EOF there (S5)."""
         before, last = object_format.hasher(), b""
 
         async def receive() -> Message:

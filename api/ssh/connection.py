@@ -20,7 +20,7 @@ IDLE_S = 60.0
 NEXT_COMMAND_S = 1.0
 """How long a stopping node waits for a connection's first command, or for the client to disconnect after its last command."""
 TRIES = 3
-"""The number of attempts to reach a majority before disconnecting. After a disconnect, the user must retype the passphrase."""
+"""How often to try to reach a majority before disconnecting. A disconnect forces the user to retype the key's passphrase."""
 
 _CROWDED = "this node has too many SSH connections: try again in a moment, or ask another node"
 
@@ -33,7 +33,7 @@ class _Ended(Exception):
 
 
 class SshConnection:
-    """One client's connection. ``line`` is the socket to the connection's process. Closing the socket ends that process."""
+    """One client's connection, which is handled by a separate process. Closing the ``line`` socket ends that process."""
 
     def __init__(self, line: socket.socket, address: str, ssh_context: SshContext) -> None:
         self._line = line
@@ -44,17 +44,17 @@ class SshConnection:
         self._running = Tasks(door="ssh")
         self._readable = asyncio.Event()
         self._idle_since: float | None = None
-        """``None`` until the client has signed in."""
+        """When the connection became idle, or ``None`` if the client has not signed in yet."""
 
     @property
     def busy(self) -> bool:
-        """Whether closing the connection would fail a command. This includes a push whose client is still building its pack."""
+        """Whether closing the connection would break a command, such as a push whose pack is still being built."""
         if self._idle_since is None or len(self._running):
             return True
         return asyncio.get_running_loop().time() - self._idle_since < NEXT_COMMAND_S
 
     async def run(self, admit: Callable[["SshConnection", str], bool]) -> None:
-        """Serves the connection. Once the client has signed in, ``admit`` returns whether there is room for it."""
+        """Serves the connection. After sign-in, it calls ``admit``, which returns whether the connection may stay."""
         try:
             await self._serve_client(admit)
             self._line.shutdown(socket.SHUT_RDWR)

@@ -13,7 +13,7 @@ from api.ssh.call import Call, Failed
 from api.ssh.negotiation import negotiate
 
 SILENT_S = 600.0
-"""An idle fetch ends after this time, without an error: in protocol v2, git stays connected while it resolves deltas (S7)."""
+"""An idle fetch ends silently after this time. In protocol v2, git stays connected but idle while it resolves deltas (S7)."""
 
 _WHAT = "the fetch request"
 

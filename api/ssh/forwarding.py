@@ -31,7 +31,7 @@ DATA, END, PADDING = b"\x01", b"\x02", b"\x03"
 """Packet kinds. In a request, ``END`` closes the command's input. In a response, it carries the exit status."""
 DATA_BYTES_MAX = 32 * 1024
 PADDING_BYTES, PADDING_S = 1024, 5.0
-"""Padding is needed because a client may be silent for hours (S6), but the voter's server drops a request body that stalls."""
+"""Padding keeps the request alive: a client may be silent for hours (S6), but the voter drops a stalled request body."""
 _UNLIMITED = 2**62
 """The forwarded stream needs no size limit, because the command limits its own input."""
 
@@ -107,7 +107,7 @@ async def _packets(pieces: AsyncIterator[bytes]) -> AsyncIterator[tuple[bytes, b
 
 
 class ForwardedCommands:
-    """The voter's side, an ASGI application. It takes the place of the process that handles an SSH connection."""
+    """The ASGI application that runs forwarded commands on the voter. It stands in for the SSH connection's process."""
 
     def __init__(self, ssh_context: SshContext, upstream: Upstream, execute: Execute) -> None:
         self._ssh_context = ssh_context

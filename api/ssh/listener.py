@@ -25,9 +25,9 @@ from node.service.cluster.status import SshState
 from node.ssh.fork_server import ForkServer
 
 SIGNING_IN_MAX = 100
-"""High enough for legitimate bursts, such as ``git submodule update --jobs 32``."""
+"""The limit on concurrent sign-ins. It allows for legitimate bursts, such as ``git submodule update --jobs 32``."""
 SIGN_IN_SURE_S = 10.0
-"""After this time, a connection that is still signing in may be evicted, even by one from the same (proxy) address."""
+"""After this time, an unfinished sign-in may be evicted, even by a new connection from the same (proxy) address."""
 SIGNED_IN_MAX = 128
 
 POLL_S, CLOSED_POLL_S = 1.0, 0.1
@@ -37,7 +37,7 @@ log = structlog.get_logger(__name__)
 
 
 class SshListener:
-    """Serves SSH if ``host_keys`` exist. ``serves()`` is true while the node serves reads. ``report`` gets the port's state."""
+    """Serves SSH if there are ``host_keys``, while ``serves()`` says that reads are served. ``report`` gets the port state."""
 
     def __init__(
         self,

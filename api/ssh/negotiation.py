@@ -24,10 +24,10 @@ from node.service.read.upload_pack import UploadPackRequest
 
 NAK = pkt(b"NAK\n")
 CHECK_SHARE = 8
-"""git is called when 1/CHECK_SHARE of all haves are unchecked, so a have may be acknowledged in a later round. Clients send 32
-haves per round, and running git every round would cost too much if a client has 100,000 commits that this node lacks."""
+"""git is called only when 1/CHECK_SHARE of all haves are unchecked, so an acknowledgement may come in a later round. Clients
+send 32 haves per round, so calling git every round would be too slow for a client with 100,000 commits unknown to this node."""
 HAVES_MAX = 4096
-"""Limits both the unchecked haves and the common haves. Additional haves are ignored, which only makes the pack larger."""
+"""The limit on unchecked haves, and also on common haves. Additional haves are ignored, which only makes the pack larger."""
 
 _HAVE = re.compile(f"have {OID_PATTERN}".encode())
 

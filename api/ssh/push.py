@@ -16,7 +16,7 @@ OLD_GIT_HINT = (
     'hint: if git reports "unexpected capabilities^{}", it is older than 2.41 and the clone uses SHA-256. Send this first push '
     "over HTTP, or push to a new repository: gitquorum repo create --object-format sha256 OWNER/NAME"
 )
-"""Sent if the client hangs up after it has seen an empty repository. Over SSH, the node cannot learn git's version."""
+"""The hint for a client that hangs up after seeing an empty repository. Over SSH, the node cannot check git's version."""
 
 
 async def push(call: Call) -> str:

@@ -56,7 +56,7 @@ async def _refuse(req: PageRequest, fields: Fields) -> None:
 
 
 async def _create(req: PageRequest, fields: Fields) -> Page:
-    """Creates a token and shows it without a redirect, so the secret is never stored. Resubmitting creates no second token."""
+    """Creates a token and shows it without a redirect, so that the secret need not be stored. A resubmission creates none."""
     holder, name, days = forms.record_of(req), fields.get("name", "").strip(), fields.get("days", "")
     may = next((each for each in MAY if each == fields.get("may")), None)
     if may is None or days not in DAYS:

@@ -1,6 +1,6 @@
 """The web UI's routes, each with its required permission and its handler. Paths that are not in this table are not served.
 
-``Right.READ`` requires sign-in even for a public repository, because crawlers visit every line of every commit they can see.
+``Right.READ`` requires sign-in even for a public repository, because crawlers would request every line of every commit.
 """
 
 import re
@@ -31,7 +31,7 @@ class Address:
     answer: Handler
     method: str = "GET"
     download: bool = False
-    """Whether the route is served regardless of ``Accept``, and also accepts a token in a header."""
+    """Whether the route is a download. Downloads ignore ``Accept``, and also accept a token in a header."""
 
 
 def _site(path: str, needs: Needs, answer: Handler, method: str = "GET") -> Address:

@@ -1,6 +1,6 @@
 """The web UI as an ASGI application: finds the route, authorizes the request, and wraps the result in the page layout.
 
-It handles browser requests for HTML on all paths that REST does not use, and requests for downloads and static files.
+It handles downloads, static files, and browser requests for HTML on any path that is not a REST path.
 """
 
 import asyncio
@@ -103,6 +103,6 @@ class Web:
 
 
 def _load() -> None:
-    """Loads the templates and static files on first use, so that a node whose web UI is unused never loads them."""
+    """Loads the templates and static files. It is called on first use, so the cost is avoided if nobody uses the web UI."""
     templates()
     static.files()

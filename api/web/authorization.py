@@ -26,7 +26,7 @@ from node.service.read.reads import Consistency
 from node.service.routing import require_local
 
 MAJORITY_S = 0.3
-"""How long a page waits for a majority. After that it shows this node's local data, with a notice."""
+"""How long a page waits for a majority. After the timeout, the page shows this node's local data with a notice."""
 WATCHING_S = 60.0
 """The cluster page reloads every 2 s, so an operator's visits to that page are logged only once per this interval."""
 
@@ -72,7 +72,7 @@ def _is_repeat_visit(req: PageRequest, watchers: Watchers) -> bool:
 
 
 async def _identify(req: PageRequest, address: Address | None) -> None:
-    """Identifies the viewer. An invalid token in a session makes the viewer anonymous; in a header, it is refused."""
+    """Identifies the viewer. An invalid session token makes the viewer anonymous. An invalid token in a header is refused."""
     access, request = req.service.access, req.request
     secret = secret_of(authorizations(request), basic=True) if address and address.download else ""
     by = await access.credential(secret) if secret else access.session(request.cookies.get(COOKIE, ""))
@@ -111,7 +111,7 @@ async def _open(req: PageRequest, right: Right) -> None:
 
 
 async def require_visible(req: PageRequest, name: RepositoryName) -> None:
-    """Raises ``NotFound``, or ``AccessRefused`` if this node cannot determine the viewer's access."""
+    """Raises ``NotFound`` if the viewer may not see the repository, or ``AccessRefused`` if this node cannot tell."""
     decision = await req.service.access.decide(req.by, Right.FETCH, name.key)
     if decision.answer is Ruling.UNKNOWN:
         raise AccessRefused(decision)

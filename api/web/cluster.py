@@ -70,7 +70,7 @@ async def _activity(req: PageRequest) -> tuple[Activity | None, str]:
 
 
 def _absent(activity: Activity) -> set[str]:
-    """Returns the listed repositories that have no page to link to, because they were deleted or never created."""
+    """Returns the deleted or never created repositories in the activity list. They have no page to link to."""
     latest = {push.repository: push.kind.value for push in reversed(activity.pushes) if push.version}
     failed = {push.repository for push in activity.pushes if push.kind.value == "create"} - latest.keys()
     return {*failed, *(repository for repository, kind in latest.items() if kind == "delete")}

@@ -30,7 +30,7 @@ async def front(req: PageRequest) -> Page | Response:
 
 
 def _default(req: PageRequest) -> Rev:
-    """Returns the default branch. If nothing was ever pushed to it, returns another branch."""
+    """Returns the default branch, or another branch if the default branch was never pushed."""
     rev = rev_of(req.register, "HEAD")
     return rev if rev.oid else rev_of(req.register, next(iter(branches(req.register)), "HEAD"))
 
@@ -46,7 +46,7 @@ async def of_other_servers(req: PageRequest) -> Response:
     if found is None:
         raise NotFound
     rev, path = found
-    if rev.oid and rev_of(req.register, rev.word) != rev:  # a ref's name is identical to this abbreviated id
+    if rev.oid and rev_of(req.register, rev.word) != rev:  # the abbreviated id is also the name of a ref, so expand the id
         if not (oid := (await run_page(req, "archive", rev)).oid):
             raise NotFound
         rev = Rev(oid, oid)
@@ -115,7 +115,7 @@ async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, pat
 
 
 async def _unless_gone(req: PageRequest, job: Job[R]) -> R:
-    """Runs the job. A disconnect cancels a queued job, but not a running job, because killing the worker would cost more."""
+    """Runs the job. A disconnect cancels only a queued job, as killing a worker costs more than letting the job finish."""
 
     async def watch() -> None:
         while (await req.request.receive())["type"] != "http.disconnect":

@@ -75,7 +75,7 @@ async def archive(req: PageRequest) -> Page | ASGIApp:
 
 
 def _attachment(name: str) -> str:
-    """Builds an RFC 6266 header; curl reads only ``filename``. Replaces control and bidi characters that could spoof names."""
+    """Builds an RFC 6266 header, with ``filename`` for curl. Control and bidi characters are replaced to prevent spoofing."""
     name = "".join(each if each.isprintable() else "_" for each in name)
     fallback = re.sub(r"[^A-Za-z0-9.+-]", "_", name)
     return f"attachment; filename=\"{fallback}\"; filename*=UTF-8''{quote(name, safe='')}"

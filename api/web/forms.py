@@ -69,13 +69,13 @@ class Unconfirmed(Exception):
 
 
 Change = Callable[[PageRequest, Fields], Awaitable[Page | Response | None]]
-"""Handles one form. It returns ``None`` if the change is done and the form's page should be shown again."""
+"""A form handler. It returns ``None`` if the change is done and the form's page should be shown again."""
 
 
 async def submit(
     req: PageRequest, changes: Mapping[str, Change], show: Callable[[PageRequest, SubmittedForm], Awaitable[Page]], at: str = ""
 ) -> Page | Response:
-    """Runs the change that the field ``do`` selects. If the change is refused, ``show`` renders the page with the reason."""
+    """Runs the handler named by the form's ``do`` field. If the change is refused, ``show`` renders the page and the reason."""
     fields = await req.form()
     if (what := fields.get("do", "")) not in changes:
         raise problem("invalid-request", "The form data is invalid. Reload the page and try again.")
@@ -100,7 +100,7 @@ async def edit(req: PageRequest, patch: object) -> None:
 
 @contextmanager
 def refusals(req: PageRequest, at: str = "") -> Iterator[None]:
-    """Converts errors that the user can fix or retry to ``NotDone``. ``at`` is the field to blame for an invalid value."""
+    """Turns fixable or temporary errors into ``NotDone``. An invalid value is reported on the form field named by ``at``."""
     try:
         yield
     except (RecordRefused, NameRefused, AccessRefused, Busy, QuotaExceeded, ReadUnavailable, UpgradeRefused, Problem) as error:
@@ -126,7 +126,7 @@ def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
 
 
 def check_token(req: PageRequest, fields: Fields) -> None:
-    """Requires the token that started this session, so a stolen cookie cannot widen access even with another valid token.
+    """Requires the token that started this session. So a cookie thief cannot widen access, even with another valid token.
     A session that began at an issuer has no token, and requires a repeated sign-in instead."""
     if req.login_words:
         if not req.confirmed:
@@ -156,7 +156,7 @@ def confirm(req: PageRequest, fields: Fields, title: str, message: str, *, opens
 
 
 def _address(req: PageRequest) -> str:
-    """Returns the address of the page that has the form. A repository may just have been renamed."""
+    """Returns the address of the form's page, allowing for a repository that has just been renamed."""
     return req.links("settings") if req.found else req.here
 
 

@@ -35,7 +35,7 @@ async def create(req: PageRequest) -> Page | Response:
 
 
 def owners(req: PageRequest) -> list[str]:
-    """Returns the viewer's account and the groups in which it may create repositories. Cluster admins may use any owner."""
+    """Returns the owners under which the viewer may create repositories. Cluster admins may also use any other owner."""
     snapshot, me = req.service.access.snapshot, req.who.holder
     own = (me, *snapshot.groups.get(me, ())) if snapshot.user(me) else ()
     return [name for name in own if req.may(Right.ADMIN, OwnerId(name))]

@@ -84,7 +84,7 @@ class PageRequest:
     by: Credential = field(default_factory=Credential)
     who: Who = ANONYMOUS
     stale_cookie: bool = False
-    """Whether the cookie's token is invalid. Such a cookie is deleted, because rejecting it takes a majority read each time."""
+    """Whether the cookie's token is invalid. Such a cookie is deleted, because every use of it would cost a majority read."""
     client: str = ""
     """Identifies the client for fair queuing."""
     found: Register | None = None
@@ -133,7 +133,7 @@ class PageRequest:
 
     @property
     def is_admin(self) -> bool:
-        """Whether the viewer is a cluster admin or an operator of a cluster that has accounts."""
+        """Whether the viewer is a cluster admin or an operator. Always false in a cluster without accounts."""
         return not self.service.access.open and self.may(Right.ADMIN, CLUSTER)
 
     @property

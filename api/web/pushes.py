@@ -68,7 +68,7 @@ def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
 
 
 async def _listed(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
-    """Like ``_entries``, but keeps one change from each run of statuses or releases, and searches further back for pushes."""
+    """Like ``_entries``, but collapses consecutive status or release changes into one, and searches further back for pushes."""
 
     def run_of(entry: HistoryEntry) -> object:
         kinds = set(map(metadata_written, entry.change.requests))
@@ -84,7 +84,7 @@ async def _listed(req: PageRequest, until: int, admin: bool) -> Sequence[History
 
 
 async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
-    """Returns the latest entries up to ``until``. If history returns them in several batches, only the newest batch is used."""
+    """Returns the latest history entries up to version ``until``. If they span several batches, only the newest is used."""
     since = max(0, until - CHANGES_SHOWN)
     entries: Sequence[HistoryEntry] = ()
     while since < until and (found := await req.service.inspector.history(req.name, since, until - since, earlier=admin)):

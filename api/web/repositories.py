@@ -21,7 +21,7 @@ SHOWN = 50
 PAGES_MAX = 1000
 RECENT_MAX = 5000
 SEARCHED_MAX = 100_000
-"""How many readable names one page compares with the search terms. The next page continues the search."""
+"""The maximum number of readable names that are searched for one page. The next page continues the search."""
 
 
 async def index(req: PageRequest) -> Page | Response:
@@ -60,7 +60,7 @@ async def index(req: PageRequest) -> Page | Response:
 
 
 async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -> tuple[list[Changed], bool]:
-    """Returns the first ``count`` readable matches, and whether the search stopped at ``RECENT_MAX`` instead.
+    """Returns the first ``count`` readable matches, and whether the search stopped early at ``RECENT_MAX``.
 
     Paging is by number, as a cursor would leak hidden repositories' activity. Permission is checked first, because the running
     time of ``fits`` could leak the names of hidden repositories."""
@@ -79,8 +79,8 @@ async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -
 async def _by_name(
     req: PageRequest, owner: str, fits: Callable[[str], bool], after: str, recent: Collection[RepoId]
 ) -> tuple[list[Changed], str]:
-    """Returns the next readable matches that are not ``recent``. If names remain, also returns the last one that was compared,
-    which the viewer may read."""
+    """Returns the next readable matches, excluding those in ``recent``. If more names remain, also returns the last name
+    searched. That name is always one that the viewer may read."""
     access, directory = req.service.access, req.service.directory
     ids, searched, has_more = list[RepoId](), 0, False
     async with aclosing(

@@ -31,7 +31,7 @@ class Rev:
 
 
 def rev_of(register: Register, word: str) -> Rev:
-    """Resolves a revision in git's order: a full id (so that no ref can shadow a commit), a ref, then an abbreviated id."""
+    """Resolves a revision as git does: first as a full id (so refs cannot shadow commits), then a ref, then a short id."""
     if FULL_ID.fullmatch(word) and len(word) == register.object_format.oid_digits:
         return Rev(word, word.lower())
     if word == "HEAD":

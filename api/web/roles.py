@@ -12,7 +12,7 @@ from node.protocol.model.names import check_owner
 
 
 async def _change(req: PageRequest, fields: Fields) -> Response | None:
-    """The user must re-enter the token even to lower a role, because another admin may just have withdrawn the old role."""
+    """Changes a role. Even lowering it needs the token, because another admin may just have withdrawn the old role."""
     record, name, role = forms.record_of(req), check_owner(fields.get("name", "").strip().lower()), None
     part, scope = ("grants", record) if req.found else ("members", f"the group {record} and all its repositories")
     if fields["do"] == "withdraw":
@@ -23,7 +23,7 @@ async def _change(req: PageRequest, fields: Fields) -> Response | None:
         raise NotDone("Not done: choose a role.")
     await forms.edit(req, {part: {name: role}})
     await req.service.access.try_refresh()
-    if not req.may(Right.ADMIN, req.name.key if req.found else OwnerId(record)):  # the viewer may no longer see this page
+    if not req.may(Right.ADMIN, req.name.key if req.found else OwnerId(record)):  # the viewer may have lost access
         return forms.redirect(f"{req.root}/" if req.found else f"{req.root}/-/admin/groups")
     return None
 

@@ -1,7 +1,7 @@
-"""Signing in and out: with a token or JWT that git uses as its password, the secret from ``gitquorum open``, or an issuer.
+"""Signing in and out. Users sign in with a token, a JWT, the secret from ``gitquorum open``, or through an issuer.
 
-A signed cookie carries a sign-in through an issuer, so its two routes may run on different nodes. Such a session has no token
-to enter again. To confirm a form that widens access, the person repeats the sign-in, and gets a second, short-lived cookie.
+A sign-in through an issuer keeps its state in a signed cookie, so its two routes may run on different nodes. Such a session has
+no token to re-enter. To confirm a form that widens access, the user signs in again, and gets a second, short-lived cookie.
 """
 
 import re
@@ -20,7 +20,7 @@ from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavaila
 
 COOKIE, ATTEMPT_COOKIE = "gitquorum", "gitquorum-sign-in"
 BACK_LENGTH_MAX = 600
-"""A sign-in through an issuer drops a longer return address, because the address might not fit into the cookie."""
+"""A longer return address is dropped when signing in through an issuer, because it might not fit into the cookie."""
 
 _OWN = re.compile(r"/(?![/\\])[!-~]{0,2000}")
 """Matches a path on this server. Browsers treat ``//host`` and ``/\\host`` as another host, and strip tabs and newlines."""
@@ -48,7 +48,7 @@ async def end(req: PageRequest) -> Response:
 
 
 async def go_to_issuer(req: PageRequest) -> Page | Response:
-    """Redirects to the issuer. Pages link to this route, because their security policy stops forms that lead to other sites."""
+    """Redirects to the issuer. Pages use a link to this route, as their security policy blocks forms that leave the site."""
     issuer, back, confirms = _issuer(req), _own(req.query("next")), req.query("confirm") and "confirm"
     callback = f"{req.site_url}/-/sign-in/{issuer.name}/callback"
     try:
@@ -90,7 +90,7 @@ def _issuer(req: PageRequest) -> Issuer:
 
 
 def _refused(req: PageRequest, back: str, error: Exception) -> Page:
-    """Shows the form again after a sign-in through an issuer has failed. A final period would become part of a command."""
+    """Shows the form again after a failed sign-in. The message gets no final period, because it may end in a command."""
     unavailable = isinstance(error, SignInUnavailable)
     log_entry_of(req.request.scope).record("failed" if unavailable else "refused", str(error))
     return _form(req, back, 503 if unavailable else 422, failure=f"Not signed in: {error}")
@@ -101,9 +101,9 @@ def _form(req: PageRequest, back: str, status: int = 200, *, problem: str = "", 
 
 
 def _with_session(req: PageRequest, to: str, by: Credential | None) -> Response:
-    """Redirects to a path on this server, and starts a session for ``by``. With ``None``, it ends the session."""
+    """Redirects to a path on this server, and starts a session for the credential ``by``. ``None`` ends the session."""
     answer = RedirectResponse(req.root + to, 303, {"cache-control": "no-store"})
-    if req.root:  # also delete a cookie from before public_url had a path; otherwise the user would stay signed in
+    if req.root:  # also delete any cookie set before public_url had a path, or the user would stay signed in
         answer.delete_cookie(COOKIE)
     if CONFIRMATION_COOKIE in req.request.cookies:  # a confirmation must not outlive its session
         _set_cookie(req, answer, CONFIRMATION_COOKIE, "", 0)

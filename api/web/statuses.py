@@ -14,7 +14,7 @@ _PLACEHOLDER = re.compile(rb"<!--(status|statuses) ([0-9a-f]+)-->")
 
 
 async def with_statuses(req: PageRequest, html: bytes) -> bytes:
-    """If the statuses cannot be read, the page is shown without them."""
+    """Fills in the status placeholders. If the statuses cannot be read, the page is shown without them."""
     if not (commits := {oid.decode() for _, oid in _PLACEHOLDER.findall(html)}):
         return html
     try:

@@ -17,7 +17,7 @@ async def ask(req: PageRequest) -> Page:
 
 
 async def restore(req: PageRequest) -> Page | Response:
-    """Restores the ref. The form carries the value that the user saw, so that a later push is not overwritten."""
+    """Restores the ref. The form includes the ref's value as shown to the user, so that a later push is not overwritten."""
     fields = await req.form()
     update = _update(fields, fields.get("expected", ""))
     try:

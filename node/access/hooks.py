@@ -1,6 +1,6 @@
-"""A webhook's record: its URL, the repositories that it covers, and the account whose rights it uses.
+"""A webhook's record, which stores the hook's URL, its repositories and its creator. The hook reads with its creator's rights.
 
-A URL must match one strict pattern, so that every library finds the same host in it as this module does. The URL's path may
+A URL must match one strict pattern, so that all libraries agree with this module about the URL's host. The URL's path may
 be a secret, so error messages never include the path.
 """
 
@@ -18,7 +18,7 @@ Format = Literal["github", "slack"]
 
 PREFIX = "hook:"
 OPERATOR = "operator"
-"""The creator of a hook that was added with a node's key. No account has this name."""
+"""The creator recorded for a hook that was added with a node's key. No account has this name."""
 ALL = "*"
 
 URL_LENGTH_MAX = 2048
@@ -46,9 +46,9 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     format: Format | None = None
     """The payload format. ``None`` selects gitquorum's own."""
     secret: Annotated[str, msgspec.Meta(max_length=4 * SECRET_BYTES_MAX)] = ""
-    """A secret that the creator chose, encrypted by ``crypto/hook_keys.py``. If the field is empty, the secret is derived."""
+    """The creator's own secret, encrypted by ``crypto/hook_keys.py``. If the field is empty, a derived secret is used."""
     content_type: Literal["json", "form", ""] = "json"
-    """The encoding of the body. As on GitHub, an empty value means ``form``. Terraform expects to read back what it sent."""
+    """The body's encoding. As on GitHub, empty means ``form``. An empty value is kept, as Terraform expects to read it back."""
     active: bool = True
     """Whether events are sent. The events of an inactive hook are discarded."""
 
@@ -88,7 +88,7 @@ def split_url(url: str) -> tuple[str, str]:
 
 
 def check_pattern(pattern: str) -> str:
-    """Returns the repository, owner or ``*`` on which admin rights are needed to use the pattern. Raises ``NameRefused``."""
+    """Validates a pattern, and returns its target (repository, owner or ``*``) for the admin check. Raises ``NameRefused``."""
     try:
         if pattern == ALL:
             return pattern

@@ -59,7 +59,7 @@ def holder_of(actor: str) -> str:
 
 
 def concerns(change: RecordChange, account: str) -> bool:
-    """Whether the account made this change, or the change affects the account's own record or a grant to the account."""
+    """Whether the account made this change, or the change modifies the account's record or grants."""
     if change.name == account or holder_of(change.actor) == account:
         return True
     return _given(change.before, account) != _given(change.after, account)

@@ -1,6 +1,6 @@
 """Company logins and CI jobs: JWTs that an issuer has signed for this cluster (RFC 7519), checked as RFC 8725 advises.
 
-The caller supplies the issuer's keys and the time. Apart from its key id, nothing in a JWT influences how it is checked.
+The caller supplies the issuer's keys and the time. The key id is the only part of a JWT that affects how the JWT is checked.
 """
 
 import json
@@ -13,7 +13,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from node.access.rules import Credential, Login
 
 ALGORITHMS = frozenset(["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"])
-"""Only asymmetric algorithms are allowed, so the keys that an issuer publishes cannot be used to sign."""
+"""Only asymmetric algorithms are allowed, so that nobody can sign a JWT with an issuer's published keys."""
 LIFETIME_S_MAX = 24 * 3600 + 600
 """The maximum lifetime of a JWT. JWTs cannot be revoked, so a user who leaves the company stays signed in for up to this long.
 The ten extra minutes are needed because Entra backdates the 24-hour tokens of managed identities by five minutes."""

@@ -1,8 +1,8 @@
 """An operator is any user who can read a node's private key. Operators need no record, quorum or broker, so they have access
 before the first account exists and after the last token is lost.
 
-The key signs a secret that is valid for a few minutes, on one node or on all nodes. Commands send each node its own secret, so
-a process that listens on the port of a stopped node cannot capture a secret that works elsewhere. The secret grants no new
+The key signs a secret that is valid for a few minutes, on one node or on all nodes. Commands send each node its own secret. So
+a process listening on a stopped node's port cannot capture a secret that works elsewhere. The secret grants no new
 power, because whoever holds the key can already vote.
 """
 

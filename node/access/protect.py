@@ -37,11 +37,11 @@ def refused(
     updates: Iterable[RefUpdate],
     refs: Mapping[RefName, Ref] = MappingProxyType({}),
 ) -> RefusedUpdates:
-    """Validates the updates of a client that may push. ``head`` is the default branch, and ``refs`` are the existing refs."""
+    """Checks a push against the protection rules. ``head`` is the default branch, and ``refs`` are the existing refs."""
     rules, has = {**ALWAYS, **access.repository(repository).protect}, right_of(access, who, repository)
 
     def barred(how: str, allowed: Mapping[str, Sequence[str]]) -> Callable[[RefName], str]:
-        """Returns a function that takes a ref and returns why this client may not update it, or an empty string."""
+        """Returns a function that maps a ref to the reason why this client may not update it, or to an empty string."""
         reasons = {
             head if pattern == "HEAD" else pattern: _needs(how, names, who)
             for pattern, names in allowed.items()
@@ -61,7 +61,7 @@ def refused(
         return protected(ref)
 
     def hides(update: RefUpdate) -> str:
-        """Shadowing the short name of a protected ref counts as moving it. Admins are exempt, so that restore and import work.
+        """Refuses a ref that would shadow a protected ref's short name. Admins are exempt, so that restore and import work.
 
         Anyone may tag a branch's tip with the branch's name, as release scripts do: the name still resolves to the same commit.
         """
@@ -88,7 +88,7 @@ def full_pattern(pattern: str) -> str:
 
 
 def _shadow_of(pattern: str) -> str:
-    """Returns the pattern of refs that can shadow a match: git prefers ``refs/release/1`` to a tag or branch ``release/1``."""
+    """Returns a pattern for refs that could shadow protected refs. For example, ``refs/release/1`` shadows ``release/1``."""
     namespace, _, short = pattern.removeprefix("refs/").partition("/")
     return f"refs/{short}" if namespace in ("heads", "tags") and "/" in short else ""
 
@@ -107,5 +107,5 @@ def _needs(how: str, names: Sequence[str], who: Who) -> str:
 
 
 def _is(access: Snapshot, who: Who, has: Right, name: str) -> bool:
-    """Whether ``name`` is a role, an account or a group that includes this client."""
+    """Whether this client has the role ``name``, is the account ``name``, or is a member of the group ``name``."""
     return has >= RIGHTS[name] if name in RIGHTS else who.holder == name or who.holder in access.members(name)

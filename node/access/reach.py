@@ -1,4 +1,4 @@
-"""Narrows a listing to the names on which a client can have a right, so that it need not read the whole list.
+"""Narrows a listing to the names that a client could have access to, so that the whole list need not be read.
 
 This module mirrors the sources of rights in ``rules.rights``, but grants nothing: a listing still checks every name.
 """
@@ -16,7 +16,7 @@ from node.access.snapshot import Snapshot
 PUBLIC = ""
 
 Grants = Mapping[str, Sequence[str]]
-"""Maps each account and group to the sorted names that are granted to it, and ``PUBLIC`` to the public names."""
+"""Maps each account and group to the sorted names of its granted repositories. ``PUBLIC`` maps to the public repositories."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,21 +24,21 @@ class Reach:
     """A set of repository names, in lower case."""
 
     owners: frozenset[str] | None = None
-    """The prefixes, such as ``acme/``, below which every name is included. ``None`` includes all names."""
+    """Owner prefixes, such as ``acme/``. Every name with one of these prefixes is included. ``None`` includes all names."""
     names: tuple[Sequence[str], ...] = ()
     """Sorted lists of further names."""
 
     @classmethod
     def of(cls, access: Snapshot, grants: Grants, holder: str) -> "Reach":
-        """Returns the names that are public, or that ``holder`` or its groups own or were granted. Ignores cluster admins."""
+        """Returns the public names, and those owned by or granted to ``holder`` or its groups. Ignores cluster admin status."""
         holders = (holder, *access.groups.get(holder, ()))
         own = [holder] if "/" in holder else []
         owners = frozenset(f"{each}/" for each in holders if each and not own)
         return cls(owners, (own, *(grants.get(each, ()) for each in {*holders, PUBLIC})))
 
     def parts(self, prefix: str, after: str) -> Iterator[tuple[str, bool]]:
-        """Yields (text, is_prefix) pairs in order, which cover each name after ``after`` once. ``prefix`` is empty or selects
-        one owner."""
+        """Yields sorted (text, is_prefix) pairs. Together they cover each name that sorts after ``after`` exactly once.
+        ``prefix`` is empty or selects one owner."""
         if self.owners is None or prefix in self.owners:
             yield prefix, True
             return

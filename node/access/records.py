@@ -49,7 +49,7 @@ RESERVED = frozenset(
 """Names that no account or group may use, because they have a special meaning in records, history or URLs."""
 
 KEYS_TAG = RefName("refs/tags/keys")
-"""This tag is not a record. Adding an SSH key always updates it, so concurrent changes cannot give one key two holders (S3)."""
+"""A tag that every addition of an SSH key updates, so concurrent changes cannot give a key two holders (S3). Not a record."""
 
 
 RULES_MAX = 100
@@ -89,11 +89,11 @@ class Job(_Strict, frozen=True):
 
 
 class Protection(_Strict, frozen=True):
-    """Lists the roles, accounts and groups that may change the refs that match one pattern."""
+    """The protection rule for one ref pattern. It lists the roles, accounts and groups that may change matching refs."""
 
     push: tuple[str, ...] = ("write",)
     force: tuple[str, ...] = ("admin",)
-    """Who may rewind or delete the refs, or move a tag. They must also be allowed by ``push``."""
+    """Who may rewind or delete the refs, or move a tag. These users must also be allowed by ``push``."""
 
     def __post_init__(self) -> None:
         _check_owners(name for name in (*self.push, *self.force) if name not in ROLES)
@@ -108,7 +108,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     tokens: Mapping[str, Token] = {}
     keys: Mapping[str, Key] = {}
     links: Mapping[str, str] = {}
-    """Company logins, as a map from issuer to subject (``sub``). Names and e-mail addresses are unsafe: they can be reused."""
+    """Company logins, as a map from issuer to subject (``sub``). Names and e-mail addresses are avoided, as they get reused."""
     quota_bytes: Quota | None = None
 
     def __post_init__(self) -> None:
@@ -165,7 +165,7 @@ class RepositoryRecord(_Strict, frozen=True):
         tuple[Annotated[str, msgspec.Meta(pattern=r"\A(?:[0-9a-f]{16}|[0-9a-f]{64})\Z")], ...],
         msgspec.Meta(max_length=LOST_FILES_MAX),
     ] = ()
-    """The missing large files whose loss an admin has accepted (``service/lfs/missing.py``)."""
+    """The missing large files that an admin has marked as lost (``service/lfs/missing.py``)."""
 
     def __post_init__(self) -> None:
         if len(self.about) > 160:
@@ -242,7 +242,7 @@ def _ref_patterns_of(record: Record | None) -> Iterator[str]:
 
 
 def _features_of(record: Record | None) -> Iterator[tuple[int, str, object]]:
-    """Yields each feature that needs a cluster level: that level, the feature's name, and whether the record uses it."""
+    """Yields (required cluster level, feature name, whether the record uses the feature) for each level-dependent feature."""
     tokens, keys = tokens_of(record).values(), keys_of(record).values()
     yield 2, "a quota", quota_of(record) is not None
     yield 2, "a lifetime in minutes", any(token.expires_at for token in tokens)
@@ -292,7 +292,7 @@ def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
     if not hashes:
         for token in tokens_of(record):
             del shown["tokens"][token]["sha256"]
-        if isinstance(record, Hook) and record.secret:  # the checksum of the ciphertext lets the log show a replacement
+        if isinstance(record, Hook) and record.secret:  # the checksum lets the log show that the secret changed
             shown["secret"] = f"(hidden, {crc32(record.secret.encode()):08x})"
     return shown
 

@@ -99,7 +99,7 @@ def _skips(steps: list[str], at: int) -> list[int]:
 
 
 def _reads(steps: list[str], at: int, character: str) -> Iterator[int]:
-    """Yields the position that is reached from ``at`` by consuming the character, if the pattern allows the character there."""
+    """Yields the position after consuming the character at position ``at``, or nothing if the character does not match."""
     step = steps[at] if at < len(steps) else ""
     if step == character:
         yield at + 1

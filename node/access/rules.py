@@ -107,7 +107,7 @@ class Login:
 
 @dataclass(frozen=True, slots=True)
 class Credential:
-    """What a client has presented. If no field is set, the client is anonymous."""
+    """The credential that a client has presented. If no field is set, the client is anonymous."""
 
     sha256: str = ""
     """The hash of a token's secret."""
@@ -120,15 +120,15 @@ class Credential:
     unsure: str = ""
     """Why this node cannot verify the credential at the moment."""
     maker: str = ""
-    """The creator of a webhook, on whose behalf the hook reads. A client cannot set this."""
+    """Set when a webhook reads on behalf of its creator, to the creator's name. A client cannot set this field."""
     actor: str = ""
-    """The ``Who.name`` that an outpost has recorded for a push (H6). A client cannot set this."""
+    """The pusher's ``Who.name``, as recorded by an outpost (H6). A client cannot set this field."""
     expired: Token | Key | None = None
-    """The token or key that ``actor`` used for the push. Set only if it has since expired and been removed or replaced."""
+    """The token or key that ``actor`` pushed with. Set only if it expired after the push and was then removed or replaced."""
     key: str = ""
     """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP, this field is set only from a ticket."""
     only: tuple[RepoId, Right] | None = None
-    """The repository and the highest right to which a ticket is limited (``tickets.py``)."""
+    """For a ticket, the only repository that it is valid for, and the highest right that it allows (``tickets.py``)."""
 
     @classmethod
     def of(cls, secret: str) -> "Credential":
@@ -149,7 +149,7 @@ class Who:
     problem: str = ""
     """Why the credential is not valid, and what to do."""
     noun: str = "token"
-    """The word that messages use for the credential."""
+    """The name for this kind of credential in messages."""
     refs: tuple[str, ...] = ()
     """The only refs that the credential may write (``protect.py``). If empty, the credential may write any ref."""
     expires_at: datetime | None = None
@@ -278,7 +278,7 @@ class Ruling(Enum):
     """The client is answered exactly as if the repository did not exist."""
     FORBIDDEN = "forbidden"
     UNKNOWN = "unknown"
-    """This node cannot decide, because a record is unreadable or an issuer's keys are missing. Another node may be able to."""
+    """This node cannot decide, because a record is unreadable or an issuer's keys are missing. Another node might succeed."""
 
 
 class Decision(NamedTuple):
@@ -330,7 +330,7 @@ def warning(who: Who, now: datetime) -> str:
 
 
 def hidden(who: Who, repository: Name) -> Decision:
-    """Returns the decision for a repository that the client may not read. A nonexistent repository gets the same decision."""
+    """Returns the refusal for a repository that is hidden from the client. A nonexistent repository gets the same refusal."""
     return Decision(Ruling.HIDDEN, who, f"no {repository} here, or {who.holder or who.name} may not read it")
 
 

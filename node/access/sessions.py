@@ -15,14 +15,14 @@ from node.protocol.model.ids import NodeId
 ACCOUNT_S = 30 * 86_400
 OPERATOR_S = 3600
 LOGIN_S = 12 * 3600
-"""This lifetime is short, because only a new sign-in reveals that the issuer has removed a person or changed their groups."""
+"""The lifetime of a login session. It is short, as removals and group changes at the issuer are seen only at sign-in."""
 LOGIN_LEVEL = 3
 """The lowest cluster level at which every node accepts the session of a company login."""
 
 ATTEMPT, ATTEMPT_S = Form("sign-in", 7), 600
-"""A sign-in that has been sent to an issuer (``api/web/sign_in.py``), and how long it may take."""
+"""The cookie for a sign-in in progress at an issuer (``api/web/sign_in.py``), and the cookie's lifetime."""
 CONFIRMATION, CONFIRMATION_S = Form("confirmation", 2), 300
-"""The issuer and subject of a repeated sign-in, and how long it confirms forms that widen access."""
+"""The cookie that proves a repeated sign-in (issuer and subject), and its lifetime. Forms that widen access require it."""
 
 _FORM = Form("session", 2)
 _LOGIN = Form("login", 3)

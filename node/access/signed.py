@@ -1,4 +1,4 @@
-"""A payload and its expiry time, signed by one node, for cookies and tickets. Any node can verify it, and none stores it."""
+"""Signed payloads with an expiry time, for cookies and tickets. Any node can verify a payload, so no node stores it."""
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Sequence

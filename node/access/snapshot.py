@@ -52,7 +52,7 @@ class Snapshot:
     tokens: Mapping[str, HeldToken] = field(default_factory=dict, repr=False)
     """The tokens, indexed only by the SHA-256 of the secret, so that a public key or a name is never accepted as a password."""
     subjects: Mapping[tuple[str, str], frozenset[str]] = field(default_factory=dict, repr=False)
-    """The records that mention each (issuer, subject) pair. A separate index ensures that no subject works as a password."""
+    """Maps each (issuer, subject) pair to its records. It is separate from ``tokens``, so no subject works as a password."""
     groups: Mapping[str, Sequence[str]] = field(default_factory=dict, repr=False)
     """The groups that each account is a member of."""
     unreadable: Mapping[RefName, str] = field(default_factory=dict)
@@ -65,7 +65,7 @@ class Snapshot:
     """The catalog at the same version as the records, so that names and rights are consistent (N4)."""
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Snapshot":
-        """Returns a copy with the changed tags applied. ``None`` deletes a tag. Startup applies all tags to an empty snapshot.
+        """Returns a copy with the changed tags applied. A ``None`` value deletes a tag. At startup, all tags count as changed.
 
         Raises:
             ValueError: an entry of the lists cannot be read.

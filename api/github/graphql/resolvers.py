@@ -1,4 +1,4 @@
-"""The values of the fields in ``schema.graphql``. An object is a dictionary, in which a function is a field computed on demand.
+"""Resolves the fields in ``schema.graphql``. Each GraphQL object is a dictionary, whose function values are called on demand.
 
 Apart from lists of repositories, all data comes from REST requests (``internal.py``). A query may therefore span repositories
 on different nodes, and it can do nothing that the caller could not do over REST.
@@ -216,7 +216,7 @@ def _pairs(names: str) -> list[list[str]]:
 
 
 def _renamed(shown: Json, names: str) -> Json:
-    """Copies the fields of a REST object. ``names`` has a word ``graphqlName:rest_name`` for each field."""
+    """Copies and renames the fields of a REST object. ``names`` lists space-separated ``graphqlName:rest_name`` pairs."""
     return {field: shown[name] for field, name in _pairs(names)}
 
 

@@ -1,4 +1,4 @@
-"""Decodes requests for settings, and refuses the settings of features that gitquorum lacks.
+"""Decodes requests that change settings, and refuses settings for unsupported features.
 
 Clients such as Terraform send every setting, even if the user has not configured it. Each unsupported setting therefore has one
 accepted value, which describes what gitquorum does: a missing feature is off, and no merge method is forbidden. Responses
@@ -41,7 +41,7 @@ class Settings(Struct):
 
 
 def repository_settings(req: ApiRequest) -> Settings:
-    """Decodes and checks a repository's settings. Ignores two fields from Terraform, which sets them in other requests."""
+    """Decodes and checks a repository's settings. Terraform's ``auto_init`` and ``topics`` are ignored here."""
     asked = decode(req, Settings, REPOSITORY, ignored=["auto_init", "topics"] if from_terraform(req.request.headers) else [])
     features = asked.security_and_analysis or {}
     check({"security_and_analysis": [name for name in features if features[name] != {"status": "disabled"}]}, {})

@@ -20,7 +20,7 @@ MASK = "********"
 
 _FIXED = {"name": "web", "add_events": ["push"]}
 _READ_ONLY = ("id", "type", "url", "test_url", "ping_url", "created_at", "updated_at", "last_response")
-"""Fields of responses that clients send back in an update."""
+"""Read-only response fields. Clients send them back in updates."""
 
 
 class _Hook(Struct):
@@ -65,7 +65,7 @@ async def ping(req: ApiRequest) -> None:
 
 
 def _fields(req: ApiRequest) -> Json:
-    """Returns the fields of the hook's record that the request sets. The service validates their values."""
+    """Converts the request's body to fields of a hook record. The service validates their values."""
     asked = fixed.decode(req, _Hook, _FIXED, _READ_ONLY)
     if asked.events not in (None, ["push"]):
         raise fixed.invalid('Invalid events: set events to ["push"]. To stop the events, set active to false.')

@@ -47,7 +47,7 @@ class _Rule(Struct):
 
 
 async def show(req: ApiRequest) -> Json | Response:
-    """Checks for admin rights itself, because the same path may instead request a branch whose name ends in ``/protection``."""
+    """Shows a branch's protection. Admin rights are checked here, as the path could also name a branch ``…/protection``."""
     if f"{_ref(req)}/protection" in req.register.refs:
         return await refs.branch(replace(req, parts={**req.parts, "ref": f"{req.parts['ref']}/protection"}))
     await req.service.access.require(req.by, Right.ADMIN, await req.target())

@@ -19,13 +19,13 @@ class _Grant(Struct):
 
 
 async def edit(req: ApiRequest, patch: Json | None, expect: Check | None = None, *, of: str = "") -> None:
-    """Applies a merge patch to the record that ``of`` specifies. The default is the repository's record."""
+    """Applies a merge patch to the record named by ``of``, which defaults to the repository's record."""
     fixed.require_access_control(req)
     await committed(req, await req.service.edits.edit(req.by, {of or record_name(req): patch}, expect))
 
 
 async def grant(req: ApiRequest, holder: str, default: str) -> None:
-    """Grants the permission in the request's body. No role has exactly the rights of ``triage`` or ``maintain``."""
+    """Grants the requested permission. ``triage`` and ``maintain`` are refused, because no gitquorum role matches them."""
     permission = fixed.decode(req, _Grant, {}).permission or default
     if not (roles := [role for role, name in PERMISSIONS.items() if permission in (role, name)]):
         raise fixed.invalid("Invalid permission: must be pull, push or admin. There are no triage, maintain or custom roles.")

@@ -11,7 +11,7 @@ from api.github.settings import collaborators, fixed, hooks, keys, protection, r
 from api.web.addresses import ADMIN, FETCH
 
 Handler = Callable[[ApiRequest], Awaitable[object]]
-"""Returns the content of a response, ``None`` if there is no content, or a whole response."""
+"""A handler returns the response's content, a complete response, or ``None`` for an empty response."""
 
 
 async def serve(handler: Handler, req: ApiRequest) -> Response:

@@ -96,7 +96,7 @@ async def member(req: ApiRequest) -> Json:
 
 
 async def set_member(req: ApiRequest) -> Json:
-    """Maps GitHub's ``maintainer`` to the role ``admin``. A ``member`` gets ``read``, unless the role is already ``write``."""
+    """Adds a team member. ``maintainer`` maps to ``admin`` and ``member`` to ``read``, but an existing ``write`` is kept."""
     asked, team, account = fixed.decode(req, _Membership, {}), await _named(req), records.account_in_path(req)
     role: Role = "admin" if asked.role == "maintainer" else "write" if team.record.members.get(account) == "write" else "read"
     await records.edit(req, {"members": {account: role}}, of=team.group)
@@ -213,7 +213,7 @@ async def _in_organization(req: ApiRequest) -> tuple[str, list[Team]]:
                 return name, [team for _, team in sorted(_teams(access, name).items())]
         raise records.not_found("Not Found: an organization with teams must be a group; see gitquorum group add.")
 
-    await req.service.access.require(req.by, Right.ADMIN, SELF)  # a limited token must get 403, and not a misleading 404
+    await req.service.access.require(req.by, Right.ADMIN, SELF)  # a token with too small a scope gets 403, not a misleading 404
     return await asyncio.to_thread(find, req.snapshot)
 
 
@@ -237,7 +237,7 @@ def _created_here(team: Team) -> StoredTeam:
 
 
 async def _unused_name(req: ApiRequest, stem: str) -> OwnerId:
-    """Returns a name that has no record and owns no repositories. Otherwise the new group would own those repositories."""
+    """Returns a name that has no record and owns no repositories, so that the new group takes over no repositories."""
     for name in (stem, *(f"{stem}-{number}" for number in range(2, NUMBER_MAX))):
         if name not in req.snapshot.records and not await req.service.directory.owns_any(name):
             return OwnerId(name)

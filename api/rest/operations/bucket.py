@@ -21,7 +21,7 @@ class BucketRoutes:
             )
 
     async def unneeded(self, request: Request, prefix: str) -> Response:
-        """Lists or deletes the unused files in the bucket whose names start with ``prefix``, which is two hex digits."""
+        """Lists or deletes the bucket's unused files. Only file names starting with ``prefix`` (two hex digits) are checked."""
         if not re.fullmatch("[0-9a-f]{2}", prefix):
             raise problem("no-such-path")
         try:

@@ -35,7 +35,7 @@ NodeName = Annotated[str, Path(description="The node's id.", examples=["node-4"]
 
 
 class InviteNode(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """A new node. Copies are spread across zones, in proportion to node weights. Adding a third region needs new_region."""
+    """A new node. Copies are spread across zones in proportion to node weights. To add a third region, set `new_region`."""
 
     node_id: str
     url: str
@@ -52,7 +52,7 @@ class AddNode(InviteNode, kw_only=True):
 
 
 class UpdateNode(msgspec.Struct, forbid_unknown_fields=True):
-    """Omitted values are kept. A new key retires the node's other keys."""
+    """Changes to a node. Omitted fields stay unchanged. Setting a new key retires the node's other keys."""
 
     url: str | None = None
     public_key: str | None = None
@@ -64,7 +64,7 @@ class UpdateNode(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class SetPlacement(msgspec.Struct, forbid_unknown_fields=True):
-    """Omitted values are kept. Setting home makes that region the home region. If there is only one region, it is renamed."""
+    """Omitted fields stay unchanged. `home` selects the home region. In a cluster with one region, it renames that region."""
 
     replicas: int | Literal["all"] | None = None
     read_replicas: int | None = None
@@ -121,12 +121,12 @@ class NodeRoutes:
         )
 
     async def show(self) -> Response:
-        """Ask every member for its state and the progress of its moves."""
+        """List the members, each with its reported state and the progress of its repository moves."""
         return await self._listed()
 
     async def add(self, request: Request) -> Response:
-        """Add a node that runs with an empty data directory and existing_cluster = true. It becomes active once the other
-        nodes reach it. Safe to repeat."""
+        """Add a node that is running with an empty data directory and `existing_cluster = true`. The node becomes active once
+        the other nodes reach it. Safe to repeat."""
         body = await self._node_body(request, AddNode)
         record = NodeRecord(body.url, (body.public_key,), zone=body.zone, weight=body.weight, region=body.region)
         with _refusals():
@@ -134,7 +134,7 @@ class NodeRoutes:
         return await self._listed(202)
 
     async def invite(self, request: Request) -> Response:
-        """Create an invitation for gitquorum node join. It replaces any earlier invitation for the same name."""
+        """Create an invitation for `gitquorum node join`. Any earlier invitation for the same name is replaced."""
         body = await self._node_body(request, InviteNode)
         record = NodeRecord(body.url, zone=body.zone, weight=body.weight, region=body.region)
         with _refusals():
@@ -142,13 +142,13 @@ class NodeRoutes:
         return answer(NodeInvitation(node_id=body.node_id, invitation=text, expires_at=at(1000 * expires_at_s)), 201)
 
     async def join(self, request: Request) -> Response:
-        """Redeem an invitation, as gitquorum node join does. The request's signature takes the place of a token."""
+        """Redeem an invitation, as `gitquorum node join` does. The request's signature takes the place of a token."""
         body = await self._body(request, JoinRequest)
         with _refusals():
             return answer(NodeWelcome(sealed=b64encode(await self._service.nodes.join(body)).decode()))
 
     async def update(self, request: Request, node: NodeName) -> Response:
-        """Change a node, or start or stop draining it. If its address or key changes, the node must already respond with it."""
+        """Change a node, or start or stop draining it. The node must already be using any new address or key."""
         body = await self._node_body(request, UpdateNode)
         update = NodeUpdate(body.url, body.public_key, body.zone, body.weight, body.draining, body.region)
         with _refusals():
@@ -156,13 +156,13 @@ class NodeRoutes:
         return await self._listed()
 
     async def remove(self, request: Request, node: NodeName) -> Response:
-        """Remove a node that votes on no repository, and retire its keys. Also revokes an invitation."""
+        """Remove a node and retire its keys, or revoke an invitation. The node must not be a voter of any repository."""
         with _refusals():
             await self._service.nodes.remove(request.state.who.name, check_node_id(node))
         return await self._listed()
 
     async def set_placement(self, request: Request) -> Response:
-        """Set how many nodes vote on each repository, how many keep a copy in every other region, and which region is home."""
+        """Set the number of voters per repository, the number of copies in each other region, and the home region."""
         update = PlacementUpdate(**msgspec.structs.asdict(await self._body(request, SetPlacement)))
         with _refusals():
             await self._service.nodes.set_placement(request.state.who.name, update)

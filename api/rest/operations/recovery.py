@@ -28,7 +28,7 @@ BODY_BYTES_MAX = 1024
 
 
 class Recover(msgspec.Struct, forbid_unknown_fields=True):
-    """Without accept_loss, nothing is changed. With by_id, repo_id is an ID rather than a name, and may be in any state."""
+    """A dry run unless `accept_loss` is set. With `by_id`, `repo_id` is an ID, and the repository may be in any state."""
 
     repo_id: str
     accept_loss: bool = False
@@ -36,7 +36,7 @@ class Recover(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Recovered(BaseModel):
-    """What a recovery keeps and loses."""
+    """The data that a recovery keeps, and the data that is lost."""
 
     model_config = example(
         {
@@ -92,7 +92,7 @@ class RecoveryRoutes:
             self.router.add_api_route(path, endpoint, dependencies=[Depends(only(*parameters))], include_in_schema=False)
 
     async def stranded(self, after: str = "", voter: str = "") -> Response:
-        """Returns a page of the repositories that lack a majority, together with the repositories that ``voter`` votes on."""
+        """Returns a page of the repositories that lack a majority or have ``voter`` among their voters."""
         return _json(await self._service.recovery.stranded(after, voter=NodeId(voter) or None))
 
     async def stored(self, name: Name) -> Response:
@@ -101,7 +101,7 @@ class RecoveryRoutes:
 
     async def recover(self, request: Request) -> Response:
         """Recover a repository from this node's copy, after a majority of its voters is permanently lost. Repeat the request
-        while the state is copying."""
+        while the response's state is `copying`."""
         body = await read_json(request, Recover, self._config, BODY_BYTES_MAX)
         name = RepositoryName.parse(body.repo_id)
         try:

@@ -35,7 +35,7 @@ class RejoinRoutes:
         self.router.add_api_route("/rejoin", self.begin, methods=["POST"])
 
     async def begin(self, request: Request) -> Response:
-        """Returns the plan, with status 202 if the rejoin has started, or 409 and the reason if it is not allowed."""
+        """Returns the plan. The status is 202 if the rejoin has started, and 409 (with a reason) if it is not allowed."""
         if self._config.access == "open" and (request.client is None or not _loopback(request.client.host)):
             raise problem("no-such-path")
         wanted = await read_json(request, _RejoinBody, self._config)

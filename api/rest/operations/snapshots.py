@@ -116,7 +116,7 @@ async def _pages(snapshot: Snapshot) -> AsyncIterator[bytes]:
 
 
 async def _object_ids(refs: RefTable) -> AsyncIterator[bytes]:
-    """Streams one JSON object with a page of members per line, so that neither side holds a long list of repositories."""
+    """Streams the refs as one JSON object with one page per line, so that neither side has to buffer a long list."""
     rest, separator = iter(refs.items()), b""
     yield b"{"
     while page := await asyncio.to_thread(lambda: {ref: value.oid for ref, value in islice(rest, REFS_PER_PAGE)}):

@@ -9,7 +9,7 @@ from api.rest.schemas.common import TIME, TXN, example
 
 
 class WhoAmI(BaseModel):
-    """Who a request comes from."""
+    """The identity of a request's sender."""
 
     model_config = example(
         {
@@ -73,7 +73,7 @@ class AccessLog(BaseModel):
 
 
 class AccessChanged(BaseModel):
-    """The change of access rights is stored on a quorum of nodes."""
+    """Confirms that a change of access rights is stored on a quorum of nodes."""
 
     model_config = example(
         {"changed": True, "version": 7, "transaction_id": TXN, "committed_on": ["node-1", "node-2", "node-3"], "quorum": 2}
@@ -100,7 +100,7 @@ class TokenMade(BaseModel):
 
 
 class Role(BaseModel):
-    """What somebody may do with a repository."""
+    """One user's or credential's access to a repository."""
 
     model_config = example({"who": "bob", "may": "write", "because": "granted"})
     who: str

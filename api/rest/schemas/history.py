@@ -20,7 +20,7 @@ class Update(BaseModel):
 
 
 class Submission(BaseModel):
-    """What one client asked for."""
+    """One client's request."""
 
     model_config = example(
         {
@@ -45,7 +45,7 @@ class Submission(BaseModel):
 
 
 class SignatureBy(BaseModel):
-    """An Ed25519 signature, base64."""
+    """An Ed25519 signature, encoded in base64."""
 
     model_config = example({"node_id": "node-2", "incarnation": 1, "signature": "c2lnbmF0dXJl"})
     node_id: str
@@ -82,7 +82,7 @@ _VOTERS = {"nodes": ["node-1", "node-2", "node-3"], "number": 0, "listed": 0}
 
 
 class VoterSetState(BaseModel):
-    """A set of voters. Certificates name it by its digest."""
+    """A set of voters. Certificates refer to the set by its digest."""
 
     model_config = example(_VOTERS)
     nodes: list[str]

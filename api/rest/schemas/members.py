@@ -28,7 +28,7 @@ _NODE = {
 
 
 class ListedNode(BaseModel):
-    """One member. The fields that it reports itself are null while it is unreachable or has not finished counting."""
+    """One member. Its self-reported fields are null while it is unreachable or still counting its repositories."""
 
     model_config = example(_NODE)
     node_id: str
@@ -49,7 +49,7 @@ class ListedNode(BaseModel):
 
 
 class ListedNodes(BaseModel):
-    """The members, and the progress of moves."""
+    """The members, and the progress of repository moves between them."""
 
     model_config = example(
         {

@@ -136,7 +136,7 @@ class Health(BaseModel):
 
 
 class Ssh(BaseModel):
-    """Where this node serves git over SSH, and its host keys. Both are empty if SSH is off."""
+    """This node's SSH address and host keys. Both fields are empty if SSH is off."""
 
     model_config = example(
         {"url": "ssh://git@127.0.0.1:3021", "known_hosts": ["[127.0.0.1]:3021 ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIK3v"]}

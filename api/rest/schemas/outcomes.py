@@ -33,7 +33,7 @@ COMMITTED = {
 
 
 class Parent(BaseModel):
-    """The source of a fork, and what the fork received from it."""
+    """The parent of a fork, and a summary of the data that the fork inherited."""
 
     model_config = example(
         {"repo_id": "acme/web", "version": 42, "branches": 3, "tags": 9, "large_files": 1, "copied_bytes": 0}

@@ -48,7 +48,7 @@ class OutpostInfo(BaseModel):
 
 
 class OutpostPage(BaseModel):
-    """Outposts, by region or by id."""
+    """A list of outposts, sorted by region or by id."""
 
     model_config = example({"outposts": [_OUTPOST], "next": "YWxpY2UvcHJvamVjdA"})
     outposts: list[OutpostInfo]
@@ -56,7 +56,7 @@ class OutpostPage(BaseModel):
 
 
 class Conflict(BaseModel):
-    """A value that has lost a conflict, or that the home region has refused. Deleting its ref resolves it."""
+    """A ref value that lost a conflict or was refused by the home region. To resolve the conflict, delete the conflict ref."""
 
     model_config = example({**_CONFLICT, "held": False, "ref_exists": True})
     name: str

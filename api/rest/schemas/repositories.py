@@ -31,7 +31,7 @@ _LIMITS = {"level": 2, "pack_bytes_max": 2 * 1024**3, "lfs_file_bytes_max": 4 * 
 
 
 class PushLimits(BaseModel):
-    """What this node accepts in a push."""
+    """This node's limits on a push."""
 
     model_config = example(_LIMITS)
     level: int = Field(description="The cluster's level. Level 1 accepts only branches, tags and notes.")

@@ -15,7 +15,7 @@ FORMATS: dict[str, Format | None] = {"gitquorum": None, "github": "github", "sla
 
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     hooks = req.paged(await req.service.hooks.states(req.by))
-    secret = "url" in typed.fields  # a rejected form is shown again with the URL, whose path may be a secret
+    secret = "url" in typed.fields  # a rejected form shows the URL again, and its path may be a secret
     return req.page("admin_hooks.html", "Webhooks", status=typed.status, tab="admin", secret=secret, typed=typed, hooks=hooks)
 
 

@@ -28,7 +28,7 @@ _FLAGS = {
 
 
 async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
-    """Lists the records of one kind that the viewer administers. ``q`` filters the list by name."""
+    """Lists the accounts or the groups administered by the viewer. ``q`` filters the list by name."""
     await req.service.access.try_refresh()
     snapshot, kind, wanted = req.service.access.snapshot, _KINDS[req.parts["kind"]], req.query("q").strip().lower()
     names = snapshot.records if req.is_admin else [n for n in snapshot.groups.get(req.who.holder, ()) if _manages(req, n)]
