@@ -26,7 +26,7 @@ class Disk:
         self._journal = journal
         self._store = store
         self.free_bytes: int | None = None
-        """The free space when the ``short`` property was last evaluated, which happens every few seconds."""
+        """The free space at the last evaluation of the ``short`` property. It is evaluated every few seconds."""
 
     @property
     def failed(self) -> str:
@@ -44,12 +44,12 @@ class Disk:
 
     @property
     def problem(self) -> str:
-        """The more serious of ``failed`` and ``short``, or "" if the disk is good."""
+        """Why the disk has failed or, if it has not, why it is short of space. Empty if the disk is healthy."""
         return self.failed or self.short
 
     def refuses(self, repository: RepoId, kind: ChangeKind) -> str:
-        """Return why such a change is refused, or "". A disk that is short of space still accepts a label, a deletion (which
-        frees space), and a change of access rights, since locking a user out must always work."""
+        """Return why a change of this kind is refused, or "". A nearly full disk still accepts labels, deletions (which free
+        space), and changes of access rights (since locking a user out must always work)."""
         return self.failed or (
             "" if kind in (ChangeKind.DELETE, ChangeKind.LABEL) or repository == REGISTER.key else self.short
         )

@@ -26,7 +26,7 @@ TRIES = 3
 """The number of voters tried per round. If all fail, the repository is located again and a second round follows."""
 WATCH_S = 0.25
 FRESH_BEATS = 1.5
-"""A peer that has answered within this many heartbeat intervals is assumed to be reachable without a query."""
+"""A peer that has answered within this many heartbeat intervals is assumed to be reachable, and is not probed."""
 
 SIGNATURE_S = 600
 """How long a signature is valid. This allows for the same clock skew as an operator's secret."""
@@ -35,8 +35,8 @@ _FORM = Form("forwarded", 4)
 
 
 class Elsewhere(Exception):
-    """This node does not serve the repository. The front end catches this and forwards the whole request, so whatever the
-    handler has done so far must be safe to repeat. It is not a ``NodeError``, which handlers turn into refusals."""
+    """This node does not serve the repository. The front end catches this exception and forwards the whole request, so the
+    handler's work so far must be safe to repeat. It is not a ``NodeError``, since handlers turn those into refusals."""
 
     def __init__(self, repository: RepoId, *, read: bool = False, node: NodeId | None = None) -> None:
         """``read`` means that a read replica can serve the request. If ``node`` is set, only that node can serve it."""
@@ -110,7 +110,7 @@ class NodeRouting:
         return not self._cluster.peers.silent.issuperset(replica.voters.others(self._env.config.me))
 
     async def cut_off(self, repository: RepoId, *, write: bool) -> bool:
-        """Whether too few voters are reachable. Heartbeats take seconds to reveal a partition, so quiet voters are queried."""
+        """Whether too few voters are reachable. Heartbeats take seconds to reveal a partition, so silent voters are probed."""
         if not self._cluster.catalog.source.known:
             return True
         try:
@@ -175,7 +175,7 @@ class NodeRouting:
         return ranked if write else sorted(ranked, key=self._distance)
 
     def _nearby_read_replicas(self, repository: RepoId) -> list[NodeId]:
-        """Returns the live read replicas that are nearer than the repository's home, nearest first."""
+        """Returns the live read replicas that are closer to this node than the repository's home region is, closest first."""
         catalog, peers = self._cluster.catalog, self._cluster.peers
         live = peers.others - peers.silent
         if not (replicas := live.intersection(catalog.read_replicas(repository))):
@@ -185,7 +185,7 @@ class NodeRouting:
         return sorted((node for node in ranked if self._distance(node) < home), key=self._distance)
 
     def _distance(self, node: NodeId) -> tuple[float, bool]:
-        """Returns a sort key. Within a region, it compares zones instead of latency, whose jitter would defeat caching."""
+        """Returns a sort key. Within a region, nodes are ranked by zone, because jitter in latency would defeat caching."""
         nodes = self._cluster.nodes
         if nodes.region_of(node) != nodes.region:
             return self._cluster.peers.heartbeats.round_trip_s(node), True
@@ -205,7 +205,7 @@ class NodeRouting:
         return self._cluster.nodes.records[node].url
 
     def sign(self, to: NodeId, content: bytes) -> tuple[str, TxnId]:
-        """Returns a signature that ``to`` accepts only once, and the new transaction ID that the signature covers."""
+        """Returns a single-use signature for the recipient node, and the new transaction ID covered by the signature."""
         txn = self._env.entropy.txn_id()
         me, cluster = self._env.config.me, self._env.config.cluster
         words = (me, to, txn, sha256(content).hexdigest())
@@ -235,7 +235,7 @@ class RoutedRequest:
     failure: Exception | None = None
     """The error from forwarding. The handler is rerun with this error, so that it can report the error in its own format."""
     repository: RepoId | None = None
-    """The repository that the request was forwarded for. The forwarding node chooses between the home and an outpost."""
+    """The target repository of a forwarded request. The forwarding node chooses between the home and an outpost."""
     consistency: str = ""
     """The default consistency level of the node that the client originally contacted."""
     outpost: str = ""
@@ -277,7 +277,7 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
 
 
 def require_first(repository: RepoId) -> None:
-    """Raises ``Elsewhere`` unless this node is the first live voter. For single-node work; call ``require_local`` first."""
+    """Raises ``Elsewhere`` unless this node is the first live voter. Call ``require_local`` first. Used for one-node jobs."""
     request = current()
     if request is not None and request.via is None and request.failure is None and request.routing.defers(repository):
         raise Elsewhere(repository)

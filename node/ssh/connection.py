@@ -49,7 +49,7 @@ KEEPALIVE_S = 30
 WINDOW_BYTES = 1024**2
 """How many unacknowledged bytes a client may send per command. The process buffers up to four times this amount."""
 UNSENT_BYTES_MAX = 256 * 1024
-"""Limits unsent data in the kernel's buffer. A slow client would seem idle for a minute while it drained megabytes."""
+"""Limits unsent data in the kernel's buffer. Otherwise a slow client would seem idle for a minute while draining megabytes."""
 LINGER_S = 2.0
 """How long the connection stays open after the node has stopped, so that its last output can reach the client."""
 
@@ -142,7 +142,7 @@ class Server(asyncssh.SSHServer):
         return True
 
     async def validate_public_key(self, username: str, key: asyncssh.SSHKey) -> bool:
-        """Also called for keys that the client merely offers, so ``verify`` is wrapped to record which key signed (S1)."""
+        """asyncssh also calls this for keys offered without a signature, so ``verify`` is wrapped to record the signer (S1)."""
         fingerprint, verify = fingerprint_of(key.public_data), key.verify
 
         def noting(data: bytes, sig: bytes) -> bool:

@@ -54,7 +54,7 @@ def permission_denied(path: Path, data_dir: Path | None = None) -> PermissionDen
 
 
 def _relative(path: Path) -> str:
-    """Returns the part of the path that starts at the owner's folder. Outside a repository, returns only the file name."""
+    """Returns the path starting at the owner's folder. For a path outside any repository, returns only the file name."""
     repository = next((each for each in (path, *path.parents) if each.suffix == ".git"), None)
     return str(path.relative_to(repository.parent.parent)) if repository else path.name
 

@@ -48,11 +48,11 @@ ENABLE_S = 20.0
 """How long a client waits for the lists to be enabled. The work continues after this timeout."""
 POLL_S, RETRY_S = 0.05, 0.5
 RACING_MAX = 7
-"""More founders than this take turns to record their steps, because each competing claim goes to all of them."""
+"""With more founders than this, they record their steps one at a time, because each competing claim goes to every founder."""
 LAST_STEP_S = 5.0
-"""How long those founders leave the completion of the lists to the last of them."""
+"""In a large cluster, how long the other founders wait for the last founder to mark the lists as complete."""
 FIRST_STEP_S = 10.0
-"""How long each of those founders leaves the beginning of the lists to the founder before it."""
+"""In a large cluster, how long a founder waits, per founder ahead of it, before it starts enabling the lists itself."""
 
 log = structlog.get_logger()
 
@@ -80,7 +80,7 @@ class ListWriter:
         pushes: Pushes,
     ) -> None:
         self._unlisted = 0
-        """The number of creations and deletions in progress that began before this node read ``ENABLED``."""
+        """The number of running creations and deletions that began before this node read ``ENABLED``."""
         self._env, self._storage, self._cluster = env, storage, cluster
         self._catalog = cluster.catalog
         self._access = access
@@ -154,8 +154,8 @@ class ListWriter:
         return bool(self._env.config.trash_days) and self._storage.journal.levels.current.active >= LEVEL
 
     async def prepare(self) -> None:
-        """Bring ``catalog.enabled`` up to date before a creation or deletion. A new cluster that is configured to use the lists
-        waits for them, so that its first repositories are placed and trashed like all others."""
+        """Refresh ``catalog.enabled`` before a creation or deletion. In a new cluster that is configured to use the lists, wait
+        until they are enabled, so that the first repositories are placed and trashed like all later ones."""
         if not self._catalog.loaded:
             await self._access.load()
         if self._wanted and self._storage.journal.levels.current.active >= LEVEL and not self._cluster.peers.silent:
@@ -175,13 +175,13 @@ class ListWriter:
         try:
             if name := await self._name_of(repository):
                 await self._add({repository: Listing(self._catalog.founders.nodes, name)})
-        except ReadUnavailable:  # once the list is complete, voters do not answer for an id that is not in it
+        except ReadUnavailable:  # once the list is complete, voters do not answer for an unlisted ID
             await self._catalog.refresh()
             if not self._catalog.complete:
                 raise
 
     async def enable(self, actor: str) -> None:
-        """Builds the lists, and returns when they are complete. Raises ``UpgradeRefused`` below level 2, and ``NodeError``."""
+        """Builds the lists, and waits until they are complete. Raises ``NodeError``, or ``UpgradeRefused`` below level 2."""
         if self._catalog.complete:
             return
         await self._begin(actor)

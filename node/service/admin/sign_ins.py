@@ -1,4 +1,4 @@
-"""Company login in the browser: runs the code flow, and applies the issuer's options to the account and its groups.
+"""Company login in the browser: runs the authorization code flow, and updates the account and its groups as configured.
 
 A login is matched to an account only by its subject. A name from a claim is used only to name a new account, because people
 can often choose that name themselves.
@@ -63,7 +63,7 @@ class SignIns:
         return await self._admit(Credential(login=login))
 
     async def pasted(self, secret: str) -> Credential:
-        """Returns the credential for a pasted secret. It includes a JWT's hash, so the user can confirm forms with that JWT."""
+        """Returns the credential for a pasted secret. For a JWT it includes the hash, so that the JWT can confirm forms."""
         if self._access.open or not logins.is_jwt(secret):
             return await self._admit(self._access.signing_in(secret))
         self._check_level()
@@ -116,7 +116,7 @@ class SignIns:
         return name
 
     async def _owns_repositories(self, name: str) -> bool:
-        """A repository's owner may have no access record. A new account with the same name would take over the repository."""
+        """Whether ``name`` owns a repository, even without an access record. A new account of that name would take it over."""
         await self._access.refresh()
         return await self._directory.owns_any(name)
 
@@ -126,7 +126,7 @@ def _account_of(access: Snapshot, login: Login) -> str:
 
 
 def _roles(issuer: Issuer, claim: object) -> Mapping[str, str | None]:
-    """Returns the highest role in each mapped group, or ``None``. Issuers omit the claim for a person who has no groups."""
+    """Returns the user's highest role (or ``None``) in each mapped group. A missing claim means that the user has no groups."""
     values = claim if isinstance(claim, list) else [claim]
     given = [pair for value, roles in issuer.groups.items() if value in values for pair in roles.items()]
     given.sort(key=lambda pair: RIGHTS[pair[1]])
@@ -138,7 +138,7 @@ def _patch(access: Snapshot, login: Login, new_name: str, roles: Mapping[str, st
     patch: dict[str, object] = {}
     account = _account_of(access, login)
     if not account and new_name:
-        if access.unreadable:  # the login may belong to the unreadable account, which may be disabled
+        if access.unreadable:  # the login may belong to an unreadable, disabled account
             raise SignInUnavailable("this node cannot read every access record: ask an operator")
         if new_name in access.records:
             raise _not_created(login, f"the name {new_name} is taken")

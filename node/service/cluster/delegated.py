@@ -44,7 +44,7 @@ class DelegatedWrites:
         return await asyncio.shield(self._answers[key])
 
     async def _take_hand_off(self, message: Delegate, in_round: int) -> Delegated:
-        """Submit a request for the round that this node is believed to own. The coordinator recognizes duplicates (C10)."""
+        """Submit a request sent to this node as the round's presumed owner. The coordinator detects duplicates (C10)."""
         try:
             replica = await self._registry.get(message.repository)
             if replica.register.position.version < message.committed.version:

@@ -34,7 +34,7 @@ INVITATION_S = 30 * 60
 SKEW_S_MAX = 60
 PAGE = 1000
 CHECK_S, RESUME_S = 60.0, 30.0
-"""One request to remove a node checks repositories for this long. A request that follows soon enough continues the check."""
+"""The time limit for checking repositories in one node removal request, and how soon a retry must come to resume the check."""
 
 Edit = Callable[[NodeList], NodeList]
 Probe = Callable[[NodeId, NodeRecord], Awaitable[Pong]]
@@ -43,7 +43,7 @@ Probe = Callable[[NodeId, NodeRecord], Awaitable[Pong]]
 
 @dataclass(frozen=True, slots=True)
 class NodeReport:
-    """The state of one member. If the member is unreachable, the fields that only it can supply are ``None``."""
+    """The state of one member. If the member is unreachable, its self-reported fields are ``None``."""
 
     node: NodeId
     record: NodeRecord
@@ -118,7 +118,7 @@ class NodeService:
         self._status = status
         self._probe = probe
         self._paused: dict[tuple[NodeId, int], tuple[str, float]] = {}
-        """Maps the node and list version of an unfinished ``_check_empty`` to the last ID that it checked, and the time."""
+        """The progress of each unfinished ``_check_empty``: maps (node, list version) to (last checked ID, time)."""
 
     def report(self) -> ClusterReport:
         """Returns a report based on the last heartbeats."""
@@ -326,7 +326,7 @@ class NodeService:
                 raise NodeChangeRefused(f"{node} votes on no repository up to {after}; {CONTINUE_ADVICE}")
 
     async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:
-        found = await self._cluster.locator.find_all(repositories, fresh=True)  # a majority must have the handover (P8)
+        found = await self._cluster.locator.find_all(repositories, fresh=True)  # a majority must know of the handover (P8)
         for repository in repositories:
             name, location = reference_in(self._cluster.catalog.lists, repository), found.get(repository)
             if location is None:

@@ -1,4 +1,4 @@
-"""The data for the cluster's overview page, from this node alone. Each view reads the journal; the caller checks rights.
+"""Collects data for the cluster's overview page from this node alone. Each view reads the journal; the caller checks rights.
 
 The push path only records ids and times, on the node that received the push (``replica/transactions/recorder.py``). Voters do
 no extra work.
@@ -28,7 +28,7 @@ from node.replica.transactions.lookup import Records
 from node.service.disk import Disk
 
 CHANGES_MAX = 1000
-"""How many recent changes are searched to find the ones that a viewer may read."""
+"""How many recent changes are searched for changes that are visible to the viewer."""
 KEPT_MAX = 200
 """How many changes are cached for the next viewer."""
 MINUTE_MS = 60_000
@@ -60,7 +60,7 @@ class Push:
     took_ms: float | None = None
     """How long the request took. It is known only on the node that received the request."""
     label: str = ""
-    """A description of a label, or of a write of statuses or releases."""
+    """A description of the change, if it is a label or a write of statuses or releases."""
 
     @classmethod
     def of(cls, name: str, change: Change, request: Request, updates_max: int = UPDATES_KEPT) -> "Push":
@@ -82,7 +82,7 @@ class Push:
 
 @dataclass(frozen=True, slots=True)
 class Activity:
-    """Recent activity. The figures cover all repositories, including those that ``pushes`` leaves out."""
+    """Recent activity. The figures cover all repositories, even those omitted from the ``pushes`` field."""
 
     pushes: Sequence[Push]
     """Recent pushes, newest first."""
@@ -153,7 +153,7 @@ class NodeOverview:
         return certificate.flaw(voters, self._env.signer.verify_history)
 
     async def _deciders(self, change: Change, digest: Digest) -> VoterSet | None:
-        """Returns the voter set that decided a change. If a handover followed, this is the set that it replaced (P12)."""
+        """Returns the voter set that decided a change. If a handover followed, returns the set before that handover (P12)."""
         present, since = (await self._registry.get(change.repository)).voters, change.base.version
         if present.digest == digest or not present.number:
             return present
@@ -166,7 +166,7 @@ class NodeOverview:
         return None
 
     async def activity(self, shown: Callable[[RepoId], bool], count: int, *, earlier: bool) -> Activity:
-        """Returns at most ``count`` entries, covering recent changes and pushes that this node refused. ``earlier`` is as in
+        """Returns at most ``count`` entries: recent changes, and pushes refused by this node. For the ``earlier`` argument, see
         ``Inspector.history``. Raises ``NodeError``."""
         self._registry.check()
         changes = await self._journal.recent(CHANGES_MAX)

@@ -37,7 +37,7 @@ from node.replica.registry import Registry
 CATCH_UP_S = 0.5
 """How long a query waits for this node to catch up on a missed handover."""
 ABANDONED_S = 60.0
-"""When an unfinished snapshot of a list on disk is dropped. Until then, it keeps every overwritten entry in memory (N7)."""
+"""The timeout for an abandoned snapshot of an on-disk list. Until it is dropped, it pins overwritten entries in memory (N7)."""
 SNAPSHOTS_MAX = 64
 """How many multi-page snapshots are kept while peers read them. They share their tables with the replicas."""
 
@@ -61,7 +61,7 @@ class PeerHistory:
         return replica.status()
 
     async def summaries(self, sender: NodeId, since: int, limit: int) -> SummaryPage:
-        """Return summaries of the repositories that the sender should have. Every node follows ``gitquorum/access``."""
+        """Return summaries of the repositories that the sender should store. Every node follows ``gitquorum/access``."""
         self._registry.check()
         journal = self._storage.journal
         sequence, page = await journal.changed(since, limit)
@@ -142,7 +142,7 @@ class PeerHistory:
 
 
 def _are_gone(register: Register, wanted: Iterable[PackRef], along: Iterable[InlinePack]) -> bool:
-    """Whether wanted tiny packs were replaced and deleted. If so, no node can supply them, and a snapshot is needed (K9)."""
+    """Whether requested tiny packs were replaced and deleted. If so, no node can supply them, and a snapshot is needed (K9)."""
     here = {pack.sha256 for pack in along}
     replaced = (pack for pack in wanted if pack.name not in register.packs and size_of(pack) <= TINY_PACK_BYTES_MAX)
     return len(register.packs) <= PACKS_MAX and any(pack.sha256 not in here for pack in replaced)

@@ -130,7 +130,7 @@ class PeerService:
         self._hooks = hooks
         self._tasks = tasks
         self._reading: set[NodeId] = set()
-        """Peers whose summaries are being read for a heartbeat."""
+        """The peers for which a heartbeat reply is currently reading summaries."""
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
         """Handle a claim, prepare, abort or commit. No task is needed if the repository is in memory."""
@@ -153,7 +153,7 @@ class PeerService:
             self._pass_on(replica, sender, number, message)
 
     def _pass_on(self, replica: ReplicaHost, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """Pass a request to its replica. Only a repository's first commit starts a read replica; later copying is throttled."""
+        """Pass a request to its replica. A read replica copies a first commit at once, but throttles later copying."""
         if not (type(message) is Commit and message.position.version > 1 and self._read_replicas.defers(replica)):
             replica.request(sender, number, message, self._obstacle(message))
 
@@ -271,7 +271,7 @@ class PeerService:
         return await self._membership.vouchers.check(voucher)
 
     async def _with_changes(self, pong: Pong, sender: NodeId, since: int | Unset) -> Pong:
-        """Add summaries to a heartbeat reply. A reply that carries a node list gets none, because it could become too large."""
+        """Add summaries to a heartbeat reply, unless it carries a node list, in which case it could become too large."""
         if since is UNSET or since >= pong.sequence or pong.nodes or sender in self._reading:
             return pong
 
@@ -303,8 +303,8 @@ class PeerService:
     async def _watched(
         self, stream: AsyncIterator[bytes], sender: NodeId, message: Download, register: Register
     ) -> AsyncIterator[bytes]:
-        """Stream a pack, and report progress to any push that is waiting for it (O3). If no push is waiting, the pack is old
-        and may be corrupt. The peer would then try another node. This node hashes what it sends, to detect the damage too."""
+        """Stream a pack, and report progress to any push waiting for it (O3). If no push is waiting, the pack is old and may be
+        corrupt, in which case the peer tries another node. This node hashes the stream to detect the damage too."""
         pack, sent, old = message.pack, sha256(), message.offset == 0
         try:
             async for chunk in stream:

@@ -29,7 +29,7 @@ class SharedKeyService:
         self._keeper = keeper
 
     async def exchange(self, request: KeyRequest) -> bytes:
-        """Returns a sealed ``KeyAnswer``. Raises ``KeyRefused``, and ``NodeError`` without a majority."""
+        """Returns a sealed ``KeyAnswer``. Raises ``KeyRefused``, or ``NodeError`` if no majority is reachable."""
         self._check(request)  # refuse a non-member here, before any peer is contacted
         await self._keeper.refresh()
         self._check(request)  # this node may have missed the sender's removal

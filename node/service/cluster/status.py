@@ -65,7 +65,7 @@ class NodeState:
     """The public SSH host keys, in the format of ``known_hosts``."""
     clock_skew_s: float = 0.0
     history_whole: bool = True
-    """Whether this node has downloaded all the history that it skipped by using snapshots (K10)."""
+    """Whether this node has downloaded all the history that snapshots skipped (K10)."""
     repositories: int | None = None
     """The number of repositories that this node votes on, or ``None`` if they are not counted."""
     without_quorum: int = 0
@@ -76,9 +76,9 @@ class NodeState:
     lfs_store: str = ""
     """The bucket for large files. It is empty if none is configured."""
     lfs_store_problem: str = ""
-    """Why the bucket does not work, as of its last check."""
+    """The problem found by the last check of the bucket, if any."""
     on_fallback: tuple[NodeId, ...] = ()
-    """The peers that are reached over HTTP, because they or this node have lost the connection to the broker."""
+    """The peers that are reached over HTTP, because either side has lost its connection to the broker."""
     levels: Levels = FINAL
     region: str = ""
     """The node's region. It is empty if the cluster has only one region."""
@@ -124,7 +124,7 @@ class NodeStatus:
         self.started = False
         self.stopping = False
         self.ssh = SshState()
-        """The state of the SSH port, which its listener sets."""
+        """The state of the SSH port, as reported by its listener."""
         self._host_keys = host_keys
         self._delivery = delivery
         self._reconciler = reconciler
@@ -145,11 +145,11 @@ class NodeStatus:
         return serves and (role == "read" or (self._in_reach >= self._quorum and not self._disk.short))
 
     def accepts_clients(self, role: str) -> bool:
-        """Like ``ready``, but also requires current access records, without which the node refuses every client."""
+        """Like ``ready``, but also requires up-to-date access records. Without them, the node refuses every client."""
         return self.ready(role) and self._access.known
 
     def passes_probe(self, role: str) -> bool:
-        """The result for /readyz. It also requires all repositories to be restored, because rolling replacements rely on it."""
+        """The result for /readyz. It is false until all repositories are restored, so that rolling replacements are safe."""
         return self.accepts_clients(role) and not self._storage.fence.restoring and not self.stopping
 
     @property

@@ -14,7 +14,7 @@ from node.ports.errors import FetchRefused
 Form = Literal["tar", "tar.gz", "zip"]
 
 ZIP_MEMBERS_MAX, ZIP_NAMES_BYTES_MAX = 200_000, 32 * 1024**2
-"""A zip file ends with a list of its members, which is held in memory until then."""
+"""Limits on a zip file's member list, which stays in memory until it is written at the end of the file."""
 _ZIP_FIRST_S, _ZIP_LAST_S = 315_532_800, 4_354_819_198
 """A zip file can express times from 1980 to 2107."""
 _GZIP_WINDOW_BITS = 31
@@ -109,7 +109,7 @@ class ZipWriter:
 
 
 class _ZipMember(zipfile.ZipInfo):
-    """A zip member that preserves names that are not valid UTF-8, as git does."""
+    """A zip member whose name is stored unchanged even if it is invalid UTF-8, as in git."""
 
     __slots__ = ()
 
@@ -121,7 +121,7 @@ class _ZipMember(zipfile.ZipInfo):
 
 
 class _Output:
-    """Collects what ``ZipFile`` writes. It cannot seek, so each member's size and checksum follow its content."""
+    """Collects the output of ``ZipFile``. It is not seekable, so each member's size and checksum follow its content."""
 
     def __init__(self) -> None:
         self._pieces: list[bytes] = []

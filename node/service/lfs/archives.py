@@ -26,7 +26,7 @@ ARCHIVES_MAX, ARCHIVES_EACH_MAX, ARCHIVES_WAITING_MAX, ARCHIVE_WAIT_S = 8, 4, 64
 BATCH_BYTES = 256 * 1024
 """How many bytes are compressed in each call into a worker thread."""
 EXTENDED_BYTES_MAX = 1024**2
-"""The limit of an extended tar header, which holds a long path or the target of a link."""
+"""The maximum size of an extended tar header, which stores a long path or a link target."""
 LEVEL = 1
 """The default level of compression. Most large files are compressed already."""
 
@@ -66,7 +66,7 @@ class LargeFileArchives:
 
         async def find(name: Digest) -> LargeFile | None:
             nonlocal relatives
-            if name not in register.files and relatives is None:  # read the relatives only once, as each needs a majority
+            if name not in register.files and relatives is None:  # read the relatives only once: each read needs a majority
                 relatives = await self._files.relatives.all_readable(register, by)
             return next((each.files[name].file for each in (register, *(relatives or ())) if name in each.files), None)
 

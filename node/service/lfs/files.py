@@ -75,7 +75,7 @@ class LargeFileService:
         self._spools = ConcurrencyLimiter("asset uploads", at_once=16, at_once_each=8, waiting=128, wait_s=20, each="account")
 
     async def offer(self, register: Register, files: Collection[LargeFile]) -> Mapping[LargeFile, NodeError | None]:
-        """Map each new or lost file to the error that prevents its upload, or ``None``. Other repositories are ignored (L3)."""
+        """Map each new or lost file to its upload error, or ``None`` if it may be uploaded. Ignores other repositories (L3)."""
         refusals: dict[LargeFile, NodeError | None] = {}
         lost = await self._lost({register.files[file.sha256].file for file in files if file.sha256 in register.files})
         coming = 0
@@ -91,9 +91,9 @@ class LargeFileService:
         return refusals
 
     async def adopt(self, register: Register, names: Collection[Digest], *, by: Credential) -> Register:
-        """Adds the named files from relatives that ``by`` may read, so that no pointer depends on a relative (L3). As in a
-        fork, no content is copied. Returns ``register`` with the added files. If a file cannot be added because of a limit or
-        a failure, the client must upload that file, and the upload reports the problem."""
+        """Adds the named files from related repositories readable by the client, so that no pointer depends on another
+        repository (L3). As in a fork, no content is copied. Returns ``register`` with the added files. If a limit or a failure
+        prevents adding a file, the client must upload that file, and the upload reports the problem."""
         unlisted = [name for name in names if name not in register.files]
         if not unlisted or self._env.config.me not in register.voters.nodes:
             return register
@@ -193,11 +193,11 @@ class LargeFileService:
                 return await self.upload(register, file, _spooled(spool, size_bytes), by=by), file
 
     def download(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-        """Streams a file, which must come from a register that the client may read (L3). The iterator raises ``NodeError``."""
+        """Streams a file. It must be listed in a repository readable by the client (L3). The iterator raises ``NodeError``."""
         return in_bucket.read(self._bucket, file, offset) if file.upload else self._files.read(file, offset)
 
     async def unneeded(self, prefix: str, *, delete: bool) -> Sequence[LargeFile]:
-        """Returns the bucket's files with this prefix that no node lists. It needs an answer from every node.
+        """Returns the unreferenced files in the bucket that have this prefix. Every node must be reachable.
 
         Raises:
             ReadUnavailable, BucketFailed, FileRefused.

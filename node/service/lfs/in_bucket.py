@@ -106,7 +106,7 @@ async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterat
 
 
 async def named(config: Config, storage: Storage, nodes: Nodes, prefix: str) -> UploadPage:
-    """Return the uploads whose files are listed in this node's journal. Raises ``NodeError``."""
+    """Return the uploaded files that are listed in this node's journal. Raises ``NodeError``."""
     journal, before = storage.journal, _generation(config, storage, prefix)
     found = await journal.integrity.named_files(prefix)
     uploads = tuple({file.upload for file in (*found.listed, *found.accepted) if file.upload})
@@ -123,7 +123,7 @@ def _generation(config: Config, storage: Storage, prefix: str) -> str:
 
 
 async def unneeded(env: Environment, storage: Storage, cluster: ClusterView, bucket: Bucket, prefix: str) -> list[LargeFile]:
-    """Return the old bucket files that no node lists. All nodes are queried twice, because a fork or a move can carry a file's
+    """Return the bucket's old, unreferenced files. All nodes are queried twice, because a fork or a move can copy a file's
     entry to a node that has already answered.
 
     Between the two rounds, each needed file is listed by some node. In the second round, that node either still lists the file

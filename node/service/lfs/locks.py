@@ -1,4 +1,4 @@
-"""Serves Git LFS locks. A lock is part of the repository's value, so only one of two concurrent requests gets it."""
+"""Serves Git LFS locks. Locks are part of a repository's replicated state, so only one of two concurrent requests succeeds."""
 
 from functools import partial
 

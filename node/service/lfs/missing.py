@@ -1,4 +1,4 @@
-"""Finds the large files that a repository's LFS pointers refer to, but that were never uploaded (L4).
+"""Finds large files that are referenced by a repository's LFS pointers but were never uploaded (L4).
 
 The result is derived from the repository's packs and its list of files. It is therefore the same on every node and after a
 restart, and a push does no work for it. All packs are searched when a client first asks; later searches cover only new packs.
@@ -26,7 +26,7 @@ from node.service.read.contents import RepositoryContents
 
 SEARCHES_MAX, SEARCHES_WAITING_MAX = 2, 64
 REPOSITORIES_MAX, NAMES_MAX = 20_000, 500_000
-"""How many search results are kept, and how many names of files and packs they may hold together."""
+"""The maximum number of cached search results, and the maximum total number of file and pack names in them."""
 NAMES_INLINE_MAX = 2000
 """A search result with more names than this is compared with the repository's files in a worker thread."""
 PREFIX_LENGTH = 16
@@ -41,9 +41,9 @@ class Missing:
     complete: bool = True
     """False if some packs have not been searched yet, so that more files may be missing."""
     files: tuple[Digest, ...] = ()
-    """The missing files whose loss no admin has accepted, sorted."""
+    """The missing files in sorted order, except those accepted as lost by an admin."""
     accepted: int = 0
-    """The number of missing files whose loss an admin has accepted."""
+    """The number of missing files that are accepted as lost."""
     acceptance: tuple[str, ...] = ()
     """The value to store in ``RepositoryRecord.lost_files`` in order to accept the loss of all missing files."""
 
@@ -54,7 +54,7 @@ class _Search:
 
     packs: frozenset[Digest] = frozenset()
     unlisted: frozenset[Digest] = frozenset()
-    """The files that pointers in these packs refer to, but that were not in the repository at the time of the search."""
+    """The files that were referenced by pointers in these packs, but missing from the repository during the search."""
     since: tuple[int, ...] = ()
     """This value changes when the repository is deleted or swept. Nothing else removes pointers or files."""
 
@@ -80,14 +80,14 @@ class MissingFiles:
 
     @property
     def obstacle(self) -> str:
-        """Why this cluster cannot record an accepted loss, or an empty string."""
+        """Why this cluster cannot record files as lost, or an empty string if it can."""
         if self._access.open:
             return 'a cluster with access = "open" keeps no repository settings, so it cannot record an accepted loss'
         level = self._storage.journal.levels.current.active
         return too_low("accepting the loss", LFS_SETTINGS_LEVEL, level) if level < LFS_SETTINGS_LEVEL else ""
 
     async def of(self, register: Register, wait_s: float) -> Missing:
-        """Waits up to ``wait_s`` for the search, which then continues in the background. The caller checks rights."""
+        """Waits up to ``wait_s`` for the search. An unfinished search continues in the background. The caller checks rights."""
         if (repacker := self._storage.store.repacker) is None:
             return Missing()
         if register.marked_packs and register.dropped > register.marked:
@@ -149,7 +149,7 @@ def _packs(register: Register) -> frozenset[Digest]:
 
 
 def _missing(register: Register, unlisted: Collection[Digest], lost: Collection[str], complete: bool) -> Missing:
-    """Excludes the files whose loss was accepted. A record has room for ``LOST_FILES_MAX`` prefixes. A larger set is stored as
+    """Filters out the files accepted as lost. A record can store ``LOST_FILES_MAX`` name prefixes. A larger set is stored as
     one checksum of all the names, so the whole set is reported again if it changes."""
     names, accepted = sorted(name for name in unlisted if name not in register.files), set(lost)
     checksum = sha256("".join(names).encode()).hexdigest()

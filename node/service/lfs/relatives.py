@@ -1,7 +1,7 @@
 """Finds large files in a repository's relatives: its parent, its forks, and their forks (L3).
 
-A fork is stored on the same nodes as its parent. A relative that the caller may not read is never opened, so
-neither the answer nor its delay depends on that relative's files.
+A fork is stored on the same nodes as its parent. A relative is opened only if the caller may read it, so neither the answer nor
+the response time reveals the files of other relatives.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from node.service.lfs.fork_tree import ForkTree
 from node.service.read.reads import Consistency, Reads
 
 RELATIVES_MAX = 64
-"""How many readable relatives one request searches."""
+"""The maximum number of readable related repositories to search per request."""
 SEARCH_S = 10.0
 """The time limit of one search. git-lfs gives up after 30 s of silence."""
 
@@ -38,8 +38,8 @@ class Relatives:
         self._tree = ForkTree(journal)
 
     async def find(self, register: Register, names: Collection[Digest], by: Credential) -> dict[Digest, LargeFile]:
-        """Looks up each name in the repository, and then in the relatives that ``by`` may read. The caller has checked the
-        right to read the repository itself. A relative that is unavailable now is skipped."""
+        """Looks up each name in the repository, and then in related repositories readable by the client. The caller has checked
+        read access to the repository itself. Unavailable repositories are skipped."""
         found = {name: register.files[name].file for name in names if name in register.files}
         if wanted := set(names) - found.keys():
             with suppress(TimeoutError):
@@ -60,7 +60,7 @@ class Relatives:
         return found
 
     async def _readable(self, register: Register, by: Credential) -> AsyncGenerator[Register, None]:
-        """Yields the relatives that ``by`` may read, nearest first."""
+        """Yields the related repositories that are readable by the client, nearest first."""
         own = self._catalog.lists.home_id(register.repository)
         by = replace(by, only=None)  # a ticket is limited to one repository, so use its holder's rights for the relatives
 

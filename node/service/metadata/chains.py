@@ -44,7 +44,7 @@ class LogKind:
     compacted: Callable[[bytes, int], bytes]
     """Takes a log and the time in milliseconds, and returns the lines that are still needed."""
     bytes_max: int
-    """A log that exceeds this size is compacted even if its chain has few commits."""
+    """The log size that triggers compaction, even if the chain has few commits."""
     files_in: Callable[[bytes], Iterable[LargeFile]] = lambda lines: ()
 
 

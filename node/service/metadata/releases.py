@@ -69,7 +69,7 @@ def latest_of(releases: Iterable[Release]) -> Release | None:
 
 
 def check_release(release: Release, releases: Sequence[Release]) -> None:
-    """Raises ``EditRefused`` unless ``release`` may be stored alongside ``releases``, which may include its earlier state."""
+    """Raises ``EditRefused`` if ``release`` is invalid or conflicts with ``releases``. The list may include its old version."""
     if not release.draft and any(each.tag == release.tag and each.id != release.id and not each.draft for each in releases):
         raise EditRefused(f"a release for the tag {release.tag} already exists", _duplicate("Release", "tag_name"))
     if len({asset.name for asset in release.assets}) < len(release.assets):
@@ -79,8 +79,8 @@ def check_release(release: Release, releases: Sequence[Release]) -> None:
 
 
 def changing(start: Release, change: Callable[[Release, int], Release], *, removes: bool = False) -> Edit:
-    """Returns an edit that changes the release ``start``, or creates it if its ID is 0. ``change`` is called with the current
-    release and a time in milliseconds that is greater than every ID in use."""
+    """Returns an edit that changes the given release, or creates it if its ID is 0. The ``change`` callback receives the
+    current release and a timestamp in milliseconds. The timestamp is greater than every ID in use."""
 
     def line(text: bytes, register: Register, now_ms: int) -> bytes:
         if not register.refs:  # the first push may still choose the object format

@@ -91,7 +91,7 @@ def _of_commit(text: bytes, commit: str, now_ms: int) -> list[Status]:
 
 
 def _unexpired(statuses: Iterable[Status], now_ms: int) -> Iterator[Status]:
-    """Yields the unexpired statuses of one commit, given newest first. Adding a status does not revive expired statuses."""
+    """Filters one commit's statuses (newest first), dropping expired ones. A new status does not revive expired statuses."""
     for status in statuses:
         if now_ms - status.at_ms > KEEP_MS:
             return

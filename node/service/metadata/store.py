@@ -37,12 +37,12 @@ from node.service.write.quotas import QuotaService
 from node.service.write.writes import Writes
 
 CACHE_BYTES_MAX, ENTRY_BYTES = 32 * 1024**2, 400
-"""The size of the cache, and the memory that an entry needs besides its text."""
+"""The size of the cache, and the memory overhead per entry."""
 LOOP_BYTES_MAX = 128 * 1024
-"""Work on logs of up to this size runs on the event loop."""
+"""Logs of up to this size are processed on the event loop."""
 BATCH_MAX, WAITING_MAX = 64, 512
 PATIENCE_S, PAUSE_S = 20.0, 0.01
-"""How long a write may wait and retry, and the maximum pause before a retry after a conflict with another node."""
+"""The total time limit for a write, and the maximum pause before retrying after a conflict with another node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +127,7 @@ class MetadataStore:
         return write.result, write.line
 
     async def _write_batch(self, name: RepositoryName, by: Credential, batch: Sequence[_Write]) -> None:
-        """Sets the result of every write, except those that must be rebuilt."""
+        """Sets the result of each write in the batch, unless the write must be rebuilt and retried."""
         txn, is_retry = self._env.entropy.txn_id(), any(write.line for write in batch)
         try:
             await asyncio.sleep(random.uniform(0, PAUSE_S) if is_retry else 0)
@@ -166,7 +166,7 @@ class MetadataStore:
         pack: PackRef,
         content: InlinePack,
     ) -> Outcome:
-        """The pack depends only on the refs' current commits, so a concurrent sweep (K3) removes no object that it needs."""
+        """Submits the pack. It depends only on the refs' current commits, so it is safe from a concurrent sweep (K3)."""
 
         async def part(index: bool, offset: int) -> AsyncIterator[bytes]:
             yield (content.index if index else content.pack)[offset:]

@@ -31,13 +31,13 @@ DEMAND_S = 3600.0
 WAIT_S = 20.0
 """How long a clone waits for a bundle that is being built."""
 GROWTH = 1.05
-"""A bundle whose refs have moved is replaced when its repository's packs have grown by this factor."""
+"""An outdated bundle is replaced when its repository's packs have grown by this factor."""
 AGE_S = 86_400.0
-"""A bundle whose refs have moved is also replaced at this age."""
+"""An outdated bundle is also replaced when it reaches this age."""
 AGAIN_S = 600.0
 """The pause before rebuilding after a failure or a withdrawal. A tag may move with every CI build."""
 CHECK_S = 60.0
-"""How soon a withdrawn bundle is removed from the disk if no client asks for it."""
+"""The maximum delay before a withdrawn bundle is removed from disk, even without client requests."""
 TAGS_MAX = 1000
 """The maximum number of tags in a bundle. The client writes one file for each ref in the bundle."""
 BUNDLES_MAX, REMEMBERED_MAX = 64, 4096
@@ -47,14 +47,14 @@ log = structlog.get_logger()
 
 
 class SpooledBundle:
-    """A bundle, whose bytes never change. Its file is closed once it has been dropped and its last reader has finished."""
+    """An immutable bundle. Its file is closed once the bundle has been dropped and its last reader has finished."""
 
     def __init__(self, register: Register, refs: Mapping[RefName, Oid], spool: Spool, era: object, now: float) -> None:
         self.repository, self.head, self.refs = register.repository, register.head, refs
         self.pack_bytes = register.pack_bytes
         self.era = era
         self.checked_at = register.position
-        """The repository's position at the last check that all objects in the bundle are still reachable."""
+        """The repository's position when the bundle's objects were last confirmed to be reachable."""
         self.checking = asyncio.Lock()
         self.size_bytes = 0
         self.made_at = self.requested_at = now
@@ -237,7 +237,7 @@ class BundleCache:
         await self._read_repair.ensure_intact(register)  # git copies damaged bytes without noticing
 
     async def _append(self, bundle: SpooledBundle, held: bytearray) -> None:
-        """Append ``held`` to the bundle. To make room, drop the least recently requested bundles."""
+        """Append the buffered bytes to the bundle. To make room, drop the least recently requested bundles."""
         config, size_bytes = self._config, bundle.size_bytes + len(held)
         if size_bytes > config.bundles_bytes_max or self._disk_is_short():
             raise DiskFull("the bundle exceeds bundles_bytes_max, or the disk is short of space")

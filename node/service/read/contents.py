@@ -23,7 +23,7 @@ class Folder:
 
     path: Path
     copy: tuple[int, ...]
-    """A value that changes when the repository is deleted, repaired or swept. A change may invalidate earlier reads."""
+    """A value that changes when the repository is deleted, repaired or swept. Earlier reads may then be invalid."""
 
 
 class RepositoryContents:
@@ -64,7 +64,7 @@ class RepositoryContents:
         return register.deleted_at_version, repairs, register.marked, int(await replica.is_swept())
 
     async def check(self, register: Register) -> None:
-        """Raises ``RepositoryAbsent`` if the repository was deleted meanwhile: git may have read a new one of the same name."""
+        """Raises ``RepositoryAbsent`` if the repository was deleted meanwhile, as git may have read its replacement."""
         if (await self._registry.get(register.repository)).register.deleted_at_version != register.deleted_at_version:
             raise RepositoryAbsent(f"repository {register.name} was deleted meanwhile")
 

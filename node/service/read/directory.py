@@ -1,4 +1,4 @@
-"""Lists all repositories of the cluster, and answers peers' queries about those that this node stores.
+"""Lists all repositories of the cluster, and answers peers' queries about this node's repositories.
 
 Names come from the list of repositories. Versions and times come from the nodes that have a copy.
 """
@@ -32,7 +32,7 @@ NAMES = 256
 PREFIX_COST = 16
 """Looking up an owner counts as scanning at least this many names."""
 RECORDS_INLINE_MAX = 1000
-"""More access records than this are indexed in a thread."""
+"""With more access records than this, indexing runs in a thread."""
 
 
 @dataclass(slots=True)
@@ -57,7 +57,7 @@ class Directory:
         self._indexing = asyncio.Lock()
 
     async def reach(self, access: Snapshot, who: Who) -> Reach:
-        """Returns a set of names that includes every repository that the client may read."""
+        """Returns a superset of the names of the repositories readable by the client."""
         if who.may < Right.FETCH:
             return Reach(frozenset())
         return EVERYTHING if right_to_record(access, who, CLUSTER) else await self.related(access, who.holder)
@@ -74,8 +74,8 @@ class Directory:
     async def repositories(
         self, after: str, limit: int, wanted: Callable[[RepoId], bool] = bool, reach: Reach = EVERYTHING, prefix: str = ""
     ) -> Sequence[Register]:
-        """Returns a page of the ``wanted`` repositories among ``names``, without refs. A repository has version 0 if none of
-        its voters answers."""
+        """Returns a page of repositories from ``names``, filtered by ``wanted``, without refs. A repository has version 0 if
+        none of its voters answers."""
         found: list[Register] = []
         async with aclosing(self.names(prefix, reach, after)) as pages:
             async for page in pages:
@@ -123,7 +123,7 @@ class Directory:
         return bool(await self._below(f"{owner}/", f"{owner}/") or self._catalog.index.having(Kind.TRASH_OWNER, owner, "", 1))
 
     async def located(self, ids: Sequence[RepoId]) -> list[Register]:
-        """Returns these repositories as ``repositories`` does, in the given order. Omits those that do not exist."""
+        """Returns these repositories without refs, in the given order. Omits repositories that do not exist."""
         if not self._catalog.complete:
             rows = await self._rows(ids)
             return [rows[repository] for repository in ids if repository in rows]
@@ -137,8 +137,8 @@ class Directory:
         return found
 
     async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId], Sequence[NodeId]]:
-        """Returns the current voters, the voters that placement wants, and the read replicas. Without a majority, one voter's
-        answer is enough, because operators need this information most during an outage. Raises ``ReadRefused``."""
+        """Returns the current voters, the target voters chosen by placement, and the read replicas. Without a majority, one
+        voter's answer is enough, because operators need this information most during an outage. Raises ``ReadRefused``."""
         catalog, locator = self._catalog, self._cluster.locator
         await catalog.confirm(name)
         try:
@@ -152,8 +152,8 @@ class Directory:
         return replace(found, name=catalog.lists.name_of(name.key, found.name)), sorted(target), catalog.read_replicas(name.key)
 
     async def latest(self) -> AsyncGenerator[Changed, None]:
-        """Yields the repositories in the journals of all live nodes, most recently changed first, with their present names.
-        The name of a deleted repository is empty. It is yielded so that the caller can limit the work."""
+        """Yields the repositories in the journals of all live nodes, most recently changed first, with their current names.
+        Deleted repositories are yielded with an empty name, so that the caller can limit the work."""
         seen = set[RepoId]()
         others = self._cluster.peers.others - self._cluster.peers.silent if self._catalog.complete else ()
         feeds = [_Feed(node, Latest(None, ROWS)) for node in (self._config.me, *others)]

@@ -25,12 +25,12 @@ class Consistency(Enum):
     LINEARIZABLE = "linearizable"
     """Sees every acknowledged change; needs a majority."""
     LOCAL = "local"
-    """Sees what this node has applied. It never waits, may be out of date, and is labeled as such."""
+    """Sees the changes applied on this node. The read never waits, and its answer is marked as possibly stale."""
 
 
 @dataclass(slots=True)
 class Bounded:
-    """Bounded staleness for one request: it sees every change acknowledged at least ``max_age_s`` before it arrived."""
+    """Bounded staleness: the read sees every change that was acknowledged at least ``max_age_s`` before the request arrived."""
 
     max_age_s: float
     age_s: float = 0.0
@@ -105,7 +105,7 @@ class Reads:
         return register
 
     async def _confirm(self, name: Resolved, label: int = 0) -> None:
-        """Check that the name is still current. On failure, the error includes this node's version, as for any refused read."""
+        """Check that the name is still current. Like any refused read, a failure reports this node's version."""
         try:
             await self._catalog.confirm(name, label)
         except ReadRefused as error:

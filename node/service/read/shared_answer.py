@@ -40,7 +40,7 @@ because socket buffers absorb the first piece at once, even if the client does n
 LATELY_S = 30.0
 """A reader's speed is averaged over roughly this period."""
 QUICK_BYTES_PER_S = 512 * 1024
-"""A reader at this speed is never dropped as too slow. New readers are assumed to read at this speed."""
+"""A reader at this speed is never dropped as too slow. This is also the assumed speed of a new reader."""
 
 POLL_S = 0.25
 """How often an answer checks for slow readers while git waits for them."""
@@ -63,7 +63,7 @@ class SharedAnswer:
     """The output of one git process. ``make`` produces it once, and any number of ``AnswerReader``s read it."""
 
     def __init__(self, key: Hashable, spool: Spool, clock: Clock, before: Callable[["SharedAnswer"], int | None]) -> None:
-        """``key`` identifies the request. ``before()`` counts the answers queued ahead, or is ``None`` if not queued."""
+        """``key`` identifies the request. ``before()`` returns the answer's queue position, or ``None`` if it is not queued."""
         self.key = key
         self.open = True
         """Whether a new reader can still read the whole answer."""
@@ -98,8 +98,8 @@ class SharedAnswer:
         may_store: Callable[["SharedAnswer", int], bool],
         held_up: Callable[["SharedAnswer"], None],
     ) -> None:
-        """Returns when the whole answer, except for the last ``LEFT_BYTES``, is stored or read. ``may_store`` says whether
-        there is room for that many more bytes. ``held_up`` is called repeatedly while git waits for its readers."""
+        """Produces the answer, and returns once all but the last ``LEFT_BYTES`` are stored or read. ``may_store(size)`` checks
+        for room in the spool. ``held_up`` is called repeatedly while git waits for readers."""
         async for piece in pieces:
             self._first = self._first or piece
             self._pieces.append((self._end, piece))
@@ -158,11 +158,11 @@ class SharedAnswer:
 
     @property
     def stalled(self) -> bool:
-        """Whether only readers that are too slow keep this answer in the spool."""
+        """Whether this answer remains in the spool only because of slow readers."""
         return bool(self.stored and self.readers) and all(reader.slow for reader in self.readers)
 
     def drop_slow_readers(self, bytes_per_s: float = 0.0) -> bool:
-        """Drops the readers that are behind the required pace. If there are none, drops the reader that is furthest behind,
+        """Drops the readers that are behind the required pace. If there are none, drops the reader that has read the least,
         provided that it is slower than ``bytes_per_s``. Returns whether a reader was dropped."""
         going = [reader for reader in self.readers if reader.slow]
         if not going:
@@ -205,7 +205,7 @@ class SharedAnswer:
         self._read_on.set()
 
     def close(self) -> None:
-        """Called when the answer is no longer being made or read."""
+        """Called when the answer is no longer being produced or read."""
         self.open = False
         self._spool.close()
 
@@ -220,7 +220,7 @@ class AnswerReader:
         left: Callable[[SharedAnswer], None],
         hung_up: Callable[[], None] = lambda: None,
     ) -> None:
-        """``left`` is called when this reader leaves. ``hung_up`` is called if it leaves in the middle of the answer."""
+        """The ``left`` callback runs when this reader closes. The ``hung_up`` callback runs if it closes in mid-answer."""
         self.at = 0
         self._answer = answer
         self._clock = clock
@@ -279,7 +279,7 @@ class AnswerReader:
         return self._held_since is not None and self.behind_s > GRACE_S
 
     def evict(self) -> None:
-        """Drops this reader because it holds up others. Its client finds out at the next read."""
+        """Drops this reader because it delays others. Its next read raises an error."""
         self._gave_way = True
         self._leave()
 

@@ -28,7 +28,7 @@ WAIT_S = 3600.0
 """The longest a fetch waits for its turn. ``connections_max`` bounds the number of waiting fetches."""
 
 KEEP_S = 60.0
-"""How long an answer that was requested twice is kept, and how long a request is remembered."""
+"""How long to cache an answer that was requested twice, and how long to remember a request."""
 
 KEPT_MAX = 256
 """The maximum number of cached answers. Each cached answer keeps its beginning and its end in memory."""
@@ -53,12 +53,12 @@ REMEMBERED_MAX = 1024
 class _WaitingAnswer:
     answer: SharedAnswer
     turn: "asyncio.Future[str]"
-    """Resolves to the client whose count of turns includes this turn."""
+    """Resolves to the client that is charged for this turn."""
     since: float
 
 
 class Turns:
-    """Limits how many answers are produced at once. A shared answer counts against its client with the fewest turns."""
+    """Limits how many answers are produced at once. A shared answer is charged to the requester with the fewest turns."""
 
     def __init__(self, at_once: int, clock: Clock) -> None:
         self._at_once = self._free = at_once
@@ -187,9 +187,9 @@ class Fetches:
         client: str = "",
         ready: Callable[[], Awaitable[None]] | None = None,
     ) -> AnswerReader:
-        """Returns a reader of the answer that ``make`` produces, or has produced for the same ``key``. ``doubt`` is called if
-        the answer may be corrupt despite git's success, since git copies some data unparsed. ``client`` identifies the caller
-        (see ``concurrency_limiter.py``). ``ready`` is awaited before the answer queues for a turn."""
+        """Returns a reader of the answer. ``make`` produces the answer unless one exists for the same ``key``. ``doubt`` is
+        called if the answer may be corrupt even though git succeeded, since git copies some data unparsed. ``client``
+        identifies the caller (see ``concurrency_limiter.py``). ``ready`` is awaited before the answer queues for a turn."""
         answer = self._answers.get(key)
         lately = self._clock.now() - self._requested_at.get(key, -KEEP_S) < KEEP_S
         if lately and (answer is None or not answer.readers):

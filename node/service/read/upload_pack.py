@@ -24,7 +24,7 @@ class UploadPackRequest:
     protocol: str
     """The client's ``Git-Protocol`` header, or an empty string if the client sent none."""
     same: bytes
-    """A cache key. Two requests with the same key get the same answer from the same version."""
+    """A cache key. For a given repository version, requests with the same key get the same answer."""
 
 
 class FetchService:
@@ -89,7 +89,7 @@ class FetchService:
                 if begun:
                     self._read_repair.doubt(register, str(broke))
                     raise
-                if run == RUNS_MAX:  # each run showed damage, so the request is not the cause
+                if run == RUNS_MAX:  # every run found damage, so the request is not the cause
                     raise FetchFailed(str(broke), broke.answer) from broke
                 if not await self._read_repair.failed(register, str(broke), repairs):
                     raise

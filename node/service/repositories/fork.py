@@ -45,12 +45,12 @@ REFS_AT_ONCE = 20_000
 FORKS_MAX, FORKS_WAITING_MAX, FORK_WAIT_S = 4, 64, 30.0
 
 _ALONE = INLINE_TOTAL_BYTES_MAX + 1
-"""A value for ``inline_bytes`` that is too large for the request to be batched with other requests."""
+"""An ``inline_bytes`` value that is large enough to prevent a request from being batched with others."""
 
 
 @dataclass(frozen=True, slots=True)
 class Forked:
-    """The result of a fork. ``outcome`` is the last change's outcome. The counts are valid only if that change committed."""
+    """The result of a fork: the outcome of its last change, and counts that are valid only if that change committed."""
 
     outcome: Outcome
     parent: Register
@@ -117,7 +117,7 @@ class Forks:
                 return Forked(created, parent)
             name = self._catalog.lists.resolve(name)
             if created.kind is OutcomeKind.REJECTED and not (await self.registry.get(name.key)).votes:
-                return Forked(created, parent)  # if it were a fork of this parent, this node would be its voter
+                return Forked(created, parent)  # not our fork: this node votes on every fork of this parent
             for _ in range(TRIES):
                 fork, finished = await self._unfinished(name, parent)
                 if finished:  # a repeated Idempotency-Key gets its original answer; other requests learn that the fork exists
@@ -139,7 +139,7 @@ class Forks:
         return Forked(replace(failed, kind=kind, reason=reason), parent)
 
     async def _unfinished(self, name: RepositoryName, parent: Register) -> tuple[Register | None, bool]:
-        """Returns the fork (``None`` if another writer has changed it), and whether its default branch exists yet."""
+        """Returns the fork and whether its default branch exists. The fork is ``None`` if another writer has changed it."""
         try:
             fork = await self.reads.read(name, Consistency.LINEARIZABLE)
         except RepositoryAbsent:  # it was deleted meanwhile

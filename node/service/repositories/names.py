@@ -35,7 +35,7 @@ from node.service.write.quotas import QuotaService
 from node.service.write.writes import Writes
 
 NAMESAKES_MAX = 8
-"""How many earlier repositories with the same name are searched for an ``Idempotency-Key``."""
+"""When looking up an ``Idempotency-Key``, how many earlier repositories of the same name are searched."""
 TRASH_DAYS_MAX = 3650
 
 
@@ -133,7 +133,7 @@ class NameService:
 
         def edit(access: Snapshot) -> Tags:
             listing = _listing(access.lists, name, "live")
-            if listing.key != requested_name(name).key:  # refuse an old name: the caller may think that it refers to a copy
+            if listing.key != requested_name(name).key:  # refuse an old name: the caller may mistake it for a copy
                 reason = f"the repository was renamed to {listing.name}, and can be deleted only by that name"
                 raise AccessRefused(Decision(Ruling.HIDDEN, who, reason))
             kept = access.lists.trash_days and not permanent and name.owner_id != SYSTEM
@@ -182,7 +182,7 @@ class NameService:
     # ------------------------------------------------------------ the trash
 
     async def trash(self, by: Credential, after: str, limit: int, owner: str = "") -> Sequence[tuple[RepoId, Listing]]:
-        """Returns the repositories that the caller may undelete, by id. ``owner`` selects those of one owner."""
+        """Returns the trashed repositories that the caller may undelete, sorted by ID and optionally filtered by ``owner``."""
         who = await self._access.require(by, Right.FETCH, SELF)
         await self._access.refresh()
         access, catalog = self._access.snapshot, self._catalog
@@ -241,7 +241,7 @@ class NameService:
         return await self._access.require(by, Right.ADMIN, RepositoryName.parse(repository))
 
     async def _check_exists(self, name: RepositoryName) -> None:
-        """Checks that the repository exists and that its voters can commit a label, which is needed to finish the change."""
+        """Checks that the repository exists, and that its voters can commit the label that finishes the change."""
         await self._reads.require_exists(name, Consistency.LINEARIZABLE)
         if not (found := await self._cluster.locator.find(name.key, fresh=True)).exists:
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
@@ -260,7 +260,7 @@ class NameService:
     async def _transition(
         self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Tags], admit: Callable[[], Awaitable[Who]]
     ) -> Outcome | None:
-        """Returns the outcome of the label or deletion, or the outcome of the list write if another node finished the work."""
+        """Returns the outcome of the label or deletion. If another node did that step, returns the list write's outcome."""
         try:
             written = await self.transitions.change(actor, edit, admit)
         except NotWritten as error:
@@ -296,7 +296,7 @@ class NameService:
 
 
 def _listing(lists: Lists, name: RepositoryName, state: State) -> Listing:
-    """Returns the listing. Raises ``RepositoryAbsent`` if the name now means another repository, or ``state`` differs."""
+    """Returns the list entry. Raises ``RepositoryAbsent`` if the name was reused, or the entry is not in the given state."""
     listing, asked = lists.get(name.key), requested_name(name)
     if listing is None or listing.state != state or (asked is not name and lists.id_of(asked.key) != name.key):
         raise RepositoryAbsent(f"{asked} is not in the trash" if state == "trash" else f"repository {asked} does not exist")

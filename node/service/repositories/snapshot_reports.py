@@ -8,7 +8,7 @@ from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
 
 LISTED = "list"
-"""The value of ``SummaryPage.journal`` for a page from the list of repositories. No other member need then be asked."""
+"""The value of ``SummaryPage.journal`` if the page comes from the list of repositories. Such a page covers all members."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,9 +30,9 @@ class Copy:
     position: Position
     """The position of this node's copy, or version 0 if it has no copy."""
     voters: VoterSet
-    """The newest voter set that this node knows."""
+    """The newest voter set known to this node."""
     unrestored: bool
-    """Whether this node may have lost data that it had stored for this repository (P6)."""
+    """Whether this node may have lost some of this repository's data (P6)."""
     history_missing: bool = False
     """Whether this node has skipped part of the history, and its last attempt to download that part has failed (K10)."""
 

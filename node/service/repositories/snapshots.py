@@ -70,7 +70,7 @@ class NodeSnapshots:
         return CopyPage(tuple(found), ids[-1] if len(ids) == COPIES_PAGE else None)
 
     async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:
-        """Returns the journal's rows for the range of ids that the sorted ``ids`` span."""
+        """Returns the journal's rows from the first to the last of the given IDs, which must be sorted."""
         rows, after = dict[RepoId, Held](), f"{ids[0][:-1]}{chr(ord(ids[0][-1]) - 1)}\x7f" if ids else ""
         while ids and after < ids[-1] and (page := await self._storage.journal.held(after, COPIES_PAGE)):
             rows.update((row.repository, row) for row in page)
@@ -87,8 +87,8 @@ class NodeSnapshots:
         return (await self._registry.get(repository)).register
 
     async def known(self, node: NodeId, since: int) -> SummaryPage:
-        """Returns the ids in the list of repositories, without positions. If there is no list, returns the ids in one member's
-        journal. Deleted repositories are included. Raises ``ReadUnavailable``."""
+        """Returns the IDs in the list of repositories, without positions. If there is no list, returns the IDs in the given
+        node's journal. Deleted repositories are included. Raises ``ReadUnavailable``."""
         journal, catalog = self._storage.journal, self._cluster.catalog
         self._registry.check()
         await self._refresh()
@@ -149,7 +149,7 @@ class NodeSnapshots:
         return None if listed is None else self._bytes(register, listed.pack)
 
     async def _bytes(self, register: Register, pack: PackRef) -> AsyncIterator[bytes]:
-        """Streams a pack and its index. On failure the stream is truncated, which the client detects by size and checksum."""
+        """Streams a pack and its index. A failure truncates the stream, and the client detects this by size and checksum."""
         store = self._storage.store
         if inline := next(iter(store.inline([pack])), None) or await self._storage.journal.inline_pack(pack):
             yield inline.pack + inline.index

@@ -29,7 +29,7 @@ from node.service.admin.lists import TRIES, ListWriter
 from node.service.write.writes import Admit, Writes, always
 
 ROUND_S = 5.0
-"""Interval between checks. A transition that is pending in two consecutive rounds counts as abandoned."""
+"""The interval between checks. A transition that is pending at two consecutive checks counts as abandoned."""
 EXPIRY_ROUNDS = 12
 """The number of rounds between two checks of the trash."""
 
@@ -37,7 +37,7 @@ log = structlog.get_logger()
 
 
 class Transitions:
-    """Finishes the transitions that this node starts, and those that other nodes have abandoned."""
+    """Finishes this node's transitions, and any transitions abandoned by other nodes."""
 
     def __init__(self, env: Environment, cluster: ClusterView, writes: Writes, writer: ListWriter) -> None:
         self._env, self._cluster = env, cluster
@@ -77,8 +77,8 @@ class Transitions:
         return outcome
 
     async def _erase(self, repository: RepoId, listing: Listing, step: Transition) -> Outcome | None:
-        """Deletes the repository. Its ID may be reused afterwards, so the request names the previous deletion, and a delayed
-        duplicate is rejected (N6). The previous deletion is read while the list entry is still in state ``erasing``."""
+        """Deletes the repository. Its ID may be reused, so the request refers to the previous deletion; a delayed duplicate is
+        then rejected (N6). The previous deletion is read while the list entry is still in state ``erasing``."""
         found = await self._cluster.locator.find(repository, fresh=True)
         await self._catalog.refresh()
         if not found.exists or self._catalog.get(repository) != listing:

@@ -1,4 +1,4 @@
-"""Finds the LFS pointers in a push whose files are missing (L4). A repository that has ever stored a large file refuses such a
+"""Finds LFS pointers in a push that refer to missing files (L4). A repository that has ever stored a large file refuses such a
 push. Any other repository accepts the push with a warning, because the files may be uploaded later."""
 
 from collections.abc import Awaitable, Callable, Collection, Sequence

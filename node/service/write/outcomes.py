@@ -47,8 +47,8 @@ class Outcomes:
 
     async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
         """Returns a record from this node or any peer, preferring settled records. Only the sender and the repository's current
-        readers may see it. ``earlier`` works as in ``Inspector.history``, except that the deletion itself and unwritten
-        requests stay visible. Looking up a hidden record takes the same steps as looking up a missing one."""
+        readers may see it. Records from before the repository's last deletion are hidden unless ``earlier`` is true. Looking up
+        a hidden record takes the same steps as looking up a missing one."""
         self._registry.check()
         record = await self._records.find(txn, partial(self._shown, by, earlier=earlier))
         if record is not None:  # only a voter can tell from its history whether the record predates a deletion
@@ -66,9 +66,9 @@ class Outcomes:
         return await self._records.follows(record, (await self._registry.get(record.repository)).register.deleted_at_version)
 
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
-        """Resolves an ``unknown`` outcome at this base, returning the outcome and position even if no node has a
-        record. Without a majority, the outcome may stay unknown. Returns ``None`` if ``by`` may not read the repository, or if
-        the id belongs to another repository. If that other repository is hidden from ``by``, the id is treated as unused.
+        """Resolves an ``unknown`` outcome at this base. Returns the outcome and position even if no node has a record. Without
+        a majority, the outcome may stay unknown. Returns ``None`` if the client may not read the repository, or if the ID
+        belongs to another repository. If that other repository is hidden from the client, the ID is treated as unused.
 
         Raises:
             AccessRefused: this node cannot determine the client's rights.

@@ -28,20 +28,20 @@ REWINDS_MAX = 64
 """The maximum number of refs in one push whose ancestry git checks."""
 
 JUDGED_S = 30.0
-"""The maximum time that a push waits for a slot to run the ``pre_receive`` program."""
+"""How long a push may wait for a slot to run the ``pre_receive`` program."""
 
 Refusals = dict[RefName, str]
 """Maps each refused ref to the reason."""
 
 
 class ProtectionVerdict(NamedTuple):
-    """The refs of a push that are refused, and the state on which that decision was based."""
+    """The refused refs of a push, and the state that was used to decide."""
 
     refusals: Refusals
     grounds: object
-    """The access records behind the verdict. They must still be unchanged when the push reaches the front of the queue."""
+    """The access records used for the verdict. They must still be unchanged when the push reaches the front of the queue."""
     head: RefName | None
-    """The default branch as this node knew it. The node may be behind, so the coordinator checks it again."""
+    """The default branch according to this node. The node may be behind, so the coordinator checks it again."""
 
 
 class Protector:
@@ -77,7 +77,7 @@ class Protector:
         quarantine: Quarantine,
         revalidation: Revalidation,
     ) -> ProtectionVerdict:
-        """Checks a push. Before refusing, refreshes the rules in case they just changed. ``say`` gets the program's output."""
+        """Checks a push. Reloads the rules before refusing, in case they just changed. Passes the hook's output to ``say``."""
         judged = (
             ProtectionVerdict({}, None, None)
             if self._open

@@ -60,8 +60,8 @@ from node.service.write.writes import Writes
 MARKS_MAX = 3
 """The maximum number of times that a push is submitted. It is resubmitted if a new sweep starts while it is queued."""
 BUFFERED_BYTES_MAX = 64 * 1024
-"""A pack of up to this size, as sent, is read whole before git sees it. Every connection may hold that much memory without a
-slot. A longer pack is streamed to git. In both cases, the size of git's result decides whether the pack travels inline (O1)."""
+"""A pack of up to this size (as sent) is buffered whole before git reads it, without taking a slot. A larger pack is streamed
+to git. In both cases, the size of the pack that git writes determines whether it is sent to peers inline (O1)."""
 ACCESS_VERSION_LEVEL = 3
 """At this cluster level and above, a push to an outpost records ``Request.access_version``."""
 
@@ -106,13 +106,13 @@ class _Push:
     head: RefName | None = None
     """The default branch at the time when the protection rules were applied."""
     deleted_at_version: int = 0
-    """The version of the repository's last deletion when the pack was checked. A later deletion invalidates that check."""
+    """The version of the repository's last deletion, as of the pack's validation. A later deletion voids that validation."""
     marked: int = 0
-    """The repository's last garbage collection mark when the pack was checked (K3)."""
+    """The repository's last garbage collection mark, as of the pack's validation (K3)."""
     dropped: int = 0
-    """The repository's last removal of large files when the pack was checked (L5)."""
+    """The repository's last removal of large files, as of the pack's validation (L5)."""
     has_files: bool = False
-    """Whether the repository ever had a large file, so that pointers must be checked (L4)."""
+    """Whether the repository has ever stored a large file. If so, LFS pointers must be checked (L4)."""
     unswept: bool = False
     """Whether git may have validated the pack against objects that a sweep will remove."""
 
@@ -205,7 +205,7 @@ class Pushes:
         return await self.run(request, InternalPusher(actor, admit), txn)
 
     async def run(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
-        """Runs a push whose ``pusher`` has already passed the first access check."""
+        """Runs a push. The sender must already have passed the first access check."""
         forwarded, txn = txn is not None, txn or self._env.entropy.txn_id()
         client = type(pusher) is ClientPusher
         updates, refusals = select(request.commands, self._storage.journal.levels.current.active, client=client)
@@ -245,8 +245,8 @@ class Pushes:
         return replica
 
     async def _refuses_format(self, push: _Push) -> str:
-        """Returns why the repository cannot take a push in this object format, or an empty string. Clients cannot choose the
-        format of a repository with an outpost, because the two ends could choose differently."""
+        """Returns why the repository cannot accept a push in this object format, or an empty string. If the repository has an
+        outpost, clients cannot choose the format, because the home and the outpost could end up with different formats."""
         name, level = push.request.name, self._storage.journal.levels.current.active
         register = (await self._registry.get(name.key)).register
         if push.object_format is register.object_format:
@@ -257,7 +257,7 @@ class Pushes:
         return too_low("a SHA-256 repository", FORMAT_LEVEL, level) if level < FORMAT_LEVEL else ""
 
     async def _receive(self, push: _Push) -> Quarantine:
-        """Receives the pack. Keeps a buffered pack so that git can recheck it. Catches up before streaming a pack."""
+        """Receives the pack. A buffered pack is retained so that git can recheck it. For a streamed pack, catches up first."""
         pack, clock = push.request.pack, self._env.clock
         start, whole = await _beginning(pack)
         push.watch.since = clock.now()
@@ -364,7 +364,7 @@ class Pushes:
             return set()  # skipping the warning is harmless: ``lfs/missing.py`` still reports the files
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
-        """Adds any unreachable objects that the push needs to its pack, because a sweep keeps only reachable objects (K3)."""
+        """Adds the push's unreachable dependencies to its pack, because a sweep keeps only reachable objects (K3)."""
         replica = await self._registry.get(push.request.name.key)
         register = replica.register
         await replica.write_out_objects()

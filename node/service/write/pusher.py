@@ -56,7 +56,7 @@ class ClientPusher:
 
 @dataclass(frozen=True, slots=True)
 class InternalPusher:
-    """The node itself, which writes access records on behalf of ``actor``. Branch protection does not apply to it."""
+    """The node itself as a pusher. It writes access records on behalf of a user, and is exempt from branch protection."""
 
     actor: str
     admit: Admit

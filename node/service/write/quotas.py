@@ -1,4 +1,4 @@
-"""Quotas, which limit the bytes that one repository, or all repositories of one owner, may store.
+"""Storage quotas for a repository, or for all repositories of an owner.
 
 Usage is the size of one copy of the packs, their indexes and the large files that the journal lists. The node that receives a
 write checks the quota, and counts its own writes in progress. Other nodes' writes are counted only after they are committed and
@@ -28,7 +28,7 @@ from node.service.access.authorizer import Access
 
 COUNT_AGE_S_MAX = 1.0
 REST_TIMES = 10
-"""The result of a slow count is cached for this many times as long as the count took."""
+"""The result of a slow count is cached for the count's duration times this factor."""
 PAGE = 500
 
 
@@ -49,7 +49,7 @@ class _Tally:
     reserved_bytes: int = 0
     """The bytes of writes that are in progress."""
     written_bytes: int = 0
-    """The bytes of the writes that have finished since the last count began, whether or not they were committed."""
+    """The total size of the writes, committed or not, that have finished since the last count began."""
     counting: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
@@ -64,7 +64,7 @@ class QuotaService:
         self._clock, self._storage, self._cluster = clock, storage, cluster
         self._access = access
         self._tallies = defaultdict[str, _Tally](_Tally)
-        """The usage under each name for which a cluster admin has set a quota."""
+        """The usage of each owner or repository that has a quota, by name."""
 
     def limits(self, repository: str) -> Mapping[str, int]:
         """Returns the repository's own quota and its owner's quota, keyed by name."""
@@ -97,8 +97,8 @@ class QuotaService:
         return await self.reserve(owner, await self._sum([repository], exact=True) if moves else 0)
 
     async def count(self, name: str, *, exact: bool = False) -> int:
-        """Returns the bytes used by the owner or repository with this name. Unless ``exact`` is set, a repository whose voters
-        are all unreachable counts as empty, so that it does not block writes to other repositories."""
+        """Returns the bytes used by the named owner or repository. If all voters of a repository are unreachable and ``exact``
+        is false, that repository counts as empty, so that it does not block writes to other repositories."""
         self._storage.fence.check()
         catalog, prefix = self._cluster.catalog, f"{name}/"
         if not catalog.complete:
@@ -161,7 +161,7 @@ class QuotaService:
 
 
 def stored_bytes(register: Register) -> int:
-    """Return the number of bytes that a repository counts toward quotas."""
+    """Return the repository's size in bytes, as counted for quotas."""
     return sum(size_of(each.pack) for each in register.packs.values()) + register.files.size_bytes
 
 

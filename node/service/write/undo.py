@@ -42,7 +42,7 @@ class ReflogEntry:
 async def reflog(
     inspector: Inspector, register: Register, ref: str, until: int, limit: int
 ) -> tuple[list[ReflogEntry], int | None]:
-    """Returns the updates up to version ``until``, newest first, and the ``until`` of the next page.
+    """Returns the ref updates up to the given version, newest first, and the ``until`` argument for the next page.
 
     ``ref`` is a full or short name, or "" for all refs. A page may exceed ``limit``, because it contains only whole versions.
     """

@@ -41,7 +41,7 @@ Admit = Callable[[], Awaitable[object]]
 """Raises ``AccessRefused`` unless this change is allowed now."""
 
 STALE_POLL_S = 1.0
-"""How long to wait for a majority to confirm that a large push is stale."""
+"""How long to wait for a majority to confirm that a large push is based on outdated refs."""
 
 
 async def always() -> None:
@@ -135,7 +135,7 @@ class Writes:
             return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=str(error), sent=False)
 
     def recordable(self, object_format: ObjectFormat | None) -> ObjectFormat | None:
-        """Returns the format that a creation records. Raises ``RecordRefused`` if the cluster's level is too low for it."""
+        """Returns the object format to record at creation. Raises ``RecordRefused`` if the cluster level is too low for it."""
         if (level := self._storage.journal.levels.current.active) >= FORMAT_LEVEL:
             return object_format
         if object_format not in (None, ObjectFormat.SHA1):
@@ -212,8 +212,8 @@ class Writes:
     # ------------------------------------------------------------ shared with pushes
 
     async def pushed_with(self, name: RepositoryName, key: str, version: int) -> Outcome | None:
-        """Returns the committed push with this key, or ``None`` if no version up to ``version`` contains such a push. Raises
-        ``HistorySkipped``."""
+        """Returns the committed push with this idempotency key, searching up to the given version. Returns ``None`` if there is
+        no such push. Raises ``HistorySkipped``."""
         journal = self._storage.journal
         written, skipped = await journal.history(name.key, version - 1, 1), await journal.skipped(name.key)
         done = await self.done_before(ChangeKind.UPDATE, name, key)
@@ -271,7 +271,7 @@ class Writes:
                     replica = await self._registry.get(name.key)  # look it up again: it may have closed during the wait
                     details = atomic, created, inline_bytes, patient_until, after, judged_head
                     submitted = Submitted(kind, request, deadline_at, *details, listed=listed)
-                    # A second submission may reuse the ID, so a late answer to the first one could be taken for its own.
+                    # A resubmission may reuse the ID, so a late answer to the first attempt could be mistaken for its answer.
                     if not stale and may_hand_off(self._storage, name.key, submitted):
                         submitted = replace(submitted, may_hand_off=True)
                     outcome = await replica.submit(submitted, watch)

@@ -32,7 +32,7 @@ def config_of(object_format: ObjectFormat) -> bytes:
 
 
 def is_complete(folder: Path, object_format: ObjectFormat) -> bool:
-    """The size of the configuration also shows whether a first push has changed the object format."""
+    """Whether the config and pack folder exist. The config's size also reveals if a first push changed the object format."""
     try:
         return os.stat(f"{folder}/config").st_size == len(config_of(object_format)) and os.path.isdir(f"{folder}/objects/pack")
     except FileNotFoundError:

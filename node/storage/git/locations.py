@@ -18,12 +18,12 @@ QUARANTINE = ".quarantine"
 STAGE = ".stage"
 TRASH = ".trash"
 RESCUED = ".rescued"
-"""The folder for replicas whose history diverged from the cluster's. They are out of service, and kept for an operator."""
+"""The folder for replicas that diverged from the cluster's history. They are out of service, and kept for an operator."""
 HOME = ".git-home"
 """These private folders cannot clash with an owner's folder, because owner names never begin with a dot."""
 
 REMEMBERED_MAX = 4096
-"""The maximum number of repositories with cached counters and names. An eviction loses no more than a restart would."""
+"""The maximum number of repositories with cached counters and names. Evicting an entry is as harmless as a restart."""
 
 
 class Locations:

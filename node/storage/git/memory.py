@@ -35,7 +35,7 @@ class Watched(Protocol):
 
 
 class MemoryWatch:
-    """Kills the largest processes when total memory exceeds the limit. Thread-safe. Its thread runs only while processes do."""
+    """Kills the largest processes when total memory exceeds the limit. Thread-safe. Its thread exits when none are running."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max

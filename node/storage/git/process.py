@@ -101,7 +101,7 @@ class Git:
         self.home = home
         """The HOME of every git process. It contains only the folders of ``empty_git_dir``."""
         self._running: dict[object, Path] = {}
-        """The folder of each process that may read objects. Entries are added before the spawn, and removed at exit."""
+        """Maps each process that may read objects to its folder. Entries are added before the spawn, and removed at exit."""
         self._binary = found
         self.limits = limits
         self.threads = threads
@@ -189,8 +189,8 @@ class Git:
         return {key for key, folder in self._running.copy().items() if folder in (repository, self.home)}
 
     async def start(self, spawn: Callable[P, "Spawned"], *args: P.args, **kwargs: P.kwargs) -> "GitProcess":
-        """Calls ``spawn``, which must use ``Git.spawn``, in a thread, then connects the pipes to the loop. If the caller is
-        cancelled or the start fails, no process is left behind."""
+        """Calls the ``spawn`` callback in a thread, then connects the pipes to the loop. The callback must use ``Git.spawn``.
+        If the caller is cancelled or the start fails, no process is left behind."""
         spawning = asyncio.ensure_future(self.threads.run(spawn, *args, **kwargs))
         try:
             spawned = await asyncio.shield(spawning)
@@ -238,7 +238,7 @@ class Spawned:
         return self.process.pid if self.process.returncode is None else None
 
     def reads_in(self, folder: Path) -> None:
-        """Records for ``Git.reading`` which folder the process reads, if that is not its working directory."""
+        """Records which folder the process reads, for ``Git.reading``. Needed only if it differs from the working directory."""
         self._running[self._errors] = folder
 
     def kill(self) -> None:

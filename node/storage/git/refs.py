@@ -29,7 +29,7 @@ LOOSE_UPDATES_MAX = 16
 """A batch with more updates than this rewrites ``packed-refs``, which writes one file instead of many."""
 
 COMPONENT_BYTES_MAX = 250
-"""A longer component of a ref's name does not fit into a file name once ``.lock`` is added."""
+"""The maximum length of a ref name component. A longer component would not fit in a file name once ``.lock`` is added."""
 
 
 class Touched:
@@ -60,7 +60,7 @@ def storable(ref: RefName) -> bool:
 
 
 def in_files(refs: RefTable, name: RefName) -> bool:
-    """Whether a ref of this name belongs in git's files. The tags of a list that is kept in the journal do not (N7)."""
+    """Whether to write this ref to git's files. False for the repository list's tags if they stay in the journal (N7)."""
     return refs.resident is refs or not name.startswith(ENTRY_PREFIX)
 
 
@@ -72,7 +72,7 @@ class RefFiles:
         self._touched = touched
 
     def update(self, changed: Mapping[RefName, Ref | None], table: Mapping[RefName, Ref]) -> int:
-        """Writes the ``changed`` refs from ``table``; ``None`` marks a deletion. Returns the number of loose refs written."""
+        """Writes the changed refs; a value of ``None`` deletes the ref. Returns the number of loose refs written."""
         deleted = [ref for ref, value in changed.items() if value is None]
         many = len(changed) > LOOSE_UPDATES_MAX or not all(map(storable, changed))
         if many or self._packed(deleted):

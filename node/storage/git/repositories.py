@@ -46,13 +46,13 @@ class Repositories:
         self.indexes = PackIndexes(self.locations, self.writes)
         self._loose = BoundedDict[str, int](REMEMBERED_MAX)
         self._shortened: set[str] = set()
-        """Has the name of ``gitquorum/access`` while its files are known to be without the list of repositories (N7)."""
+        """Contains the name of ``gitquorum/access`` if its ref files are known to omit the list of repositories (N7)."""
         self._packs = BoundedDict[str, int](REMEMBERED_MAX)
         self.newest_pack = BoundedDict[str, str](REMEMBERED_MAX)
         """The ``pack_base`` of the last applied pack, by repository."""
 
     def apply(self, changes: Sequence[Change], after: Register, sources: Sources) -> None:
-        """Writes consecutive changes that result in ``after`` (V6), which names the repository. Pass a deletion by itself."""
+        """Writes consecutive changes (V6). ``after`` is the resulting register. A deletion needs a call of its own."""
         with self.writes.writing(after.name):
             if changes[0].kind is ChangeKind.DELETE:
                 self._remove(after.name)
@@ -87,7 +87,7 @@ class Repositories:
             self._packs[register.name] = self._packs.get(register.name, 0) + len(packs)
 
     def clear(self, register: Register) -> None:
-        """Removes the remains of a deleted repository with the same name, but keeps the packs that ``register`` lists."""
+        """Removes leftovers of a deleted repository with the same name, except for the packs listed in ``register``."""
         with self.writes.writing(register.name):
             if (name := self.locations.spelled(register.repository)) is None:
                 return
@@ -234,7 +234,7 @@ class Repositories:
 
     @contextmanager
     def alone(self, name: str) -> Iterator[Path | None]:
-        """Blocks this class's writes to the repository, and yields its folder, or ``None`` if it has no folder."""
+        """Blocks other writes to the repository through this class. Yields its folder, or ``None`` if it has no folder."""
         with self.writes.lock(name):
             self.locations.spelling.setdefault(RepositoryName.parse(name).key, name)
             yield self.locations.find(name)
@@ -254,7 +254,7 @@ class Repositories:
         return count
 
     def added_enough_packs(self, name: str, many: int) -> bool:
-        """Returns whether at least ``many`` packs were added since this method last returned true."""
+        """Returns whether at least the given number of packs were added since this method last returned true."""
         with self.writes.lock(name):
             came = self._packs.get(name, 0) >= many
             if came:

@@ -1,4 +1,4 @@
-"""Caches the stat result that each file in a repository had when this program last wrote or verified the file.
+"""Caches the stat result of each repository file, as of the last time that this program wrote or verified it.
 
 git does not report a missing file until it needs it, and does not verify the data that it copies out of a pack.
 So before a git process starts for a repository, the stat of each of its files is compared with the cache. If another program
@@ -63,7 +63,7 @@ def _sealed(path: str) -> int:
 
 
 def _pack_signature(path: str) -> int:
-    """Returns the file's signature, or ``UNKNOWN`` if another program wrote it last."""
+    """Returns the file's signature, or ``UNKNOWN`` if its last writer was another program."""
     seen = signature(path)
     try:
         return seen if seen == GONE or os.lstat(path).st_mtime_ns % 10**9 == 0 else UNKNOWN
@@ -124,7 +124,7 @@ class StatCache:
                 stat_entry.written = "" if stat_entry.written in now else stat_entry.written
 
     def writes(self, name: str, file: str) -> None:
-        """Exempts a file that git is about to write from checks, until ``wrote`` is called."""
+        """Suspends checks of a file while git writes it. Calling ``wrote`` resumes them."""
         with self._lock:
             if (stat_entry := self._known.get(name)) is not None:
                 stat_entry.written = file

@@ -119,12 +119,12 @@ class DiskObjects:
         return await intake.receive(head, rest, urgent=urgent)
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
-        """Returns the absent packs. The packs that are present are held for ``change`` until it is applied or discarded."""
+        """Returns the absent packs. The present packs are reserved for the change until it is applied or discarded."""
         large = [pack for pack in change.packs if self._stage.small.get(pack.sha256) is None]
         # Hold the packs before looking for them: a pack that is found must not be condemned before this returns.
         self._stage.hold(change, change.packs)
         absent = await self._threads.run(self._absent, change, large) if large else ()
-        self._stage.release_absent(change, absent)  # not reached after an error, as an earlier vote may rely on the holds
+        self._stage.release_absent(change, absent)  # skipped after an error, as an earlier vote may rely on the holds
         return absent
 
     def _absent(self, change: Change | Needs, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:

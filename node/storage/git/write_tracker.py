@@ -19,7 +19,7 @@ from node.storage.git.stat_cache import StatCache
 LOCKS = 64
 
 SYNCS_MAX, SYNCS_EACH = 32, 8
-"""The maximum number of sync threads, and files per thread. Syncing 2,000 files took 0.46 s on 8 threads, 0.24 s on 32."""
+"""The maximum number of sync threads, and the files per thread. Syncing 2,000 files took 0.46 s on 8 threads, 0.24 s on 32."""
 
 
 class WriteTracker:

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class VoterExtras(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The fields that level 2 adds to a register. They share the ``voters`` column, so row layout and checksums stay valid."""
+    """The register fields added by level 2. They share the ``voters`` column, so row layout and checksums stay valid."""
 
     labeled: int = 0
     departed_at: Position | None = None

@@ -41,7 +41,7 @@ def is_fatal(error: sqlite3.Error) -> bool:
 
 
 def is_full(error: sqlite3.Error) -> bool:
-    """Returns whether the log or its index ran out of space. SQLite reports a full index as an I/O error, but loses no data."""
+    """Whether the WAL or its index ran out of space. SQLite reports a full index as an I/O error, but loses no data."""
     extended = int(getattr(error, "sqlite_errorcode", 0) or 0)
     return primary_code(error) == sqlite3.SQLITE_FULL or extended == sqlite3.SQLITE_IOERR_SHMSIZE
 

@@ -47,12 +47,12 @@ Work = Callable[[sqlite3.Connection], T]
 WAITING_MAX = 10_000
 WAITING_BYTES_MAX = 256 * 1024**2
 LINGER_S = 0.25
-"""How long notes and ``later`` writes wait to share a transaction. After this time, they get their own transaction."""
+"""How long notes and deferred writes wait to join another transaction before they are committed on their own."""
 RETRY_S = 1.0
-"""Used instead of ``LINGER_S`` after a transaction has failed."""
+"""The delay that replaces ``LINGER_S`` after a transaction has failed."""
 ALONE_S_MAX = 900.0
 PROGRESS_OPS = 20_000
-"""An ``alone`` job checks for interruption after this many SQLite VM instructions."""
+"""A job queued by ``alone`` checks for interruption after this many SQLite VM instructions."""
 
 
 @dataclass(slots=True)
@@ -87,8 +87,8 @@ class GroupCommit:
         waiting_bytes_max: int = WAITING_BYTES_MAX,
         linger_s: float = LINGER_S,
     ) -> None:
-        """``keep`` writes notes in a transaction. ``committed`` runs in the writer thread once a transaction is durable, and
-        can still make it fail. ``closing`` makes a final write, unless the journal has failed. ``moved`` returns the reason why
+        """Callbacks: ``keep`` writes notes in a transaction. ``committed`` runs in the writer thread once a transaction is
+        durable, and can still fail it. ``closing`` does a final write, unless the journal has failed. ``moved`` returns why
         written data is lost, or an empty string. ``copy_back`` is called after the callers are notified."""
         self.commits = 0
         self.sync_seconds = Histogram()
@@ -116,7 +116,7 @@ class GroupCommit:
         self._thread.start()
 
     def submit(self, work: Work[T], size_bytes: int = 0, *, later: bool = False) -> "asyncio.Future[T]":
-        """Queues a write. The future completes when it is durable or has failed. ``later`` writes bypass the queue limit.
+        """Queues a write. The future completes when the write is durable or has failed. Deferred writes bypass the queue limit.
 
         Raises:
             DiskRefused: the queue is full, or the journal has failed before; nothing was written.
@@ -162,7 +162,7 @@ class GroupCommit:
             self.lose(reason)
 
     def write_last(self) -> None:
-        """Calls ``finish``, then makes the closing write. Afterwards ``failure`` is final."""
+        """Calls ``finish``, then does the closing write. After that, the ``failure`` attribute no longer changes."""
         self.finish()
         try:
             if not self.failure and not self._closed:
@@ -192,7 +192,7 @@ class GroupCommit:
         self._transaction(self._gather())
 
     def _gather(self) -> Sequence[_Write]:
-        """Waits until a write is due or the linger time ends. Returns the queued writes, up to the next ``alone`` job."""
+        """Waits until a write is due or the linger time ends. Returns the queued writes, up to the next standalone job."""
         while True:
             try:
                 self._wake.get(not self._closing, self._patience_s)
@@ -332,7 +332,7 @@ class GroupCommit:
         self._notify([(write, None, problem) for write in writes])
 
     def _put_back(self, failed: Sequence[_Write]) -> Sequence[_Write]:
-        """Requeues ``later`` writes at the front (J2). Returns the other writes, and ``alone`` jobs that would run early."""
+        """Requeues deferred writes at the front (J2). Returns the other writes, plus standalone jobs that were due next."""
         staying, refused = [write for write in failed if write.later], [write for write in failed if not write.later]
         with self._lock:
             while staying and self._writes and self._writes[0].alone:

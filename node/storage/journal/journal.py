@@ -70,7 +70,7 @@ T = TypeVar("T")
 TRANSACTIONS_MAX = 100_000
 
 DAMAGES_MAX = 1000
-"""The maximum number of damaged rows to remember. The scrub finds any further damage after it has repaired these rows."""
+"""The maximum number of damaged rows to remember. After repairing them, the scrub finds any further damage."""
 
 _UNWATCHED = nullcontext()
 
@@ -105,7 +105,7 @@ class SqliteJournal:
         self._deferred = Deferred(waiting_max)
         self._accepted: Remembered = BoundedDict(ACCEPTED_MAX)  # used by the writer thread only
         self._queued: WeakValueDictionary[RepoId, asyncio.Future[Any]] = WeakValueDictionary()
-        """Each repository's last commit that was submitted with ``later``."""
+        """The most recent deferred commit of each repository."""
         self._file = data_dir / FOLDER_NAME / FILE_NAME
         self.path_guard = PathGuard(data_dir, self._file)
         self._wal_guard = WalGuard(self._file, connection)
@@ -144,8 +144,8 @@ class SqliteJournal:
         linger_s: float = LINGER_S,
         transactions_max: int = TRANSACTIONS_MAX,
     ) -> "SqliteJournal":
-        """Locks the data directory, and checks or creates the journal. Blocking: call it in a thread. If the files are known to
-        lack a write of this process, ``lost`` gives the reason, and the node has to rejoin regardless of their content.
+        """Locks the data directory, and checks or creates the journal. Blocking: call it in a thread. Pass a reason in ``lost``
+        if a write by this process is known to be missing. The node must then rejoin, whatever the files contain.
 
         Raises:
             DataDirectoryInUse: another process uses it.
@@ -202,7 +202,7 @@ class SqliteJournal:
 
     @property
     def sync_seconds(self) -> Histogram:
-        """How long those transactions took to become durable."""
+        """A histogram of the time that transactions took to become durable."""
         return self._writer.sync_seconds
 
     @property
@@ -225,8 +225,8 @@ class SqliteJournal:
 
     @property
     def lost(self) -> str:
-        """The reason why the journal's files may be missing a write by this process, or an empty string. A closed journal
-        can no longer identify its files, so it is considered lost if its files were ever missing."""
+        """Why a write by this process may be missing from the journal's files, or an empty string. A closed journal can no
+        longer identify its files, so it is considered lost if its files were ever missing."""
         if self._closed:
             return self.gone
         return self._moved()
@@ -336,7 +336,7 @@ class SqliteJournal:
 
         loaded = await self._query(lambda db: reads.load(db, REGISTER.key, members, refs))
         if computed:
-            with suppress(StorageError):  # the next load computes the totals again, as it does if they are outdated by now
+            with suppress(StorageError):  # if this fails or the totals are outdated, the next load recomputes them
                 await self._writer.submit(lambda db: write_totals(db, computed[0]))
         return loaded
 
@@ -421,7 +421,7 @@ class SqliteJournal:
         self._writer.write_last()
         if self.failed:
             # The last connection to close, unless read-only, checkpoints and deletes whatever file is at the log's path. That
-            # file may be another journal's log. Or it is this journal's log, which the next start needs as the stamp is set.
+            # file may be another journal's log. If it is this journal's log, the next start needs it because the stamp is set.
             self._writer.close()
             self._reads.close()
             self._list.close()

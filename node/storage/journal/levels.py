@@ -55,7 +55,7 @@ class SqliteLevels(LevelState):
         super().__init__(Levels(HIGHEST, prepared, active, active).restarted())
 
     def begin(self, submit: Submit) -> None:
-        """From now on, writes go through the journal's writer thread."""
+        """Routes all later writes through the journal's writer thread."""
         self._submit = submit
 
     async def raise_to(self, levels: Levels) -> None:

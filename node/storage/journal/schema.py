@@ -186,7 +186,7 @@ def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = 
 
 
 def check_sqlite() -> None:
-    """Raises ``UnsupportedEnvironment`` if this SQLite is unsuitable. It could report an intact journal as malformed."""
+    """Raises ``UnsupportedEnvironment`` if this SQLite build is unsuitable and might report an intact journal as malformed."""
     found = sqlite3.sqlite_version
     if sqlite3.sqlite_version_info < SQLITE_MIN:
         raise UnsupportedEnvironment(f"a node needs SQLite {SQLITE_MIN[0]}.{SQLITE_MIN[1]} or newer, but Python uses {found}")

@@ -21,7 +21,7 @@ from node.storage.git.packs.scratch_repository import ScratchRepository
 
 
 def make_bitmap(scratch: ScratchRepository, repository: Path, packs: Sequence[PackRef], tips: Collection[Oid]) -> list[Path]:
-    """Writes and syncs the files, and returns them, index last. ``packs`` must contain every object reachable from ``tips``."""
+    """Writes, syncs and returns the bitmap files, index last. The packs must contain every object reachable from ``tips``."""
     source, linked = repository / "objects" / "pack", scratch.folder / "pack"
     names = {pack.name for pack in packs}
     _link(source, linked, names)

@@ -144,7 +144,7 @@ def _hide(base: str) -> None:
 
 
 def _touch(path: str) -> None:
-    """Updates the mtime. That requires ownership, so a file of another user (e.g. after a root ``git gc``) is copied first."""
+    """Updates the mtime. Only the owner may do so, so another user's file (e.g. after ``sudo git gc``) is copied first."""
     try:
         os.utime(path)
     except PermissionError:

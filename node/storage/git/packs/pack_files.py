@@ -19,7 +19,7 @@ HIDDEN = ".replaced"
 
 
 class Sources:
-    """Where ``apply`` finds packs: small ones in memory, large ones in the stage."""
+    """The sources of packs for ``apply``: memory for small packs, and the stage for large packs."""
 
     def __init__(self, small: Mapping[Digest, InlinePack], stage: Path) -> None:
         self.small = small
@@ -51,7 +51,7 @@ def read_pack(pack: PackRef, base: str, suffix: str = ".idx") -> InlinePack:
 
 
 def _size(base: str | Path, suffix: str) -> int:
-    """Returns the file's size, or -1 if it is missing or its mode forbids reading (even if this process is root)."""
+    """Returns the file's size, or -1 if it is missing or lacks read permission. The mode bits are checked even for root."""
     try:
         found = os.lstat(f"{base}{suffix}")
     except FileNotFoundError:

@@ -23,7 +23,7 @@ class PackIndexes:
         self._writes = writes
         self._indexing = [threading.Lock() for _ in range(LOCKS)]
         self.left_out: dict[str, frozenset[str]] = {}
-        """Packs that are about to be removed, which the multi-pack index must not list again (K4)."""
+        """Packs that are about to be removed. They must not be added to the multi-pack index again (K4)."""
 
     def index_packs(self, git: Git, name: str, *, anew: bool = False) -> str:
         """Writes the index with git, ignoring the old index if ``anew`` is true. Returns git's error, or an empty string."""
@@ -44,8 +44,8 @@ class PackIndexes:
                     older.unlink()
 
     def leave_out(self, name: str, packs: frozenset[str]) -> None:
-        """Durably removes the index if it lists any of these packs, and omits them from later indexes (K4). The index is not
-        rebuilt until ``NEW_PACKS`` more packs arrive, as startup leaves stale git lock files in a synced repository."""
+        """Durably removes the index if it lists any of these packs, and omits them from later indexes (K4). Rebuilding waits
+        for ``NEW_PACKS`` more packs, because startup would not remove a stale git lock file from a fully synced repository."""
         folder = self._locations.need(name)
         with self._index_of(name, folder):
             self.left_out[name] = packs

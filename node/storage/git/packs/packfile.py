@@ -36,7 +36,7 @@ EXPANSION_FREE_BYTES = 32 * 1024**2
 """Targets up to this size are exempt from ``EXPANSION_MAX``."""
 TAG_BYTES_MAX = 1024**2
 COMMITS_MAX = 64
-"""The maximum number of commits whose parents ``scan`` returns."""
+"""``scan`` returns the parents of at most this many commits."""
 
 Parents = Mapping[Oid, tuple[Oid, ...]]
 """Maps each commit to its parents. Only the first eight parents are kept."""
@@ -243,7 +243,7 @@ class _Sums:
     body: bytes
     """The checksum of everything before the trailer."""
     tail: bytes
-    """The trailer, and as many bytes before it. In an index, those bytes are the pack's trailer."""
+    """The file's trailer, preceded by one more checksum's worth of bytes. In an index, those bytes are the pack's trailer."""
 
 
 def _sums(pieces: Iterable[bytes], object_format: ObjectFormat) -> _Sums:

@@ -22,8 +22,8 @@ SAMPLES_MAX = 1024
 
 
 def unreachable_in(scratch: ScratchRepository, base: str, roots: Collection[Oid]) -> int:
-    """Returns a positive number if the pack has an object that ``roots`` do not reach, and 0 otherwise. Raises ``PackRefused``
-    if the scratch repository lacks an object that ``roots`` reach."""
+    """Returns a positive number if any object in the pack is unreachable from ``roots``, and 0 otherwise. Raises
+    ``PackRefused`` if a reachable object is missing from the scratch repository."""
 
     def count(tips: Iterable[str]) -> int:
         return int(scratch.read(["rev-list", "--objects", "--count", "--stdin"], lambda output: output.read(), tips) or 0)
@@ -42,7 +42,7 @@ def overlaps(base: str, others: Sequence[str], object_format: ObjectFormat) -> b
 
 
 def _names(base: str, first: int, object_format: ObjectFormat) -> Iterator[tuple[bytes]]:
-    """Returns the pack's object names that begin with the byte ``first``."""
+    """Returns the names of the pack's objects that begin with the given byte."""
     with Pack(base, object_format) as pack:
         return struct.iter_unpack(f"{object_format.oid_bytes}s", pack.names(first, first + 1))
 
@@ -50,7 +50,7 @@ def _names(base: str, first: int, object_format: ObjectFormat) -> Iterator[tuple
 def next_piece(
     scratch: ScratchRepository, source: Path, target: Path, tips: Collection[Oid], known: Collection[Oid], bytes_max: int
 ) -> NextPiece:
-    """Implements ``Repacker.next_piece``. Assumes that a repository with a commit also has all objects reachable from it."""
+    """Implements ``Repacker.next_piece``. Assumes that if a repository has a commit, it has all objects reachable from it."""
     scratch.borrow(source)
     alternates, held = scratch.folder / "info" / "alternates", set[Oid]()
     of_source = alternates.read_bytes()

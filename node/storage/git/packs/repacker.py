@@ -191,7 +191,7 @@ class DiskRepacker:
         return made
 
     async def _check(self, staged: PackRef, flaw: Callable[[ScratchRepository, str], str]) -> None:
-        """Checks that this node's git builds the same index, then calls ``flaw`` with the pack's path (without suffix)."""
+        """Checks that this node's git builds the same index, then runs the ``flaw`` check on the pack's base path."""
         inline = self._stage.small.get(staged.sha256)
 
         def check(scratch: ScratchRepository) -> None:
@@ -226,7 +226,7 @@ def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
 
 
 def _surplus(scratch: ScratchRepository, swept: str, roots: Collection[Oid]) -> str:
-    """Reports unreachable objects, which may have dangling links. git sees only this pack, so it fails on a missing object."""
+    """Reports unreachable objects, since they may have dangling links. git sees only this pack, so a missing object fails."""
     reached = int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
     with Pack(swept, scratch.object_format) as pack:
         return "" if len(pack) == reached else f"has {len(pack)} objects, but refs reach {reached}"

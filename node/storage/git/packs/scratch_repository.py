@@ -79,8 +79,8 @@ class ScratchRepository:
         return self._run(arguments, lambda process: process.communicate("".join(f"{line}\n" for line in lines).encode())[0])
 
     def read(self, arguments: Sequence[str], reader: Callable[[IO[bytes]], T], lines: Iterable[str] | None = None) -> T:
-        """Streams ``lines`` to git, and then its output to ``reader``, for data that is too large for memory. The git command
-        must read all of its input before it writes."""
+        """Streams ``lines`` to git, then streams git's output to ``reader``. Use this for data that is too large for memory.
+        The git command must read all of its input before it writes."""
 
         def talk(process: "Popen[bytes]") -> T:
             if lines is not None:
@@ -92,7 +92,7 @@ class ScratchRepository:
         return self._run(arguments, talk)
 
     def _stored_bytes(self) -> int:
-        """Returns the pack size that scales git's CPU limit. Only low-priority maintenance gets extra time, not pushes."""
+        """Returns the pack size used to scale git's CPU limit. Low-priority maintenance gets extra time; pushes do not."""
         if not self._nice:
             return 0
         return pack_bytes_in(self._repository / "objects" if self._repository else self.folder)

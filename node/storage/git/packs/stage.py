@@ -46,16 +46,16 @@ MEMORY_BYTES_MAX = 64 * 1024**2
 HASHED_HERE_BYTES_MAX = 64 * 1024
 """The maximum size hashed on the event loop (G3). Hashing this many bytes takes about as long as a handoff to a thread."""
 PENDING_S = 120.0
-"""A small pack may be evicted after being unclaimed for this long. By then it is in the journal, or is not needed."""
+"""A small pack may be evicted if no change claims it within this time. By then it is in the journal, or is not needed."""
 
 CONDEMNED_S = 60.0
 REAP_S = 1.0
 """Packs that become due for removal within this interval are removed together."""
 UNCLAIMED_S = 2 * 3600.0
-"""How long an unclaimed pack is kept after the last request for it. This is twice the time that a peer may take to download a
-pack (``node.replica.transfer.distribute``)."""
+"""How long an unclaimed pack is kept after the last request for it. This is twice the time limit for a peer's pack download
+(``node.replica.transfer.distribute``)."""
 UNPROPOSED_S = 600.0
-"""The shorter retention for partial downloads and packs without a waiting client. They must expire soon after a sweep (K3)."""
+"""The shorter retention for partial downloads and packs with no waiting client. Both must expire soon after a sweep (K3)."""
 WRITE_BYTES = 1024**2
 """Downloads are written in pieces of this size, each with one call to a thread."""
 
@@ -179,11 +179,11 @@ class DiskStage:
                 self.leaving.spared.add(pack.name)
 
     def held_names(self, repository: RepoId, on_disk: int) -> set[str]:
-        """Returns the packs needed by changes after version ``on_disk`` (K4). Ignores earlier holds, which may be stale."""
+        """Returns the packs held by changes that are not on disk yet (K4). Older holds may be stale, and are ignored."""
         return {name for key, version, name in self._held.values() if key == repository and version > on_disk}
 
     def release_absent(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
-        """Releases the hold of ``change`` on these absent packs. An interrupted download may have left a partial file."""
+        """Releases the change's hold on these absent packs. An interrupted download may have left a partial file."""
         for pack in packs:
             self._remove_holder(pack.sha256, change.position.digest)
             self.keep(pack.sha256, UNPROPOSED_S)
@@ -195,7 +195,7 @@ class DiskStage:
             self._schedule()
 
     def postpone_removal(self, sha256: Digest) -> None:
-        """Postpones the removal of a pack that a peer is downloading. If the pack is unclaimed, its push is still running."""
+        """Postpones the removal of a pack while a peer downloads it. If the pack is unclaimed, its push is still running."""
         if (at := self._condemned.get(sha256)) is not None:
             self.keep(sha256, None if at - time.monotonic() > UNPROPOSED_S else UNPROPOSED_S)
 
@@ -266,7 +266,7 @@ class DiskStage:
 
     async def add_small(self, packs: list[tuple[PackRef, InlinePack]], *, own: bool = False) -> None:
         """Raises ``PackRefused`` if a checksum is wrong, ``Busy`` if there is no room for a tiny pack, and ``StorageError`` if
-        a pack has to be stored in files and that fails. ``ObjectStore.stage_inline`` describes ``own``."""
+        writing a pack to files fails. For the ``own`` argument, see ``ObjectStore.stage_inline``."""
         if self.add_tiny(packs):
             return
         in_files = {pack.sha256 for pack, _ in packs if pack.sha256 in self._downloads}
@@ -286,7 +286,7 @@ class DiskStage:
         return {pack.sha256 for pack, _ in packs if self.has(pack)}
 
     def add_tiny(self, packs: list[tuple[PackRef, InlinePack]]) -> bool:
-        """Like ``add_small``, but on the event loop. Returns false if the packs are too large for that (G3)."""
+        """Like ``add_small``, but runs on the event loop. Returns false if the packs are too large to hash there (G3)."""
         size = 0
         for _, inline in packs:
             size += len(inline.pack) + len(inline.index)

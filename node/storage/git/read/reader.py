@@ -76,7 +76,7 @@ class DiskReader:
         return await self._threads.run(self._repositories.locations.size_bytes, name)
 
     def _open(self, name: str, pack: PackRef, index: bool, offset: int) -> IO[bytes] | None:
-        folder = self._repositories.locations.find(name) if name else None  # no name until the creation is applied here
+        folder = self._repositories.locations.find(name) if name else None  # unnamed until the creation is applied here
         suffix, size = (".idx", pack.index_size_bytes) if index else (".pack", pack.size_bytes)
         paths = [f"{self._stage.base(pack)}{suffix}"]
         if folder is not None:
@@ -98,7 +98,7 @@ async def _memory(content: bytes) -> AsyncIterator[bytes]:
 
 
 class _Reading:
-    """The bytes of an open file, read in threads. The file is closed at its end, or by ``aclose``."""
+    """Streams an open file, reading in threads. The file is closed at EOF, or by ``aclose``."""
 
     def __init__(self, file: IO[bytes], threads: Threads) -> None:
         self._file = file

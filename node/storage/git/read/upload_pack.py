@@ -23,7 +23,7 @@ from node.storage.git.receive.index_pack import objects_of
 HELD_BYTES = 1024**2
 """How much output is buffered before sending. Most responses fit, so they arrive whole or not at all. This adds a few ms."""
 HELD_S, HELD_QUIET_S = 1.0, 10.0
-"""How long the first output is buffered. The second value applies if the client has disabled git's progress messages."""
+"""How long the first output is buffered. ``HELD_QUIET_S`` applies if the client has disabled git's progress messages."""
 
 NICE = 10
 """Fetches run at lower priority than votes, pushes and repairs. Otherwise 16 fetches would cut the node's CPU share to 1/17."""
@@ -60,7 +60,7 @@ def safe_protocol(text: str) -> str:
 
 
 def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
-    """``find`` runs in a thread and returns the folder. Raises ``FetchFailed``, ``ShortOfMemory`` or any error of ``find``."""
+    """Calls ``find`` in a thread to locate the folder. Raises ``FetchFailed``, ``ShortOfMemory``, or what ``find`` raises."""
 
     def spawn() -> Spawned:
         folder = find()

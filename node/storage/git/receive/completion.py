@@ -26,7 +26,7 @@ def completed(
     folder: str,
     scratch: ScratchRepository,
 ) -> Indexed | None:
-    """Repacks the push into the new ``folder``. ``source`` is the pushed pack, or its path without a suffix. Blocking."""
+    """Repacks the push into a new folder. ``source`` is either the pushed pack or its path without a suffix. Blocking."""
     if source is not None:
         scratch.add_pack(source)
     scratch.borrow(repository)

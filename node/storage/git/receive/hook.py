@@ -58,7 +58,7 @@ async def run_pre_receive(
 
 
 async def _answer(process: GitProcess, lines: bytes) -> bytes:
-    """Feeds ``lines`` to the hook, which need not read them, and returns its output."""
+    """Writes ``lines`` to the hook's stdin, and returns the hook's output. The hook may ignore its input."""
     feeding = asyncio.create_task(_feed(process, lines), name="pre-receive hook's input")
     said = b""
     try:

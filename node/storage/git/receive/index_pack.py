@@ -41,8 +41,8 @@ IGNORED = (
     "multipleAuthors",
     "zeroPaddedFilemode",
 )
-"""The ignored fsck checks, which concern authors, dates and the spelling of modes. All others keep git's severity; docs/git.md
-has the full table. git fails on an unknown check name, but git 2.31 supports all of these."""
+"""The ignored fsck checks, which cover authors, dates and the format of file modes. All other checks keep git's severity; see
+docs/git.md for the full table. git fails on an unknown check name, but git 2.31 supports all of these."""
 
 _STRICT = "--strict=" + ",".join(f"{name}=ignore" for name in IGNORED)
 
@@ -84,7 +84,7 @@ class Indexed:
     """The object directory that holds the pack."""
     ref: PackRef
     inline: InlinePack | None
-    """The pack's content, if the pack is small at the highest cluster level."""
+    """The pack's content, if the pack is within the inline limit of the highest cluster level."""
     parents: Parents = field(default_factory=dict)
     """The parents of the commits that were parsed during validation."""
 
@@ -97,8 +97,8 @@ class IndexPack:
     """One process and its output folder. It validates exactly one pack, for one repository (G1)."""
 
     def __init__(self, git: Git, folder: str, object_format: ObjectFormat, threads: int = 1, source_bytes: int = 0) -> None:
-        """Each of git's ``threads`` holds a file, its delta base and the delta in memory. ``ObjectStore.receive`` describes
-        ``source_bytes``."""
+        """Each git thread holds a file, its delta base and the delta in memory. For the ``source_bytes`` argument, see
+        ``ObjectStore.receive``."""
         self.folder = folder
         self.object_format = object_format
         self._threads = threads
@@ -121,7 +121,7 @@ class IndexPack:
         )
 
     def start(self, repository: Path | None) -> Spawned:
-        """Starts git. If ``repository`` is ``None``, the process waits for ``point``."""
+        """Starts git. Without a repository, the process waits until ``point`` assigns one."""
         git = self._git
         os.mkdir(self.folder)
         os.mkdir(f"{self.folder}/info")
@@ -181,7 +181,7 @@ class IndexPack:
         return PackRefused(f"index-pack took more than {self.timeout_s:.0f} s")
 
     def verdict(self, output: bytes) -> Indexed:
-        """Reaps git after it has written all of ``output``. Raises ``PackRefused``, ``DiskRefused`` or ``ShortOfMemory``."""
+        """Reaps git once its output has ended. Raises ``PackRefused``, ``DiskRefused`` or ``ShortOfMemory``."""
         assert self._spawned is not None
         code, errors = self._spawned.wait()
         found = _RESULT.search(output)
@@ -193,7 +193,7 @@ class IndexPack:
             raise DiskRefused("git's output has disappeared from this node's disk") from error
 
     def received(self, size_bytes: int) -> IO[bytes] | None:
-        """Opens git's temporary pack after a failure, if it has at least ``size_bytes``. The handle survives ``discard``."""
+        """Opens git's temporary pack after a failure, if it is large enough. The handle stays valid after ``discard``."""
         found = next(Path(self.folder, "pack").glob("tmp_pack_*"), None)
         return None if found is None or found.stat().st_size < size_bytes else found.open("rb", buffering=0)
 
@@ -229,7 +229,7 @@ def written(folder: str, name: str) -> Indexed:
 
 
 def _unwritten(pipe: int, data: bytes) -> bytes:
-    """Writes once and returns the unwritten bytes. Returns empty bytes if git has stopped reading; ``verdict`` explains why."""
+    """Does one write and returns the unwritten bytes, or none if git has stopped reading (``verdict`` then reports why)."""
     try:
         return data[os.write(pipe, data) :]
     except BrokenPipeError:
@@ -237,7 +237,7 @@ def _unwritten(pipe: int, data: bytes) -> bytes:
 
 
 def make_home(home: Path) -> None:
-    """Creates the HOME of every git process, and in it an empty git directory for each object format."""
+    """Creates the HOME directory for git processes, with an empty git directory for each object format."""
     home.mkdir(exist_ok=True)
     for name in _HOME_FOLDERS:
         (home / name).parent.mkdir(exist_ok=True)

@@ -43,7 +43,7 @@ class PackValidator:
         self._closed = False
 
     async def validate(self, pack: bytes, repository: Path, object_format: ObjectFormat, txn: TxnId) -> Indexed:
-        """Validates the pack. The caller removes the result's folder. On failure, cleans up and raises as ``verdict`` does."""
+        """Validates the pack. The caller removes the result's folder. On failure, cleans up; see ``verdict`` for the errors."""
         indexed = None
         waiting = next((each for each in reversed(self._warm) if each.object_format is object_format), None)
         if waiting is not None:  # use the newest process, so that surplus processes expire
@@ -54,7 +54,7 @@ class PackValidator:
         return indexed
 
     def replenish(self, object_format: ObjectFormat) -> None:
-        """Prestarts a process for the next push. Call it after a push has ended, so that it does not delay the vote."""
+        """Prestarts a process for the next push. Call this between pushes, so that the spawn does not delay a vote."""
         if not self._closed and len(self._warm) + self._coming < self._git.limits.warm_max:
             self._coming += 1
             self._tasks.spawn(self._warm_up(object_format))

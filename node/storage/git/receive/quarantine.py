@@ -46,7 +46,7 @@ TURN_WAIT_S = 15.0
 
 PACE_BYTES_PER_S = 32 * 1024
 PACE_GRACE_S = 5.0
-"""While other pushes are waiting, a large pack must arrive at the minimum rate, after an initial grace period."""
+"""The grace period before a large upload must reach the minimum rate. The rate applies only while other pushes are waiting."""
 
 INDEX_THREADS = min(os.cpu_count() or 1, 4)
 """The number of threads that resolve the deltas of a large pack."""
@@ -56,7 +56,7 @@ DISK_CHECK_BYTES = 16 * 1024**2
 
 
 class IntakeTurns:
-    """The slots and resources that all intakes share."""
+    """The slots and resources shared by all incoming pushes."""
 
     def __init__(self, quarantine: Path, git: Git, stage: DiskStage, spare_bytes: Callable[[], int]) -> None:
         self.quarantine = quarantine
@@ -104,7 +104,7 @@ class IntakeTurns:
 
 
 class Intake:
-    """Receives one pack for the repository at ``repository``, which need not exist."""
+    """Receives one pack for a repository. The repository's folder need not exist."""
 
     def __init__(
         self,

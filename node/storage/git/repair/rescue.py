@@ -44,7 +44,7 @@ def keep_aside(repositories: Repositories, name: str) -> str:
 
 
 def keep_copy(repositories: Repositories, name: str, listed: Collection[str], label: str) -> str:
-    """Hard-links a repository with unlisted packs into ``.rescued``, once per label. Returns the path, or "" if skipped."""
+    """If the repository has unlisted packs, hard-links it into ``.rescued``, once per label. Returns the new path, or ""."""
     with repositories.writes.lock(name):
         found = repositories.locations.need(name)
         target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"

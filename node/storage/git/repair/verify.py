@@ -45,7 +45,7 @@ _OLD_CONFIG = config_of(ObjectFormat.SHA1).replace(_ANY + _REACHABLE, _REACHABLE
 
 
 def verify_refs(locations: Locations, register: Register) -> list[Finding]:
-    """Blocking. If a change is applied meanwhile, the findings may be false."""
+    """Compares the refs on disk with the register. Blocking. A concurrent change can cause false findings."""
     try:
         folder = locations.find(register.name) if register.name else None
     except StorageError as error:
@@ -119,7 +119,7 @@ def _refs(folder: Path, register: Register) -> Iterator[Finding]:
 
 
 def _packed(folder: Path, object_format: ObjectFormat) -> dict[RefName, Ref] | None:
-    """Parses ``packed-refs``. Returns ``None`` if this program would not have written such a file."""
+    """Parses ``packed-refs``. Returns ``None`` if the file is not in this program's exact format."""
     content = _content(folder / "packed-refs")
     if content is None:
         return None if os.path.lexists(folder / "packed-refs") else {}
@@ -156,7 +156,7 @@ def _loose(folder: Path) -> Iterator[tuple[RefName, Oid | None]]:
 
 
 def _raise_environmental(error: OSError) -> None:
-    """Re-raises permission and resource errors, unless the cause is the folder's own mode, which a repair can reset."""
+    """Re-raises permission and resource errors. A wrong mode on the folder itself is ignored, since a repair can reset it."""
     if is_environmental(error) and usable(Path(error.filename)):
         raise error
 

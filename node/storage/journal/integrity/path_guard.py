@@ -19,7 +19,7 @@ class PathGuard:
     """The files of an open journal. Any thread may call ``moved`` and ``obstacle``."""
 
     def __init__(self, data_dir: Path, database: Path) -> None:
-        """Raises ``OSError`` if the files at the paths are not those that this process has just opened."""
+        """Raises ``OSError`` if the files at these paths were replaced after this process opened them."""
         paths = (str(data_dir), str(database), f"{database}-wal")
         self._data_dir = data_dir
         self._known: tuple[_Known, ...] = tuple((path, identity(path)) for path in paths)
@@ -55,7 +55,7 @@ class PathGuard:
 
 
 def open_files() -> dict[tuple[int, int], int]:
-    """Maps open files to their descriptors. It opens no file, because closing a database's descriptor drops SQLite's locks."""
+    """Maps open files to their descriptors. No file is opened here, because closing it again would drop SQLite's locks."""
     found = {}
     for name in os.listdir("/dev/fd"):
         with suppress(OSError):  # the descriptor has been closed in the meantime

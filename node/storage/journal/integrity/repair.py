@@ -40,7 +40,7 @@ def reindex(db: sqlite3.Connection) -> None:
 
 
 def clear_set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside | None) -> SetAside | None:
-    """Returns the repaired replica to service, if ``aside`` is still the reason why it is set aside."""
+    """Returns the repaired replica to service, unless it has since been set aside for a different reason."""
     row, _ = read_row(db, repository)
     if row is None or row.set_aside != aside:
         return row.set_aside if row else None
@@ -69,7 +69,7 @@ def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
 
 
 def repair_value(db: sqlite3.Connection, value: Register) -> bool:
-    """Stores a value rebuilt from history. Resets a damaged row's synced version to 0. Returns false if history has grown."""
+    """Stores a value rebuilt from history, or returns false if history has grown. Resets a damaged row's synced version."""
     repository = value.repository
     found, _ = read_record_row(db, repository)
     if found is None or (found[0].version, found[0].digest) != (value.position.version, value.position.digest):
@@ -86,7 +86,7 @@ def repair_value(db: sqlite3.Connection, value: Register) -> bool:
 
 
 def _believed(row: RegisterRow) -> SetAside | None:
-    """Returns why a damaged row was set aside. If the cause is unreadable, returns ``HISTORY``, which no repair clears."""
+    """Returns why a damaged row was set aside. If the cause is unreadable, returns ``HISTORY``, so it stays set aside."""
     if row.aside == "":
         return None
     detail = row.aside_detail.encode("utf-8", "backslashreplace").decode() if isinstance(row.aside_detail, str) else ""
@@ -151,7 +151,7 @@ def drop_pack(db: sqlite3.Connection, sha256: str) -> None:
 
 
 def drop_obsolete(db: sqlite3.Connection) -> None:
-    """Drops rows with an unknown key. Repairing the repository that they really belong to recreates them."""
+    """Drops rows with an unknown key. The rows are recreated when their real repository is repaired."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
 

@@ -29,7 +29,7 @@ Part = DamagedPart
 
 
 def keys(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
-    """Lists all known repositories, including deleted repositories and those for which only a promise is stored."""
+    """Lists all known repositories, even if they are deleted or have only a stored promise."""
     rows = db.execute("SELECT repository FROM registers WHERE repository > ? ORDER BY repository LIMIT ?", (after, limit))
     return [RepoId(repository) for (repository,) in rows]
 
@@ -52,7 +52,7 @@ def committed(db: sqlite3.Connection, repository: RepoId) -> Position:
 
 
 def verify(db: sqlite3.Connection, repository: RepoId, since: int) -> tuple[list[JournalDamaged], int | None]:
-    """Checks one page; pass ``since=0`` for the first. Returns the damage and the next ``since`` (``None`` at the end)."""
+    """Checks one page. Returns the damage and the next page's ``since`` argument, or ``None`` at the end. Start with 0."""
     try:
         found, accepted = read_record_row(db, repository)
     except JournalDamaged as error:
@@ -177,7 +177,7 @@ def _is_found(db: sqlite3.Connection, repository: RepoId, change: Change) -> boo
 
 
 def _packs(db: sqlite3.Connection, row: RegisterRow, accepted: Change | None) -> Iterator[JournalDamaged]:
-    """Checks the packs stored in the journal, and the index of the versions that need them."""
+    """Checks the packs stored in the journal, and the index that records which versions need them."""
     repository = RepoId(row.repository)
     accepted = accepted if accepted and accepted.base.version >= row.synced else None
     wanted = {(pack.sha256, "accepted", accepted.base.version + 1) for pack in accepted.packs} if accepted else set()

@@ -49,10 +49,10 @@ class End(NamedTuple):
 
 
 class WalGuard:
-    """Guards the open files while the connection is open. Use it only in the writer thread, or after that thread has exited."""
+    """Guards the journal's files while the connection is open. Use it only in the writer thread, or after that thread exits."""
 
     def __init__(self, database: Path, connection: sqlite3.Connection) -> None:
-        """Raises ``OSError`` if the files that SQLite has open are not the ones at these paths."""
+        """Raises ``OSError`` if the files at these paths were replaced after SQLite opened them."""
         self._paths = (str(database), f"{database}-wal", f"{database}-shm")
         ours = open_files()
         try:

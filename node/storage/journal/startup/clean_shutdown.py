@@ -16,7 +16,7 @@ _SECOND_NS = 10**9
 
 
 def seal(database: Path) -> None:
-    """Marks the file as cleanly closed, once no connection is open. Without the mark, the next start checks everything."""
+    """Marks the file as cleanly closed. Call it after closing all connections. Without the mark, startup runs a full check."""
     with suppress(OSError):
         at_ns = database.stat().st_mtime_ns // _SECOND_NS * _SECOND_NS
         os.utime(database, ns=(at_ns, at_ns))

@@ -31,7 +31,7 @@ from node.storage.journal.errors import is_full
 HEADER_BYTES = 100
 CLOSED = 0
 LOG_BYTES_KEPT = 64 * 1024**2
-"""The size to which the log file is truncated when the log restarts. Space is kept, as overwriting is faster than appending."""
+"""The log file is truncated to this size when the log restarts. Some space is kept, as overwriting is faster than appending."""
 
 
 def check(data_dir: Path, database: Path) -> None:
@@ -69,7 +69,7 @@ def size_in(header: bytes) -> int:
 
 
 def stamps(connection: sqlite3.Connection) -> tuple[int, int]:
-    """Returns the two stamps that are valid for the database file that belongs to this log."""
+    """Returns the two database stamps that are compatible with this log."""
     ((over,), (stamp,)) = (connection.execute(f"PRAGMA {name}").fetchone() for name in ("application_id", "user_version"))
     return over, stamp
 
@@ -95,7 +95,7 @@ def mark_in_use(connection: sqlite3.Connection, over: int) -> None:
 
 
 def renew_stamp(connection: sqlite3.Connection, over: int) -> None:
-    """Replaces the stamp ``over`` with a random stamp that no older copy of the file has. Call it before each ``copy_back``."""
+    """Replaces the old stamp with a random one, so that older copies of the file differ. Call it before each ``copy_back``."""
     _stamp(connection, over, secrets.randbelow(2**31 - 1) + 1)
 
 
@@ -150,9 +150,8 @@ def abandon(connection: sqlite3.Connection, database: Path) -> None:
 
 
 def after_close(database: Path) -> None:
-    """Creates an empty log if a disk failure kept the stamp from being cleared. SQLite removes its log only after a successful
-    checkpoint and fsync, so no data was lost. The empty log records this; without it, the next start would treat the
-    journal as damaged."""
+    """Creates an empty log if a disk failure prevented clearing the stamp. SQLite removes its log only after a successful
+    checkpoint and fsync, so no data was lost. Without the empty log, the next start would treat the journal as damaged."""
     log = database.with_name(f"{database.name}-wal")
     with contextlib.suppress(OSError):
         if stamp_of(database) != CLOSED and not log.exists():

@@ -1,4 +1,4 @@
-"""Compares the ``members`` setting with the voters that the journal's repositories were created with.
+"""Compares the ``members`` setting with the original voters of the journal's repositories.
 
 Only node ids are compared, so addresses and keys may change. Every release has stored the voters, so no new record is needed.
 """

@@ -53,7 +53,7 @@ def stored_format(database: Path) -> int | None:
 def migrate(db: sqlite3.Connection, database: Path, stamp: int, owner: tuple[str, str], schema: Schema) -> None:
     """Does nothing unless the journal has format 4.
 
-    ``stamp`` is the file's stamp (``file_check.py``), ``owner`` the configured node and cluster, and ``schema`` the new schema.
+    ``stamp`` is the file's stamp (``file_check.py``). ``owner`` is the configured node and cluster. ``schema`` is the target.
 
     Raises:
         JournalRefused: the operator has to act first.
@@ -158,7 +158,7 @@ def _migrate_tables(db: sqlite3.Connection, schema: Schema) -> list[str]:
 
 
 def _migrate_register(db: sqlite3.Connection, repository: RepoId) -> bool:
-    """Records the register's packs, which would otherwise be deleted as obsolete (K4). Returns ``False`` on damage."""
+    """Records the register's packs, so that they are not deleted as obsolete (K4). Returns ``False`` if it finds damage."""
     try:
         found, _ = read_record_row(db, repository)
         assert found is not None

@@ -54,7 +54,7 @@ def open_checked(data_dir: Path, node: NodeId, cluster: str, lost: str, untouche
 
 
 def check_access(data_dir: Path) -> None:
-    """Raises ``UnsupportedEnvironment`` or ``PermissionDenied`` if this process could not use even an intact journal."""
+    """Raises ``UnsupportedEnvironment`` or ``PermissionDenied`` if the environment prevents access to the journal's files."""
     check_sqlite()
     folder = data_dir / FOLDER_NAME
     for path in (data_dir, data_dir / LOCK_NAME, folder, *(folder / name for name in _FILES)):
@@ -66,12 +66,12 @@ def check_access(data_dir: Path) -> None:
 
 
 def moved_aside(folder: Path) -> list[Path]:
-    """Returns the folders that contain journals that were moved aside, oldest first."""
+    """Returns the folders of the journals that were moved aside, oldest first."""
     return sorted(folder.glob("damaged-*"))
 
 
 def _earlier_use(db: sqlite3.Connection, data_dir: Path) -> str:
-    """Returns the reason why a new, empty journal must not start a new cluster, or an empty string if there is none."""
+    """Returns why a new, empty journal must not found a cluster (the data directory was used before), or an empty string."""
     if epochs.read_member_record(db).state is not MemberState.NEW or db.execute("SELECT 1 FROM registers").fetchone():
         return ""
     if kept := moved_aside(data_dir / FOLDER_NAME):
@@ -187,7 +187,7 @@ def _move_aside(folder: Path) -> str:
 
 
 def _interrupted_move(folder: Path) -> Path | None:
-    """Returns the folder of an interrupted move, which contains a database but not its log. Each file needs the other."""
+    """Finds a folder that has a database but no log, because a move was interrupted. The two files must stay together."""
     for aside in moved_aside(folder)[-1:]:
         if stamp_of(aside / FILE_NAME) != CLOSED and not (aside / f"{FILE_NAME}-wal").exists():
             return aside

@@ -35,7 +35,7 @@ class Block(NamedTuple):
         return cls(*keys, row_sum("history_blocks", *keys, packed), packed)
 
     def rows(self, since: int = 0, until: int | None = None) -> list[HistoryRow]:
-        """Returns the rows of versions ``since + 1 … until``, or none if the block is damaged."""
+        """Returns the rows of versions ``since + 1 … until``, or an empty list if the block is damaged."""
         if row_sum("history_blocks", self.repository, self.first_version, self.last_version, self.packed) != self.sum:
             return []
         try:

@@ -18,7 +18,7 @@ NEWEST_PLAIN = 1000
 
 
 class Piece(NamedTuple):
-    """A block, and the rows that it was made of."""
+    """A compressed block and its source rows."""
 
     block: Block
     rows: list[HistoryRow]
@@ -29,13 +29,13 @@ class Piece(NamedTuple):
 
 
 def candidates(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
-    """Returns the repositories that may have enough uncompressed rows for a block. The query reads no other repositories."""
+    """Returns the repositories that may have enough uncompressed rows for a block, without scanning the other repositories."""
     found = db.execute(_CANDIDATES, {"after": after, "rows": blocks.ROWS_MAX, "limit": limit})
     return [RepoId(repository) for (repository,) in found]
 
 
 def piece(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> Piece | None:
-    """Builds the next block if one is due. Raises ``JournalDamaged`` for a damaged row, which a valid block would conceal."""
+    """Builds the next block if one is due. Raises ``JournalDamaged`` for a damaged row, since a block would hide the damage."""
     if not (rows := _due(db, repository, before_ms)):
         return None
     for row in rows:
@@ -59,7 +59,7 @@ def store(db: sqlite3.Connection, made: Piece) -> bool:
 
 
 def _due(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> list[HistoryRow]:
-    """Returns the oldest uncompressed rows, if they are old enough and their block is complete (full, or ended by a gap)."""
+    """Returns the oldest uncompressed rows, if they are old enough and either fill a block or end at a gap."""
     (newest,) = db.execute("SELECT COALESCE(MAX(sequence), 0) FROM history").fetchone()
     due: list[HistoryRow] = []
     size_bytes, settled = 0, _settled(db, repository)
@@ -75,7 +75,7 @@ def _due(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> list[His
 
 
 def _settled(db: sqlite3.Connection, repository: RepoId) -> int:
-    """Returns the highest version that may be compressed (synced, and not the newest), or 0 while history has a gap (K10)."""
+    """Returns the highest compressible version: it must be synced, and not the newest. Returns 0 if history has a gap (K10)."""
     row, _ = read_row(db, repository)
     return 0 if row is None or row.skipped else min(row.synced, row.version - 1)
 

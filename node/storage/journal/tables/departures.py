@@ -1,4 +1,4 @@
-"""The tombstone that the journal keeps for a repository whose copy this node has deleted (P7).
+"""The tombstone that stays in the journal after this node deletes its copy of a repository (P7).
 
 One row stays in ``registers``, at version 0. It records a voter set without this node, and a position at which that set was in
 force. Its promise is the first ballot of that set (P11), so the node refuses ballots of all earlier sets, even if it copies the

@@ -35,7 +35,7 @@ Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 Run = Callable[[Callable[[sqlite3.Connection], Any]], Coroutine[Any, Any, Any]]
 
 RECORDS_PAGE_BYTES_MAX = 16 * 1024**2
-"""The maximum size of the accepted changes' text in one page of records. A page always contains at least one record."""
+"""The size limit for the accepted changes in one page of records. A page always contains at least one record."""
 
 REPOSITORY_TABLES = (
     "registers",
@@ -106,7 +106,7 @@ TORN = "its file is damaged and was not made whole: "
 
 
 def mark_torn(db: sqlite3.Connection) -> None:
-    """Marks the file as torn, so that it is not trusted even if readable. Requires a transaction and a rejoining node."""
+    """Marks the file as torn, so that it is not trusted even if readable. Call it in a transaction, while the node rejoins."""
     mark = (TORN, MemberState.REJOINING.value, TORN)
     db.execute("UPDATE life SET reason = ? || reason WHERE state = ? AND substr(reason, 1, length(?)) != ?", (*mark, TORN))
     _seal(db)
@@ -151,7 +151,7 @@ class SqliteEpochs:
         self.forgot = False  # the open transaction dropped history; used by the writer thread only
 
     def begin(self, submit: Submit, run: Run, dropping: Callable[[sqlite3.Connection, RepoId], None]) -> None:
-        """Sets the functions that run writes and reads on the journal's own threads. ``dropping`` is called before a
+        """Sets the functions that run writes and reads on the journal's own threads. The ``dropping`` callback runs before a
         repository's rows are deleted."""
         self._dropping = dropping
         self._submit = submit
@@ -189,7 +189,7 @@ class SqliteEpochs:
         return Enrolment(incarnation > FIRST and known == (incarnation, epoch), known[0])
 
     def _enrol(self, db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-        """Stores a grant and counts it as a write, so that peers notice if a rollback of the journal loses the grant."""
+        """Stores a grant and counts it as a write, so that peers notice if the grant is lost in a journal rollback."""
         changes = db.total_changes
         known = _enrol(db, node, incarnation, epoch)
         if db.total_changes != changes:
@@ -266,7 +266,7 @@ def read_member_record(db: sqlite3.Connection) -> MemberRecord:
 
 
 def read_records(db: sqlite3.Connection, after: str, limit: int, members: VoterSet) -> tuple[list[HeldRecord], bool]:
-    """Returns one page in key order, and whether more follow. Registers that were never created use ``members`` as voters.
+    """Returns one page in key order, and whether more follow. If a repository was never created, its voters are ``members``.
 
     Raises:
         JournalDamaged: a record is corrupt, and must not be sent.
@@ -305,7 +305,7 @@ def _held(row: RegisterRow, accepted: str | None, members: VoterSet) -> HeldReco
 
 
 def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-    """Stores the incarnation if it is the highest so far. Returns the highest incarnation and the first epoch to claim it."""
+    """Stores the incarnation if it is the highest so far. Returns the highest one, and the epoch that claimed it first."""
     known: tuple[int, str] | None = db.execute("SELECT incarnation, life FROM enrolled WHERE node = ?", (node,)).fetchone()
     if incarnation <= (known[0] if known else FIRST):
         return known or (FIRST, "")

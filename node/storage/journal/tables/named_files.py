@@ -15,7 +15,7 @@ def prefixes(db: sqlite3.Connection) -> set[str]:
 
 
 def count_removals(db: sqlite3.Connection) -> Counter[str]:
-    """Implements ``Journal.files_removed`` with triggers on the writer's connection, which catch every kind of removal."""
+    """Implements ``Journal.files_removed``. Triggers on the writer's connection catch every kind of removal."""
     removed = Counter[str]()
     db.create_function("file_removed", 1, lambda prefix: removed.update([prefix]))
     count = "SELECT file_removed(substr({}.name, 1, 2))"

@@ -1,7 +1,7 @@
-"""Holds the list of repositories of a snapshot while it is received and verified, in a temporary file (K9, N7).
+"""Stores a snapshot's list of repositories in a temporary file while the snapshot is received and verified (K9, N7).
 
-The file is unlinked at once, so a crash frees its space. The snapshot's register reads the file, and the register's next change
-moves on to the rows that the journal has stored by then. The file is closed with the last value that uses it.
+The file is unlinked at once, so a crash frees its space. The snapshot's register reads from the file until its next change, and
+then switches to the journal's rows. The file is closed when no register uses it any more.
 """
 
 import asyncio
@@ -48,11 +48,11 @@ class ReceivedList(Moment):
         weakref.finalize(self, self._list.close).atexit = False
         self.totals = Totals()
         self.stored_as: Moment | None = None
-        """The moment at which the journal had the same rows."""
+        """The journal's ``Moment`` with the same rows, once the list has been stored there."""
 
     @staticmethod
     def of(op: Op) -> "ReceivedList | None":
-        """Returns the list that ``op`` would store, if it is in a temporary file."""
+        """Returns the operation's list of repositories, if that list is in a temporary file."""
         refs = op.register.refs if isinstance(op, SnapshotOp) else None
         return refs.rows if isinstance(refs, StoredRefs) and isinstance(refs.rows, ReceivedList) else None
 

@@ -158,7 +158,7 @@ def history_sum(repository: str, version: int, digest: str, change: str, committ
 
 
 def certificate_sum(repository: str, version: int, certificate: str | None) -> int:
-    """A certificate has its own checksum, because it may arrive after the rest of the row, and can be downloaded again."""
+    """Returns the certificate's checksum. It is separate, as a certificate may arrive late and can be downloaded again."""
     return row_sum("certificate", repository, version, certificate)
 
 
@@ -207,7 +207,7 @@ def read_record_row(db: sqlite3.Connection, repository: RepoId) -> tuple[tuple[R
 
 
 def record_of(row: RegisterRow | None, accepted: str | None, parsed: Accepted | None = None) -> AcceptorRecord:
-    """Returns the acceptor record in a verified row. ``parsed`` is the decoded ``accepted``, if the caller has it."""
+    """Returns the acceptor record of a verified row. Pass the accepted change as ``parsed`` if it is already decoded."""
     if row is None:
         return AcceptorRecord()
     return AcceptorRecord(
@@ -232,4 +232,4 @@ _WRITE = f"""
     ON CONFLICT (repository) DO UPDATE SET
     {", ".join(f"{column} = excluded.{column}" for column in (*RegisterRow._fields[1:], "sum", "value_sum"))}"""
 _TRACES = "SELECT 1 FROM accepted WHERE repository = ? UNION ALL SELECT 1 FROM history WHERE repository = ? LIMIT 1"
-"""Detects a register whose key is damaged: its own row is missing, but it still has rows in other tables."""
+"""A query that detects a register with a damaged key: its own row is missing, but it still has rows in other tables."""

@@ -38,7 +38,7 @@ Row = tuple[RefName, Oid, Oid | None, int]
 PAGE = 1000
 
 _END = ENTRY_PREFIX[:-1] + "0"
-"""The first name after all tags of the list."""
+"""A name that sorts directly after all tags of the repository list."""
 _OUTSIDE = ("<", ENTRY_PREFIX), (">=", _END)
 _ROWS = "SELECT name, oid, peeled, sum FROM refs WHERE repository = ? AND name"
 _NEIGHBOURS = " UNION ALL ".join(
@@ -48,7 +48,7 @@ _NEIGHBOURS = " UNION ALL ".join(
 
 
 class Totals(NamedTuple):
-    """The number of the list's rows, the XOR of their checksums, and their share of ``Table.sum``."""
+    """The row count of the repository list, the XOR of the rows' checksums, and the rows' contribution to ``Table.sum``."""
 
     rows: int = 0
     checksum: int = 0
@@ -63,14 +63,14 @@ class Totals(NamedTuple):
 
 
 class Moment:
-    """The list's rows as they were between two transactions. Implements ``stored_refs.Rows``. Any thread may read it."""
+    """A thread-safe view of the repository list's rows between two transactions. Implements ``stored_refs.Rows``."""
 
     __slots__ = ("_list", "later", "overwritten")
 
     def __init__(self, stored_list: "StoredList") -> None:
         self._list = stored_list
         self.overwritten: dict[RefName, Row | None] = {}
-        """The rows that the next transaction changes, as they were before it. ``None`` stands for a row that did not exist."""
+        """The old content of the rows changed by the next transaction. ``None`` means that the row did not exist."""
         self.later: Moment | None = None
 
     @property
@@ -82,7 +82,7 @@ class Moment:
         for moment in self._onward():
             if name in moment.overwritten:
                 return (row := moment.overwritten[name]) and self._list.verified(row)
-        if row is None:  # a search that a damaged name has misled ends next to that name
+        if row is None:  # a corrupt name can mislead the search, which then ends next to it
             for neighbour in self._list.query(_NEIGHBOURS, name):
                 self._list.verified(neighbour)
         return row and self._list.verified(row)
@@ -108,7 +108,7 @@ class Moment:
 
 
 class StoredList:
-    """The list's rows in one journal. It owns ``reader``, and tells ``on_damage`` of each damaged row that a lookup meets."""
+    """The repository list's rows in one journal. Owns the ``reader`` connection, and reports damaged rows to ``on_damage``."""
 
     def __init__(self, reader: sqlite3.Connection, on_damage: Callable[[JournalDamaged], None]) -> None:
         self.now = Moment(self)
@@ -134,7 +134,7 @@ class StoredList:
         except UnicodeEncodeError:
             return []  # no stored ref has such a name
         except sqlite3.Error as error:
-            problem = storage_error(error)  # whatever its cause, only a repair returns a set-aside replica to service
+            problem = storage_error(error)  # whatever the cause, a set-aside replica needs a repair to serve again
             self._on_damage(problem if isinstance(problem, JournalDamaged) else _damage(str(problem)))
             raise ListUnreadable(str(problem)) from error
 
@@ -173,11 +173,11 @@ class StoredList:
 
     @contextmanager
     def writing(self, db: sqlite3.Connection, op: Op) -> Iterator[None]:
-        """Surrounds a write to ``gitquorum/access``. Saves the rows that ``op`` may overwrite, and then updates the totals."""
+        """Wraps a write to ``gitquorum/access``. Saves any rows that may be overwritten, and updates the totals afterwards."""
         if not isinstance(op, CommitOp | SnapshotOp):
             yield
         elif isinstance(op, SnapshotOp):
-            if _is_on_disk(db):  # otherwise no value reads the rows, and a new node would save the whole list
+            if _is_on_disk(db):  # otherwise no register reads the rows, and a new node would save the whole list
                 self._save_differences(db, op.register.refs)
             yield  # the totals no longer add up, so the next load computes them
         elif op.change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
@@ -191,12 +191,12 @@ class StoredList:
             _update_totals(db, before.values(), [_one(db, name) for name in before])
 
     def dropping(self, db: sqlite3.Connection, repository: RepoId) -> None:
-        """Saves every row before all of the repository's rows are deleted. They stay in memory while an older value exists."""
+        """Saves the list's rows before the repository is dropped. They stay in memory while an older register uses them."""
         if repository == REGISTER.key and _is_on_disk(db):
             self._save((row[0], row) for row in _all(db))
 
     def committed(self) -> None:
-        """Begins a new moment if the transaction that has just become durable may have changed the list."""
+        """Called after a transaction becomes durable. Starts a new ``Moment`` if the list may have changed."""
         if self.now.overwritten:
             self.now.later = later = Moment(self)
             self.now = later
@@ -206,7 +206,7 @@ class StoredList:
         self._save((name, None) for name in refs if name.startswith(ENTRY_PREFIX) and _one(db, name) is None)
 
     def _save(self, rows: Iterable[tuple[RefName, Row | None]]) -> None:
-        """Keeps the first content of each row, which is the durable one, even if a transaction is rolled back and repeated."""
+        """Saves only the first (durable) content of each row, even if a transaction is rolled back and repeated."""
         for name, row in rows:
             self.now.overwritten.setdefault(name, row)
 
@@ -217,7 +217,7 @@ def write_totals(db: sqlite3.Connection, totals: Totals) -> None:
 
 
 def distrust_totals(db: sqlite3.Connection) -> None:
-    """Makes the next load compute the totals. The row remains, because it also records that the list is kept on disk."""
+    """Forces the next load to recompute the totals. Their row remains, because it also records that the list is on disk."""
     if _has_table(db):
         db.execute("UPDATE list_totals SET sum = 0")
 

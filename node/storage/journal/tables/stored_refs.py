@@ -18,7 +18,7 @@ from node.protocol.model.table import MODULUS, Table, entry_hash
 
 REMEMBERED_MAX = 20_000
 PAUSED_MAX = 32
-"""How many peers can read a snapshot of one version at the same time, each at the cost of one pass over the rows."""
+"""The maximum number of peers that can read one version's snapshot concurrently, with a single pass over the rows each."""
 
 
 class Rows(Protocol):
@@ -42,12 +42,12 @@ class StoredRefs(RefTable):
     __slots__ = ("_differing", "_listed", "_paused", "_remembered", "_resident", "_rows")
 
     def __init__(self, resident: RefTable, rows: Rows, differing: dict[RefName, Ref | None], count: int, total: int) -> None:
-        """``count`` and ``total`` are the list's share of ``Table.count`` and ``Table.sum``."""
+        """``count`` and ``total`` are the repository list's contribution to ``Table.count`` and ``Table.sum``."""
         self._resident, self._rows, self._differing, self._listed = resident, rows, differing, (count, total)
         self._remembered: dict[RefName, Ref | None] = {}
-        """The values that ``changed`` has read. A change that has passed the vote can thus be committed without any read."""
+        """Caches the refs read by ``changed``, so that committing a change after the vote needs no further read."""
         self._paused: dict[int, Iterator[tuple[RefName, Ref]]] = {}
-        """The iterators that calls of ``part`` have left, by their position."""
+        """The suspended iterators of earlier ``part`` calls, keyed by position."""
         self.count, self.sum, self.branches = resident.count + count, (resident.sum + total) % MODULUS, resident.branches
         self.folders = _Folders(resident, rows, differing)
 
@@ -83,7 +83,7 @@ class StoredRefs(RefTable):
         return type(self)(resident, rows, differing, count, total % MODULUS)
 
     def keys_changed_since(self, earlier: RefTable) -> set[RefName]:
-        """Reads only the tags that may have changed, unless ``earlier`` is in memory."""
+        """Reads only the tags that may have changed. If the earlier table is in memory, reads all tags."""
         if not isinstance(earlier, StoredRefs):
             return super().keys_changed_since(earlier)  # type: ignore[arg-type]
         names = {*self._differing, *earlier._differing, *self._rows.changed_since(), *earlier._rows.changed_since()}
@@ -120,7 +120,7 @@ class StoredRefs(RefTable):
 
     @property
     def _large(self) -> object:  # type: ignore[override]
-        """Differs from the layer of every other table, so that ``Table.keys_changed_since`` compares all refs."""
+        """Returns a value that no other table shares, which forces ``Table.keys_changed_since`` to compare all refs."""
         return self._rows
 
     def _flattened(self) -> dict[RefName, Ref]:
@@ -143,7 +143,7 @@ class _Values(ValuesView[Ref]):
 
 
 class _Folders(Table[RefName, int]):
-    """Counts the refs below a folder when asked. The protocol asks only about the name of a new ref, which has none below."""
+    """Counts the refs in a folder on demand. The protocol looks up only the names of new refs, so the folder is empty."""
 
     __slots__ = ("_differing", "_resident", "_rows")
 
@@ -169,7 +169,7 @@ def _below(rows: Rows, differing: Mapping[RefName, Ref | None], folder: str) -> 
 
 
 def _rebased(rows: Rows, differing: dict[RefName, Ref | None]) -> tuple[Rows, dict[RefName, Ref | None]]:
-    """Returns the newest moment, and the tags that must differ from it to give the same refs."""
+    """Returns the newest ``Moment``, and the tag overrides needed on top of it to produce the same refs."""
     if (newest := rows.newest) is rows:
         return rows, differing
     values = {name: rows.get(name) for name in rows.changed_since() - differing.keys()} | differing
