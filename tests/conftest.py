@@ -99,8 +99,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def _turn(item: pytest.Item) -> int:
-    """Returns a test's rank. Container tests run beside the fast tests, whose timing they cannot disturb. They run in one
-    process, so a core would be idle if they ran last."""
+    """Returns a test's position in the run order. Container tests run alongside the fast tests, which are not timing-sensitive.
+    They all use one process, so running them last would leave a core idle."""
     marks = {mark.name for mark in item.iter_markers()}
     if "alone" in marks:
         return 4
@@ -121,7 +121,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
 
 
 def pytest_deselected(items: Sequence[pytest.Item]) -> None:
-    """Notes which command runs the slow tests that ``make test`` has deselected."""
+    """Adds a note on how to run the slow tests, which ``make test`` deselects."""
     slow = [item for item in items if item.get_closest_marker("slow")]
     if slow and slow[0].config.getoption("markexpr") == "not slow":
         for folder, number in sorted(Counter(folder_of(item.nodeid)[0] for item in slow).items()):
@@ -141,7 +141,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """Fails the run if a test was skipped although CI declares that all tools are present. The summary names the test."""
+    """Fails the run if a test was skipped although CI should have every tool. The summary lists the skipped test."""
     if hasattr(session.config, "workeroutput"):
         session.config.workeroutput["notes"] = list(_notes)
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")
@@ -182,6 +182,6 @@ def kind(nodeid: str) -> str:
 
 
 def folder_of(nodeid: str) -> tuple[str, str]:
-    """Returns a test's folder directly below ``tests``, and its file."""
+    """Returns the test's top-level folder under ``tests``, and its file."""
     folder, _, file = nodeid.partition("::")[0].rpartition("/")
     return "/".join(folder.split("/")[:2]), file

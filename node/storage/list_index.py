@@ -2,7 +2,7 @@
 
 The file is derived from the journal and the packs, so it may be deleted at any time, and a save is not synced. The write-ahead
 log keeps the file consistent after a power cut. Each build gets a new file name, because requests may still read the old file.
-A file without a position is an interrupted build.
+A file that has no stored position was left by an interrupted build.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from node.storage.journal.errors import is_full, primary_code
 
 FOLDER = ".list"
 FORMAT = 2
-"""Increase this number whenever the tables or ``catalog/index.py``'s terms change. A file of another format is built again."""
+"""Increase this whenever the tables or the terms in ``catalog/index.py`` change. A file in another format is rebuilt."""
 OPEN_MAX = 2
 """The file in use and its predecessor stay open."""
 CHECK_PAGE = 10_000
@@ -38,7 +38,7 @@ _VARIABLES_MAX = 500
 
 
 class SqliteIndexFolder:
-    """Implements ``ports.IndexFolder``. The folder is created with its first file."""
+    """Implements ``ports.IndexFolder``. The folder is created when the first file is written."""
 
     def __init__(self, data_dir: Path) -> None:
         self._folder = data_dir / FOLDER
@@ -145,7 +145,7 @@ class SqliteIndexFile:
         return self._connections[-1]
 
     def _save(self, changes: Changes, blobs: Mapping[Oid, bytes], position: Position | None) -> None:
-        """Writes many rows per statement, because every statement has to win the interpreter lock back from the event loop."""
+        """Writes many rows per statement, because after each statement this thread must compete for the GIL again."""
         db, terms, difference = self._writer, sorted(changes), 0
         with self._writing, self._translated(), db:
             db.execute("BEGIN IMMEDIATE")

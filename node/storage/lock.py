@@ -1,4 +1,4 @@
-"""One process per data directory: an advisory lock (flock(2)) that the kernel drops when its holder dies, for whatever reason.
+"""Allows one process per data directory, using an advisory lock (flock(2)). The kernel releases it if the process dies.
 
 The lock file is never deleted, and contains the last owner's pid. The pid is used only in the error message.
 """
@@ -13,7 +13,7 @@ LOCK_NAME = ".lock"
 
 
 class DataDirectoryLock:
-    """The lock lasts from ``acquire`` until ``release`` or process exit. git does not inherit it, as it is closed on exec."""
+    """A lock held from ``acquire`` until ``release`` or process exit. It is close-on-exec, so git does not inherit it."""
 
     def __init__(self, descriptor: int, path: Path) -> None:
         self._descriptor: int | None = descriptor

@@ -1,6 +1,6 @@
-"""Stores what a node must know about its cluster even without a journal. Implements ``ports.NodeFolder`` on disk.
+"""Stores the cluster information that must survive the loss of the journal. Implements ``ports.NodeFolder`` on disk.
 
-    nodes.json       the last known list of nodes, which the node and the commands use to find the peers
+    nodes.json       the last known list of nodes, used by the node and the CLI to find the peers
     founding.json    the cluster that the node belongs to
 
 Both are in the data directory, with copies beside the private key as ``key.pem.nodes.json`` and ``key.pem.founding.json``. The

@@ -1,7 +1,7 @@
 """Resets a node: moves its data into ``.former``, and makes the node forget its cluster (I7). Blocking.
 
-``gitquorum node reset`` only leaves a request in the data directory, and the node carries it out at its next start. This works
-in a container too, and a reset that is interrupted is finished before the node uses any data.
+``gitquorum node reset`` only writes a request to the data directory, and the node performs the reset at its next start. This
+also works in a container. If a reset is interrupted, the node finishes it before using any data.
 """
 
 import time

@@ -1,7 +1,7 @@
 """The object store's worker threads. All disk I/O, hashing and process spawning runs here, never on the event loop.
 
 Contract: ``run`` turns the operating system's errors into ``DiskRefused``, so callers never see an ``OSError``. Cancelling a
-caller does not stop its thread. ``finish`` is for clean-ups, which must end before their caller does.
+caller does not stop its thread. Use ``finish`` for cleanup work that must complete before the caller returns.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""The metrics port: ``/metrics``, ``/livez`` and ``/readyz``, without a credential.
+"""The metrics port, which serves ``/metrics``, ``/livez`` and ``/readyz`` without authentication.
 
 It is independent of the client port, so it answers even if that port is overloaded or not open yet (W2). It serves no secrets
 (W3), and no token is required, because a node without a majority cannot validate tokens.
@@ -20,7 +20,7 @@ Answer = tuple[HTTPStatus, bytes]
 
 
 class MetricsPort:
-    """Serves one request per connection. ``ready`` is called with the role, ``read`` or ``write``."""
+    """Serves one request per connection. The ``ready`` callback receives the role to check: ``read`` or ``write``."""
 
     def __init__(self, text: Callable[[], Awaitable[bytes]], ready: Callable[[str], bool]) -> None:
         self._text = text
@@ -30,7 +30,7 @@ class MetricsPort:
 
     @asynccontextmanager
     async def open(self, host: str, port: int) -> AsyncIterator[None]:
-        """Raises ``OSError`` if the address cannot be listened on."""
+        """Raises ``OSError`` if the node cannot listen on the address."""
         try:
             server = await asyncio.start_server(self._accept, host, port, limit=REQUEST_BYTES_MAX)
         except OSError as error:

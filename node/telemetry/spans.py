@@ -35,14 +35,14 @@ def link_of(traceparent: str) -> Link | None:
 
 
 def export(cluster: str, node: str, spans: Iterable[Json]) -> Json:
-    """The body of one request to a receiver."""
+    """Builds the body of an OTLP export request."""
     resource = _attributes({"service.name": "gitquorum", "service.namespace": cluster, "service.instance.id": node})
     scope = {"scope": {"name": "gitquorum"}, "spans": list(spans)}
     return {"resourceSpans": [{"resource": {"attributes": resource}, "scopeSpans": [scope]}]}
 
 
 def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Json]:
-    """Yields the spans of a finished transaction. Validation precedes submission, so ``judge`` has a negative offset."""
+    """Yields the spans of a finished transaction. The ``judge`` span has a negative offset, since it precedes submission."""
     assert record.outcome is not None
     at_ms = -record.phases_ms.get("judge", 0.0)
     about = {
@@ -67,7 +67,7 @@ def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Js
 
 
 def _voters(record: TransactionRecord, at_ms: float, prepare_ms: float) -> Iterator[Json]:
-    """Yields a span per voter. A peer's span starts at the coordinator's write, and ends with the reply or with the phase."""
+    """Yields a span per voter. A peer's span runs from the coordinator's own vote until the reply or the end of the phase."""
     own_ms = next((vote.after_ms or 0.0 for vote in record.votes if vote.node == record.node), 0.0)
     for vote in record.votes:
         before_ms = 0.0 if vote.node == record.node else own_ms

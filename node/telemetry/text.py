@@ -1,4 +1,4 @@
-"""Turns readings into the text that Prometheus reads. Pure, so it can run in a thread."""
+"""Renders readings in Prometheus's text format. The code has no side effects, so it can run in a thread."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, product
@@ -20,7 +20,7 @@ Series = dict[tuple[str, ...], float | Histogram]
 
 
 class Reading(NamedTuple):
-    """The value of one series. ``labels`` lists the label values, in the order in which the metric declares its labels."""
+    """The value of one series. ``labels`` contains the label values, in the same order as in the metric's definition."""
 
     name: str
     value: float | Histogram

@@ -1,7 +1,7 @@
 """Sends transactions to ``otlp_url`` as spans: every failed or slow transaction, and a ``trace_share`` sample of the rest.
 
 No push waits for this (W4). A finished transaction is only queued. One task sends the queued traces, one request at a time.
-Traces that overflow the queue or that the receiver refuses are dropped and counted. ``tx show`` still has their records.
+A trace is dropped and counted if the queue is full or the receiver refuses it. ``tx show`` can still show the transaction.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from node.telemetry.spans import Json, Link, export, link_of, spans_of
 WAITING_MAX = 256
 BATCH_MAX = 10
 PAUSE_S = 1.0
-"""The pause before each request. It limits the rate to 10 transactions a second, and leaves time for late votes and links."""
+"""The pause before each request. It limits the rate to 10 transactions a second, and lets late votes and links arrive."""
 TIMEOUT_S = 10.0
 SLOW_MS = 1000.0
 

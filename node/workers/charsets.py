@@ -22,11 +22,11 @@ _WIDE = {
     codecs.BOM_UTF16_BE: "UTF-16BE",
 }
 _CODECS = {"Shift_JIS": "cp932", "EUC-KR": "cp949", "GBK": "gb18030", "Big5": "big5hkscs", "windows-874": "cp874"}
-"""Maps web encoding names to Python codecs, where Python does not know the name or uses it for a smaller character set."""
+"""Maps web encoding names to Python codecs. Python either lacks these names or uses them for smaller character sets."""
 
 
 def decode(raw: bytes, charset: str = "") -> str:
-    """The text without its byte order mark."""
+    """Decodes the text, and strips its byte order mark."""
     charset = charset or charset_of(raw)
     codec = _CODECS.get(charset, charset)
     try:
@@ -36,7 +36,7 @@ def decode(raw: bytes, charset: str = "") -> str:
 
 
 def charset_of(raw: bytes) -> str:
-    """The name of the encoding, as browsers know it."""
+    """Detects the encoding, and returns the name that browsers use for it."""
     if wide := wide_charset(raw):
         return wide
     if raw.isascii() and b"\x1b$" in raw:

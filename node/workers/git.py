@@ -1,6 +1,6 @@
 """Runs git for one job. Every process has limits on time and output, and exits before the call that started it returns.
 
-Git gets object ids, never user input as an option or a revision. Paths come after ``--``, and are literal.
+Git receives object ids; user input is never passed as an option or a revision. Paths come after ``--``, and are literal.
 """
 
 import os
@@ -45,7 +45,7 @@ class Absent(Exception):
 
 
 class TooMuch(Exception):
-    """Git took too long, produced too much output, or cannot show such content."""
+    """Git took too long, produced too much output, or cannot display the content."""
 
 
 class Unreadable(Exception):
@@ -92,7 +92,7 @@ class ObjectReader:
         self._answers = answers
 
     def contents(self, *names: str) -> list[bytes | None]:
-        """Returns ``None`` for an absent object. The names must fit in a pipe and contain no newline. Raises ``TooMuch``."""
+        """Returns ``None`` for each absent object. Names must fit in a pipe buffer and have no newline. Raises ``TooMuch``."""
         with suppress(BrokenPipeError):
             os.write(self._requests, "".join(f"{name}\n" for name in names).encode())
         return [self._next() for _ in names]
@@ -111,7 +111,7 @@ class ObjectReader:
 
 
 class Git:
-    """Runs git in one repository. ``advice`` is the command that shows the same content in a clone."""
+    """Runs git in one repository. ``advice`` is a git command with which the user can view the same content in a clone."""
 
     def __init__(self, folder: str) -> None:
         self.advice = "git log"
@@ -258,7 +258,7 @@ def literal_pattern(text: str) -> str:
 
 
 def is_plain(path: str) -> bool:
-    """Whether the path is normalized. Trees contain no other paths, and git's error for such a path looks like damage."""
+    """Whether the path is normalized. Trees contain only such paths. For other paths, git's error would look like damage."""
     return not {"", ".", ".."} & set(path.split("/"))
 
 

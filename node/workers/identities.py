@@ -30,6 +30,6 @@ def identity_of(line: str) -> Identity:
 
 
 def identity_in(content: str, header: str) -> Identity:
-    """Parses the first line with this header in the content of a commit or a tag."""
+    """Parses the first ``header`` line of a commit or tag object."""
     found = re.search(f"^{header} (.*)", content.partition("\n\n")[0], re.MULTILINE)
     return identity_of(found[1] if found else "")

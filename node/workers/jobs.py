@@ -16,7 +16,7 @@ GIT_S = 4.5
 """The time limit for a whole job. The node kills the process half a second later."""
 
 BEYOND_GIT = re.compile(r"[Tt]imestamp (too large|before)|path too long|tree depth|working-tree-encoding|memory")
-"""Matches git's errors for content that it can store but not show. Any pusher can cause them, so they do not mean damage."""
+"""Matches git's errors about stored content that cannot be shown. Any pusher can cause them, so they do not mean damage."""
 
 IMAGES = {
     ".png": "image/png",
@@ -31,7 +31,7 @@ IMAGES = {
 
 
 class Result(msgspec.Struct, kw_only=True):
-    """The fields that the results of all jobs have."""
+    """The fields common to all job results."""
 
     cache_s: float = inf
     """How long the node may cache the result."""
@@ -45,7 +45,7 @@ R = TypeVar("R", bound=Result)
 
 
 class Job(msgspec.Struct, Generic[R], frozen=True, tag=True):
-    """Work on one revision of a repository. A job holds everything that its result depends on, so it is also the cache key."""
+    """A task on one revision of a repository. A job contains all of its inputs, so it also serves as the cache key."""
 
     result_type: ClassVar[type[Result]]
     folder: str

@@ -8,7 +8,7 @@ PATH_LENGTH_MAX = 4096
 """Servers and proxies commonly refuse a request line above 8 KiB."""
 
 _NOT_IN_AN_ADDRESS = re.compile("[\\\\\x00-\x1f\x7f\ud800-\udfff]")
-"""The characters that the HTTP front end refuses in every path."""
+"""Matches the characters that the HTTP front end rejects in URL paths."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """The pool of worker processes: starts them on demand, limits and stops them, and caches their results.
 
 This node's votes depend on its event loop. A large diff takes tens of milliseconds, and a malicious file can make a regular
-expression hold the interpreter lock indefinitely. So none of that runs in this process.
+expression hold the interpreter lock indefinitely. So this work runs in other processes.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from node.workers.jobs import GIT_S, HEAD_BYTES, Job, R, Result, framed
 AT_ONCE = 2
 """The number of concurrent jobs. Each client runs at most one job, and all anonymous users count as one client."""
 WAITING, WAIT_S = 64, 5.0
-"""The queue's length and timeout. Each client may fill a quarter, which leaves room for its abandoned requests."""
+"""The queue's length and timeout. Each client may use a quarter of the queue, which allows for its abandoned requests."""
 NICE = 10
 START_S = 20.0
 JOB_S = GIT_S + 0.5

@@ -11,7 +11,7 @@ _RULES = ("{}", "refs/{}", "refs/tags/{}", "refs/heads/{}", "refs/remotes/{}", "
 
 
 def candidates(name: str) -> list[str]:
-    """The refs that ``name`` may mean, in order of precedence."""
+    """Returns the full ref names that ``name`` may refer to, in order of precedence."""
     return [rule.format(name) for rule in _RULES]
 
 

@@ -27,7 +27,7 @@ class Submodule(NamedTuple):
 
     @property
     def shown_url(self) -> str:
-        """The URL without the password or token that it may contain."""
+        """The URL with any password or token removed."""
         return _CREDENTIALS.sub(r"\1", self.url)[:URL_LENGTH_MAX]
 
 
@@ -59,7 +59,7 @@ def submodules_of(git: Git, top: str) -> dict[str, Submodule]:
 
 
 def repository_here(url: str, parent: str, own_urls: Sequence[str]) -> str:
-    """Returns the ``owner/name`` that a URL refers to on this server, or an empty string. ``parent`` is the superproject.
+    """Returns the ``owner/name`` if the URL points to this server, otherwise an empty string. ``parent`` is the superproject.
 
     The repository is not looked up, so the result reveals nothing about private repositories.
     """
@@ -78,7 +78,7 @@ def repository_here(url: str, parent: str, own_urls: Sequence[str]) -> str:
 def page_elsewhere(url: str) -> str:
     """Returns the repository's HTTP or HTTPS address without credentials, or an empty string if none can be derived.
 
-    Public hosts serve a repository's page over HTTPS at the path that they use for SSH and for git's own protocol.
+    On public hosts, a repository's web page has the same path as its SSH and ``git://`` URLs.
     """
     if not (address := _parse(url)):
         return ""

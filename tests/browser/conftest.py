@@ -1,4 +1,4 @@
-"""One cluster and one browser for this folder. Its tests run in one process, and change nothing that another test reads."""
+"""One cluster and one browser, shared by this folder's tests. The tests run in one process, and do not affect each other."""
 
 from collections.abc import Iterator
 

@@ -99,7 +99,7 @@ CONTROLS = """() => {
 
 @pytest.fixture(scope="module")
 def tabs(browser: Browser, scene: Scene) -> Iterator[tuple[Page, Page]]:
-    """Two tabs, with and without JavaScript. Teardown fails if any page shown in either tab had an error."""
+    """Yields two tabs, one with JavaScript and one without. Teardown fails if any visited page had an error."""
     with tab(browser, scene.url, reduced_motion="reduce") as one, tab(browser, scene.url, java_script_enabled=False) as other:
         yield one, other
 
@@ -146,7 +146,7 @@ def test_page_is_accessible(tabs: tuple[Page, Page], scene: Scene, name: str) ->
 
 
 def test_state_column_of_the_settings_page_is_wide_enough(tabs: tuple[Page, Page], scene: Scene) -> None:
-    """The test data has no webhook or outpost, so the test inserts such a row into the page."""
+    """The test data has no webhook or outpost, so the test inserts a sample row into the page."""
     row = '<td class="file">ci</td><td class="wide">ada/*</td><td class="reason"><span>no pending events</span></td>'
     visit(tabs[0], scene, VISITS["settings"])
     tabs[0].evaluate("(html) => document.querySelector('.rows tbody').innerHTML = html", f"<tr>{row}</tr>")

@@ -50,7 +50,7 @@ def test_t_key_opens_a_file_finder_that_works_by_keyboard(page: Page) -> None:
         page.keyboard.press("t")
     expect(page.locator("main input")).to_be_focused()
     page.keyboard.type(".")
-    page.keyboard.insert_text("py")  # one input event; with two, the second refresh of the results would steal the focus
+    page.keyboard.insert_text("py")  # one input event: a second event would refresh the results and steal the focus
     expect(page.locator("#found a")).to_have_text(["src/new.py", "src/pkt.py"])
     for key in ("ArrowDown", "ArrowUp", "ArrowDown", "ArrowDown", "Enter"):
         page.keyboard.press(key)

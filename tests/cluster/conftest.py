@@ -1,6 +1,6 @@
 """One shared cluster per transport, healed before each test that uses it. Each test has its own repositories.
 
-``sources.py`` chooses where RabbitMQ comes from, and the run prints that choice.
+``sources.py`` selects the RabbitMQ installation to use, and the test run prints the selection.
 """
 
 import os
@@ -52,7 +52,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 class _AfterGroups:
-    """Closes a shared resource once the grouped tests (which run first) end, so that it does not slow down later tests."""
+    """Closes a shared resource after the grouped tests, which run first. Otherwise it would slow down the remaining tests."""
 
     def __init__(self, close: Callable[[], None]) -> None:
         self._close = close

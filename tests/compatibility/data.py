@@ -1,4 +1,4 @@
-"""Runs a release to write the data fixtures, using every feature that the release's commands support."""
+"""Runs a release to generate the data fixtures, using every feature of that release."""
 
 import hashlib
 import json
@@ -52,7 +52,7 @@ def has_command(cluster, name):
 
 
 def _found(cluster, base_port, founders):
-    """Starts a cluster, lets it grow to three nodes if it has fewer, and fills it."""
+    """Starts a cluster, grows it to at least three nodes, and fills it with data."""
     accounts = has_command(cluster, "user")
     cluster.base_port = base_port
     admin = ["--admin", "alice"] if accounts else []
@@ -169,7 +169,7 @@ def _swept(cluster, work):
 
 
 def _level_2(cluster, work):
-    """Adds a transfer, the trash, a reused name, quotas, a token for some refs, and webhooks in other formats."""
+    """Adds level 2 data: a transfer, trash, a reused name, quotas, a ref-restricted token, and webhooks in other formats."""
     for name in ("alice/former", "alice/trashed", "alice/.github"):
         _create(cluster, name)
         work.git("push", cluster.remote(1, name), "main~:refs/heads/main", "main~:refs/bugs/1")
@@ -258,7 +258,7 @@ def _leave_node_behind(cluster, work):
 
 
 def _kill_in_a_push(cluster, work):
-    """Kills node-1 right after it has decided a push. node-2 has voted, and cannot learn the outcome alone."""
+    """Kills node-1 right after it decides a push. node-2 has voted, but cannot determine the outcome on its own."""
     cluster.kill(1)
     cluster.cli("start", "1", env={"GITQUORUM_FAULT_POINTS": '["before-commit-sent"]'})
     for node in (1, 2):

@@ -1,6 +1,6 @@
-"""Prints what the installed gitquorum declares, one fact a line: commands, flags, settings, and the documented function.
+"""Prints the installed gitquorum's interface, one fact per line: commands, flags, settings, and the documented function.
 
-This file is run by path, with the Python of the release that is being described.
+Run this file by its path, using the Python interpreter of the release to describe.
 """
 
 import inspect

@@ -1,9 +1,9 @@
-"""Unpacks the cluster folders that releases wrote, and runs a program on them.
+"""Unpacks the cluster folders recorded from earlier releases, and runs gitquorum on them.
 
     clean.tar.xz    three nodes, stopped by ``gitquorum down``; with a backup, if the release had backups
     killed.tar.xz   the same cluster later: node-3 is hundreds of changes behind, and the others were killed in a push
     grown.tar.xz    for releases that can add nodes: a cluster that node-1 founded alone. node-2 and node-3 were added, node-4
-                    was added and removed, and node-5 is in a second region, with an outpost that has a push to send home
+                    was added and removed, and node-5 is in a second region, with an outpost that has an unsent push
 
 Each archive has ``.gitquorum/``, and ``expected.json`` with the release's own description of the data. The keys and tokens
 in them were generated for these archives and protect nothing.
@@ -40,7 +40,7 @@ Response = namedtuple("Response", "status headers body")
 
 @dataclass
 class Installation(Cluster):
-    """A cluster that takes its settings only from its own files. It runs the gitquorum that is installed for ``python``."""
+    """A cluster configured only by its own files. It runs the gitquorum installation of the interpreter ``python``."""
 
     broker: str = "direct"
     python: str = sys.executable
@@ -59,7 +59,7 @@ class Installation(Cluster):
 
     def cli(self, *arguments, ok=True, timeout_s=TIMEOUT_S, env=None):
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
-        inherited |= {"HOME": str(self.folder), "XDG_CONFIG_HOME": str(self.folder / ".config")}  # login writes there
+        inherited |= {"HOME": str(self.folder), "XDG_CONFIG_HOME": str(self.folder / ".config")}  # ``login`` writes here
         inherited.pop("GIT_CONFIG_GLOBAL", None)
         arguments, environment = ["-C", str(self.home), *arguments], {**inherited, **self.settings, **(env or {})}
         if self.python == sys.executable:

@@ -64,7 +64,7 @@ def _manual(checkout):
 
 
 def observed(cluster, release, calls):
-    """Starts the release's fixture, and makes the calls. Calls that the program does not support yield no facts."""
+    """Starts the release's fixture, and makes the calls. Unsupported calls yield no facts."""
     known = recorded(release, "declared")
     drills = {"GITQUORUM_DRILLS": "true"} if "setting drills" in known else {"GITQUORUM_DRILL_TOKEN": DRILL_TOKEN}
     cluster.settings = receiver.SETTINGS | drills

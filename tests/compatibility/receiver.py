@@ -33,7 +33,7 @@ def receiving():
             return ThreadingHTTPServer(ADDRESS, Handler)
 
     with wait(bind, 300, f"the port of {ORIGIN} is free", 0.5) as server:
-        # Beside any thread but a daemon, ``run_gitquorum`` would start a new process for each command.
+        # Must be a daemon: while a non-daemon thread runs, ``run_gitquorum`` starts a new process for each command.
         thread = threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True)
         thread.start()
         try:

@@ -2,7 +2,7 @@
 
     python -m tests.compatibility.record NAME CHECKOUT
 
-CHECKOUT has the release's source, and the .venv that `make setup` creates there. The script needs git-lfs and ssh-keygen.
+CHECKOUT must contain the release's source, and a .venv created by `make setup`. The script needs git-lfs and ssh-keygen.
 Data that is already recorded is kept, so the command can be repeated after adding calls to calls.txt.
 """
 

@@ -28,7 +28,7 @@ def clients():
     need("ssh", "git-lfs")
 
 
-# The test of a killed cluster makes the same checks, and CI runs that test for the releases that are marked here.
+# Releases marked ``long`` here are still covered in CI, because the killed-cluster test makes the same checks.
 @pytest.mark.parametrize("release", [pytest.param(each, marks=() if each in GROWN else pytest.mark.long) for each in RELEASES])
 @pytest.mark.xdist_group("webhook port")
 def test_a_stopped_cluster_starts_with_all_its_data_and_replicates_a_push(release, tmp_path):
@@ -42,7 +42,7 @@ def test_a_stopped_cluster_starts_with_all_its_data_and_replicates_a_push(releas
 @pytest.mark.long
 @pytest.mark.parametrize("release", GROWN)
 @pytest.mark.xdist_group("webhook port")
-def test_a_grown_cluster_loses_no_data_in_an_upgrade_or_its_finalization(release, tmp_path):
+def test_a_grown_cluster_is_upgraded_and_finalized_without_data_loss(release, tmp_path):
     with receiver.receiving() as deliveries, closing(unpack(release, "grown", tmp_path)) as cluster:
         cluster.settings = receiver.SETTINGS
         expected = cluster.expected["repositories"]
@@ -235,7 +235,7 @@ def check_large_files(cluster, node):
 
 
 def check_rights(cluster, node):
-    """Checks that Bob's group can write to alice/project except its protected branch, and that only alice/again is public."""
+    """Checks that Bob's group can write to unprotected branches of alice/project, and that only alice/again is public."""
     bob, work = cluster.expected["bob_token"], clone(cluster, node, "alice/project")
     for token, readable in ((bob, {"project", "again"}), ("", {"again"})):
         for name in ("project", "again", "busy"):

@@ -22,7 +22,7 @@ OBSOLETE_EVENTS = {
     "git judges every pack from now on",
     "git refused a plain pack",
 }
-"""Log events that reported failures of steps that no longer exist."""
+"""Log events that were removed together with the steps whose failures they reported."""
 
 
 def declared_by(release, kind):
@@ -41,7 +41,7 @@ def test_every_declared_interface_of_earlier_releases_still_exists():
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_a_configuration_that_spells_out_every_old_default_is_accepted(release, tmp_path):
+def test_all_old_defaults_are_accepted_as_explicit_settings(release, tmp_path):
     path = unpack(release, "clean", tmp_path).home / "node-1" / "node.toml"
     text = path.read_text()
     values = dict(line.split(" = ", 1) for line in declared_by(release, "value"))
@@ -71,7 +71,7 @@ def test_the_name_of_every_log_event_is_still_in_the_source():
 @pytest.mark.parametrize(
     "release", [pytest.param(each, marks=() if each == "bc91165" else pytest.mark.long) for each in RELEASES]
 )
-def test_requests_commands_and_webhooks_give_the_same_results_as_in_earlier_releases(release):
+def test_requests_commands_and_webhooks_behave_as_in_earlier_releases(release):
     need("ssh-keygen", "git-lfs")
     earlier = interface.recorded(release, "observed")
     made = {fact.partition(" => ")[0] for fact in earlier}

@@ -17,7 +17,7 @@ UP_TIMEOUT_S = 240.0
 
 
 class Composed:
-    """A Compose project whose nodes are addressed by number. Leaving the ``with`` block removes it and its volumes."""
+    """A Compose project whose nodes are addressed by number. The project and its volumes are removed on exit."""
 
     def __init__(self, engine: Engine, image: str, command: str, folder: Path, *options: str) -> None:
         self._command = shlex.split(command)

@@ -24,7 +24,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 @pytest.fixture(scope="session")
 def engine() -> Iterator[Engine]:
-    """Yields the Docker engine. Without one, skips the test with the reason, or fails it if CI requires Docker."""
+    """Yields the Docker engine. If there is none, the test is skipped with the reason, or fails if CI requires Docker."""
     found = engines.find()
     if isinstance(found, str):
         if os.environ.get("GITQUORUM_TEST_REQUIRE_DOCKER"):

@@ -51,7 +51,7 @@ def settings(folder: Path) -> dict[str, str]:
 
 
 class Operator:
-    """An operator's credentials: whoever can read the node keys in ``folder`` has all rights. See ``client.acting_with``."""
+    """An operator's credentials, derived from the node keys in ``folder``. They grant all rights (``client.acting_with``)."""
 
     def __init__(self, folder: Path) -> None:
         self._wallet = CredentialStore(Home(folder / ".gitquorum-compose" / "node-1"))
@@ -60,7 +60,7 @@ class Operator:
         return self._wallet.operator()
 
     def word(self) -> str:
-        """Returns the secret with which a browser signs in."""
+        """Returns the secret for signing in from a browser."""
         return self._wallet.operator(PAGE)
 
     def own(self, url: str) -> str:

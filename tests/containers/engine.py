@@ -85,7 +85,7 @@ def find() -> Engine | str:
 
 
 def _image(variable: str, usual: tuple[str, ...]) -> str | None:
-    """Returns the image named in the environment, if any. Otherwise uses a local candidate or pulls the public image."""
+    """Returns the image set in the environment variable. Falls back to a local image, and then to pulling the public image."""
     if named := os.environ.get(variable):
         return named
     for name in usual:

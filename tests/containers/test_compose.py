@@ -35,7 +35,7 @@ def compose(request: pytest.FixtureRequest, engine: Engine) -> str:
     return str(request.param)
 
 
-def test_missing_secrets_cause_a_one_line_error_that_suggests_the_init_command(compose: str, tmp_path: Path) -> None:
+def test_the_error_for_missing_secrets_suggests_the_init_command(compose: str, tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_bytes((ROOT / "compose.yaml").read_bytes())
     kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
     refused = run([*shlex.split(compose), "up", "--detach"], kept, tmp_path, ok=False)
@@ -85,7 +85,7 @@ def test_a_missing_image_is_built(compose: str, engine: Engine, image: str, tmp_
             docker("rmi", built, ok=False)
 
 
-@pytest.mark.parametrize("compose", [*VARIANTS[:-1], *VARIANTS[-1].values], indirect=True)  # CI runs the last one
+@pytest.mark.parametrize("compose", [*VARIANTS[:-1], *VARIANTS[-1].values], indirect=True)  # CI runs the last variant
 def test_a_compose_cluster_works_from_start_to_removal(compose: str, engine: Engine, image: str, tmp_path: Path) -> None:
     with Composed(engine, image, compose, tmp_path) as project:
         project.up()
@@ -121,7 +121,7 @@ def test_a_compose_cluster_works_from_start_to_removal(compose: str, engine: Eng
 
 
 def check_ssh(project: Composed, name: str, tip: str, folder: Path) -> None:
-    """Checks that the published SSH address presents the host keys that a node advertises."""
+    """Checks that the host keys at the published SSH address match the advertised keys."""
     record = {"kind": "user", "admin": True, "keys": {"desk": {"key": new_key(folder / "id")}}}
     assert request(project.url(1), "PATCH", "/access", body={"over-ssh": record}, timeout_s=15).ok
     told = request(project.url(2), "GET", "/-/ssh", timeout_s=15).body
@@ -129,7 +129,7 @@ def check_ssh(project: Composed, name: str, tip: str, folder: Path) -> None:
     assert tip in git("ls-remote", f"{told['url']}/{name}.git", cwd=folder, GIT_SSH_COMMAND=ssh_command(folder)).out
 
 
-def test_a_broker_cluster_survives_the_loss_of_a_broker_and_a_restart(
+def test_a_broker_cluster_survives_a_broker_failure_and_a_restart(
     compose: str, engine: Engine, image: str, tmp_path: Path
 ) -> None:
     with Composed(engine, image, compose, tmp_path, "--broker-cluster") as project:

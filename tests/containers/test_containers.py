@@ -115,7 +115,7 @@ def test_a_push_in_progress_completes_despite_sigterm(containers: Containers, wo
     assert containers.refs(3, name)[MAIN] == tip
 
 
-def test_a_push_that_never_ends_does_not_delay_shutdown_beyond_the_deadline(containers: Containers, work: Work) -> None:
+def test_a_stalled_push_does_not_delay_shutdown_beyond_the_deadline(containers: Containers, work: Work) -> None:
     name = containers.create()
     tip = work.commit("never sent whole", size=20_000)
     body = push_body([(ZERO, tip, MAIN)], b"PACK")
@@ -166,7 +166,7 @@ def test_pid_1_reaps_orphans_and_a_container_runs_one_node_process(containers: C
     rows: list[str] = []
 
     def reaped() -> bool:
-        """Poll this check: an exiting child is briefly a zombie, and a new child shows the node's command line until exec."""
+        """Must be polled: an exiting child is briefly a zombie, and a new child looks like a second node until it execs."""
         rows[:] = [" ".join(row) for row in node.top()["Processes"]]
         nodes = sum("gitquorum serve" in row and "tini" not in row for row in rows)
         return nodes == 1 and not any("sleep" in row or "defunct" in row for row in rows)

@@ -48,7 +48,7 @@ def test_the_image_contains_no_build_or_test_tools(image: str) -> None:
     assert sh(image, f"find / -xdev \\( {names} \\) -not -path '/usr/*' 2>/dev/null || true") == ""
 
 
-def test_modules_are_precompiled_so_that_a_read_only_container_starts_fast(image: str) -> None:
+def test_the_image_contains_precompiled_modules(image: str) -> None:
     done = docker("run", "--rm", "--network", "none", "--entrypoint", "python", image, "-v", "-c", "import node.config")
     assert "import 'node.config'" in done.err, "it says what it does"
     compiled = [line for line in done.err.splitlines() if re.search(r"code object from .*site-packages.*\.py'?$", line)]
@@ -72,7 +72,7 @@ def test_a_missing_configuration_causes_a_one_line_error(image: str) -> None:
 
 @pytest.mark.long
 def test_an_ordinary_user_needs_nothing_but_docker(engine: Engine, image: str, tmp_path: Path) -> None:
-    """One ordinary user creates the secrets with the image and runs the nodes, which can read the key and write their data."""
+    """A non-root user creates the secrets with the image, and runs the nodes. They can read their key and write their data."""
     (tmp_path / "compose.yaml").write_bytes((ROOT / "compose.yaml").read_bytes())
     uid = os.geteuid() or 4711
     os.chown(tmp_path, uid, -1)

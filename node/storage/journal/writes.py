@@ -1,11 +1,11 @@
 """Applies a write to the rows inside the writer's transaction, so that record, value, history and packs change atomically.
 
 ``perform`` rereads and verifies the acceptor record (``rows.py``), runs the operation on it (``protocol.acceptor``), and
-stores the result with all related rows. This module neither begins nor ends a transaction (``group_commit.py`` does). It makes
-only one check, which needs more than the record: whether the digest of an old version matches the history (V3).
+stores the result with all related rows. This module neither begins nor ends a transaction (``group_commit.py`` does). Its
+only check is that the digest of an old version matches the history (V3), because the record alone cannot show that.
 
-A small pack is kept as long as it is used by an accepted change above the synced version, or by a committed change that is not
-synced yet.
+A small pack is kept as long as an accepted or committed change uses the pack, and that change is newer than the synced
+version.
 """
 
 import sqlite3
@@ -56,7 +56,7 @@ ACCEPTED_MAX, ACCEPTED_LENGTH_MAX = 128, 16 * 1024
 
 @dataclass(frozen=True, slots=True)
 class OpWrite:
-    """A conditional write, and the data that belongs to it."""
+    """A conditional write, together with its timestamp, certificate and inline packs."""
 
     op: Op
     at_ms: int
@@ -105,7 +105,7 @@ class OpWrite:
         return values.store_change(db, row, change, sequence)
 
     def _skip(self, db: sqlite3.Connection, op: SnapshotOp, since: int, row: RegisterRow) -> RegisterRow:
-        """Like ``_commit``, but for a snapshot that skips ahead from version ``since`` (K9)."""
+        """Like ``_commit``, but stores a snapshot, which skips the changes after version ``since`` (K9)."""
         sequence = add_history(db, op.change, self.certificate, self.at_ms)
         newer = {each.pack.sha256: each.version for each in op.register.packs.values() if each.version > since}
         _store_uses(db, op.repository, "committed", newer, self.packs)
@@ -148,7 +148,7 @@ def set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside) -> No
 
 
 def store_certificate(db: sqlite3.Connection, certificate: Certificate) -> None:
-    """Stores the certificate if its change is in history and has none yet. A certificate for another digest is ignored."""
+    """Stores the certificate if its change is in the history without one. Ignores a certificate with a different digest."""
     position, text = certificate.position, to_text(certificate)
     old = versions.packed_at(db, certificate.repository, position.version)
     if old is not None and (old.digest, old.certificate) == (position.digest, None):
@@ -233,7 +233,7 @@ def _store_packs(db: sqlite3.Connection, change: Change, role: str, packs: Seque
 def _store_uses(
     db: sqlite3.Connection, repository: RepoId, role: str, named: Mapping[Digest, int], packs: Sequence[InlinePack]
 ) -> None:
-    """Records which version needs which pack, and stores any of ``packs`` that are needed."""
+    """Records which version needs each pack in ``named``. Also stores the contents of those packs that are in ``packs``."""
     for sha256, version in named.items():
         use = (sha256, repository, role, version)
         db.execute("INSERT OR IGNORE INTO pack_uses VALUES (?, ?, ?, ?, ?)", (*use, use_sum(*use)))

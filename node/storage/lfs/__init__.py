@@ -1,1 +1,1 @@
-"""The bytes of large files: on this node's disk, or in a bucket."""
+"""Stores the contents of large files, either on this node's disk or in a bucket."""

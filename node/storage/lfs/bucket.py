@@ -56,7 +56,7 @@ class S3Bucket:
         self._session: aiohttp.ClientSession | None = None
 
     async def check(self) -> None:
-        """Probes the bucket. While the bucket is healthy, the probe only reads, since writes pile up in a versioned bucket."""
+        """Probes the bucket. A healthy bucket is only read, because test writes would accumulate in a versioned bucket."""
         if not self.problem:
             with suppress(BucketFailed):
                 return await self._read_probe()
@@ -85,7 +85,7 @@ class S3Bucket:
             try:
                 async for piece in pieces:
                     yield piece
-            except Exception as error:  # aiohttp would report it as a connection error
+            except Exception as error:  # otherwise aiohttp would report this error as a connection error
                 failures.append(error)
                 raise
 
@@ -96,7 +96,7 @@ class S3Bucket:
             if failures:
                 raise failures[0] from None
             if not isinstance(error, BucketUnavailable):
-                self.problem = str(error)  # stays set until a check succeeds in writing
+                self.problem = str(error)  # cleared only when a check writes to the bucket successfully
             raise
 
     async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:

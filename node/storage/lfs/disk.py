@@ -5,7 +5,7 @@
     DATA_DIR/.lfs/arriving/           being written
     DATA_DIR/.lfs/journal             identifies the journal that records which files are needed
 
-Only the journal knows which repository has which file. The event loop owns the in-memory state; threads do the I/O.
+Only the journal records which files belong to each repository. The event loop owns the in-memory state; threads do the I/O.
 """
 
 import errno
@@ -47,7 +47,7 @@ class DiskFiles:
         self._run, self._numbers = secrets.token_hex(4), count()
         self._kept: Counter[str] = Counter()
         self._spared: set[str] | None = None
-        """The files to keep because they were in use at some point since the current removal began to query the journal."""
+        """The files that the current removal must keep, because they have been used since it began to query the journal."""
         self._unnamed_at: dict[str, dict[str, float]] = {}
         """When each file was first found unreferenced, by prefix and name."""
         self._dying: Collection[str] = ()
@@ -61,7 +61,7 @@ class DiskFiles:
 
     def _lacking(self, files: Collection[LargeFile], dying: Collection[str], durably: bool) -> list[LargeFile]:
         lacking = [file for file in files if file.sha256 in dying or _size(self._path(file.sha256)) != file.size_bytes]
-        if durably and not lacking:  # a process may have died between the rename and its sync
+        if durably and not lacking:  # a process may have died after renaming a file, but before syncing the folder
             for folder in {folder for file in files for folder in self._path(file.sha256).parents[:3]}:
                 fsync(folder)
         return lacking
@@ -152,7 +152,7 @@ class DiskFiles:
 
 
 class _Reading:
-    """Reads one file, and verifies it if it is read from the start. ``piece`` runs in a worker thread."""
+    """Reads one file. The content is verified only if the read starts at offset 0. ``piece`` runs in a worker thread."""
 
     def __init__(self, path: Path, file: LargeFile, offset: int) -> None:
         self.left = file.size_bytes - offset

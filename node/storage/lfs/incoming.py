@@ -27,7 +27,7 @@ class DiskIncomingFile:
         self._spare_bytes = spare_bytes
         self._hash = sha256()
         self._descriptor: int | None = None
-        """Stays open from the first write on, because ``fsync`` on a new descriptor may miss an earlier write error."""
+        """Kept open after the first write, because ``fsync`` on a new descriptor may not report an earlier write error."""
 
     async def append(self, piece: bytes) -> None:
         if self._spare_bytes() <= 0:
@@ -78,7 +78,7 @@ class DiskIncomingFile:
             for folder in self._target.parents[:3]:
                 fsync(folder)
         except OSError:
-            if new:  # remove the file, because a later fsync would succeed without making it durable
+            if new:  # remove the file: a later fsync would report success even though the data is not durable
                 self._target.unlink(missing_ok=True)
             raise
 

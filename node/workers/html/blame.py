@@ -15,7 +15,7 @@ from node.workers.html.job import PageJob, PageResult
 from node.workers.html.rendering import render
 
 RESERVE_S = 0.7
-"""The part of the page's time reserved for rendering. Lines that git has not traced by then are shown without a commit."""
+"""The time reserved for rendering. When only this much is left, git is stopped, and untraced lines show no commit."""
 
 _HEAD = re.compile(rf"({OID_PATTERN}) \d+ (\d+) (\d+)".encode())
 
@@ -51,7 +51,7 @@ def show(git: Git, job: PageJob) -> PageResult:
 
 
 def _git_line_numbers(content: bytes, count: int) -> list[int]:
-    """Maps displayed line numbers to git's. Git ends a line at every 0x0A byte, even inside a UTF-16 character."""
+    """Maps displayed line numbers to git's line numbers. Git ends a line at every 0x0A byte, even inside a UTF-16 character."""
     if not (charset := wide_charset(content)):
         return list(range(1, count + 1))
     lines = content.decode(charset, "replace").split("\n")
@@ -59,7 +59,7 @@ def _git_line_numbers(content: bytes, count: int) -> list[int]:
 
 
 def _commits_by_line(git: Git, output: bytes) -> dict[int, Commit]:
-    """Parses ``--incremental``, which may be cut off. Each record ends with ``filename``; a commit is described only once."""
+    """Parses possibly truncated ``--incremental`` output. Each record ends with ``filename``; each commit is described once."""
     commits: dict[str, Commit] = {}
     lines: dict[int, str] = {}
     oid, numbers, fields = "", range(0), dict[bytes, bytes]()

@@ -42,7 +42,7 @@ def log(git: Git, job: PageJob) -> PageResult:
 
 
 def one(git: Git, job: PageJob) -> PageResult:
-    """Like ``git show``, shows the annotation of a tag, and then a commit, a tree or a file."""
+    """Shows a commit, tree or file. For an annotated tag, shows the annotation first, like ``git show``."""
     git.advise("show", job.rev)
     found, named = git.object(job.oid, job.rev), job.tag_oid or job.oid
     annotations = b"" if found.oid.startswith(named) else tags.annotations(git, job, named)
@@ -52,7 +52,7 @@ def one(git: Git, job: PageJob) -> PageResult:
 
 
 def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
-    """Shows a commit. A merge is compared with its first parent. A subject too long for the heading is repeated in the body."""
+    """Shows a commit, comparing a merge with its first parent. If the heading truncates the subject, the body repeats it."""
     (commit,) = git.commits("-n1", oid)
     part = "%B" if len(commit.subject) >= LONG_SUBJECT else "%b"
     body, whole = git.limited_output("log", "-n1", f"--format={part}", oid, bytes_max=MESSAGE_BYTES_MAX)
@@ -70,7 +70,7 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
 
 
 def _having(refs: list[str], git: Git) -> list[str]:
-    """Selects the default branch if ``refs`` has it, or else a few other branches. Adds the oldest tag (the first release)."""
+    """Picks the default branch if it is in ``refs``, otherwise a few branches. Also picks the oldest tag (first release)."""
     head = text_of(git.output("symbolic-ref", "HEAD")).strip() if refs else ""
     branches = sorted((ref for ref in refs if ref.startswith("refs/heads/")), key=lambda ref: ref != head)
     tags = [ref for ref in refs if ref.startswith("refs/tags/")]

@@ -30,7 +30,7 @@ _HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
 
 
 class Row(NamedTuple):
-    """``sign`` is git's prefix: space, plus, minus, or @ for a remark. ``old`` or ``new`` is 0 if that side lacks the line."""
+    """``sign`` is git's prefix: space, +, -, or @ for a note. ``old`` and ``new`` are line numbers, or 0 if absent."""
 
     sign: Literal[" ", "+", "-", "@"]
     old: int
@@ -46,7 +46,7 @@ class File(ChangedFile):
 
     @property
     def encoding(self) -> str:
-        """The encoding to display, or "" for UTF-8. It is shown since the changed lines of a re-encoded file look identical."""
+        """The encoding to display, or "" for UTF-8. Without it, the diff of a re-encoded file would seem to change nothing."""
         return "" if set(self.charsets) <= {UTF_8} else " → ".join(dict.fromkeys(self.charsets))
 
     @property
@@ -55,7 +55,7 @@ class File(ChangedFile):
 
     @property
     def lines(self) -> Iterator[tuple[Row, Markup]]:
-        """Each row with its text as HTML."""
+        """Yields each row together with its text as HTML."""
         return zip(self.rows, marked("".join(row.sign for row in self.rows), [row.text for row in self.rows]), strict=True)
 
     @property
@@ -99,7 +99,7 @@ def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
     if job.file and not complete:
         raise TooMuch
     hunks = dict(_hunks(text_of(patch))) if complete else {}
-    for file in shown:  # git shows a file that became a link as deleted, and then as new
+    for file in shown:  # if a file became a symlink, git shows a deletion followed by an addition
         file.rows = hunks.get((file.old_oid, file.oid)) or _both(hunks, file)
         _decode_rows(file)
     binary = [file for file in shown if complete and file.binary and Path(file.path).suffix.lower() not in IMAGES]
@@ -123,7 +123,7 @@ def _decode_rows(file: File) -> None:
 
 
 def _compare_as_text(git: Git, job: PageJob, file: File, rows_max: int) -> None:
-    """Compares UTF-8 copies of a UTF-16 file, which git treats as binary. Large files and other binary files are left alone."""
+    """Diffs a UTF-16 file by converting it to UTF-8, since git treats UTF-16 as binary. Skips large and truly binary files."""
     oids = file.old_oid, file.oid
     if any(is_binary(git.blob(oid, SNIFF_BYTES)) for oid in oids if not is_zero(oid)):
         return

@@ -1,6 +1,6 @@
 """Lists the commits of a file across renames.
 
-``git log --follow`` omits merges, and misses a rename among the commits that ``--skip`` drops. So this module lists the
+``git log --follow`` omits merges, and misses renames in commits skipped by ``--skip``. So this module lists the
 ordinary history of one name at a time. If a commit added that name by a rename, the list continues with the earlier name,
 starting at the parent of that commit.
 """
@@ -11,15 +11,15 @@ from node.workers.charsets import text_of
 from node.workers.git import Git, TooMuch
 
 RESERVE_S = 1.0
-"""The part of the page's time limit that the search for earlier names must leave for the remaining work."""
+"""The search for earlier names stops this long before the page's deadline, to leave time for the remaining work."""
 
 
 @dataclass(slots=True)
 class History:
     oids: list[str] = field(default_factory=list)
-    """The commits, the newest first."""
+    """The commit ids, newest first."""
     renames: dict[str, tuple[str, str]] = field(default_factory=dict)
-    """The earlier and the later path, for each commit that renamed the file."""
+    """Maps each commit that renamed the file to the old path and the new path."""
     hurried: bool = False
     """Whether time ran out before the file could be followed to an earlier name."""
 
@@ -33,12 +33,12 @@ def history_of(git: Git, commit: str, path: str, count: int) -> History:
         except TooMuch:
             if not history.oids:
                 raise
-            history.hurried = True  # the commits under the later names are still worth showing
+            history.hurried = True  # the commits found so far are still worth showing
             break
         for added, parent in additions:
             if earlier := _earlier_path(git, history, parent, added, path):
                 history.renames[added] = earlier, path
-                # Omit older commits for this path. They belong to another file, or precede a rename away from this path.
+                # Omit this path's older commits. They belong to another file, or to this file before an earlier rename.
                 history.oids += oids if oids[-1] == added else _log(git, path, left, commit, f"^{parent}")[0]
                 commit, path = parent, earlier
                 break

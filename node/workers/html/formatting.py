@@ -27,7 +27,7 @@ _RECENT = re.compile(rb"\x00(\d{1,12})\x00")
 
 
 def environment(*folders: Path) -> Environment:
-    """Finds templates in these folders, and in this package's own template folder."""
+    """Creates an environment that loads templates from ``folders`` and from this package's template folder."""
     made = Environment(
         loader=FileSystemLoader((*folders, TEMPLATES)),
         autoescape=True,
@@ -69,7 +69,7 @@ def name(text: object) -> Markup:
 
 
 def when(at_s: float) -> Markup:
-    """Renders a time. Because pages are cached, a recent time is a placeholder that ``with_times`` replaces with the age."""
+    """Renders a time. Recent times become placeholders, since pages are cached; ``with_times`` later fills in the age."""
     at_s = min(max(int(at_s), 0), TIME_MAX_S)
     at, now = datetime.fromtimestamp(at_s, UTC), datetime.now(UTC)
     words = f"\x00{at_s}\x00" if -DAY_S < now.timestamp() - at_s < RECENT_S else day(at, now)
@@ -91,7 +91,7 @@ def ago(at_s: int, now_s: float) -> str:
 
 
 def day(at: datetime, now: datetime) -> str:
-    """Formats a date, without the year if it is the current one."""
+    """Formats a date, omitting the year for dates in the current year."""
     return f"{at.day} {at:%B}" if at.year == now.year else f"{at.day} {at:%B %Y}"
 
 

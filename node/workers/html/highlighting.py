@@ -21,7 +21,7 @@ from pygments.util import ClassNotFound
 from node.workers.charsets import visible
 
 _ALARMS = ((signal.ITIMER_PROF, signal.SIGPROF, 1.5), (signal.ITIMER_REAL, signal.SIGALRM, 3.5))
-"""The CPU and wall-clock time limits. The latter is higher, since even a harmless file takes longer on a busy machine."""
+"""The CPU and wall-clock time limits. The wall-clock limit is higher, because a busy machine slows even harmless files."""
 
 COLOURED_LENGTH_MAX = 512 * 1024
 

@@ -12,11 +12,11 @@ class PageResult(Result):
     html: bytes = b""
     status: int = 200
     commit: str = ""
-    """The full id of the commit that is shown."""
+    """The full id of the displayed commit."""
     oid: str = ""
     """The id of the object to download."""
     large_file: str = ""
-    """The large file that the object points to, if it is a Git LFS pointer."""
+    """If the object is a Git LFS pointer, the large file that it points to."""
     charset: str = ""
     """The encoding of a raw file, or an empty string for a binary file."""
     has_blame: bool = False

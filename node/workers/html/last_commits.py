@@ -1,7 +1,7 @@
 """Finds the last commit of every entry of a folder in one walk. The results match ``git log -1 -- PATH``.
 
 An entry is traced from a commit to the first parent that has an identical entry. If there is no such parent, the commit changed
-the entry. So the walk enters only the merged branches that changed an entry. The process caches how far each entry was traced.
+the entry. So the walk enters a merged branch only if that branch changed an entry. Each worker caches its progress.
 A walk that ran out of time continues at the next request, and a walk after a push reads only the new commits.
 """
 
@@ -19,7 +19,7 @@ from node.workers.html.job import PageJob
 
 WALK_S = 3.5
 RESERVE_S = 0.6
-"""The part of the page's time limit that the history walk must leave for the remaining work."""
+"""The history walk stops this long before the page's deadline, to leave time for the remaining work."""
 
 _ENTRIES = {each: re.compile(rb"[^\0]+\0.{%d}" % each.oid_bytes, re.DOTALL) for each in ObjectFormat}
 _PARENT = re.compile(f"\nparent ({OID_PATTERN})".encode())
@@ -29,7 +29,7 @@ _FOLDER = b""
 """Represents the folder itself in a list of entries. The real entries are in the raw format of a tree object."""
 
 _progress = BoundedDict[tuple[object, ...], dict[bytes, str]](128)
-"""For each folder and starting commit, the oldest commit that each entry was traced to."""
+"""Caches how far back each entry has been traced, keyed by folder and starting commit."""
 
 
 def last_commits(git: Git, job: PageJob, start: str, names: Collection[str]) -> dict[str, Commit]:
@@ -95,7 +95,7 @@ class _Walk:
             heapq.heappush(self._queue, (-self._load(oid)[0], oid))
 
     def _read(self, oid: str) -> tuple[int, list[str], bytes]:
-        """A commit's time, its parents, and its version of the folder."""
+        """Returns the commit's time, its parents, and the folder's tree in that commit."""
         commit, tree = self._reader.contents(oid, f"{oid}:{self._path}")
         if commit is None:
             raise Unreadable(f"missing object {oid}")

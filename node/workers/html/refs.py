@@ -1,4 +1,4 @@
-"""Branches and tags, the newest first."""
+"""The page that lists branches and tags, newest first."""
 
 import re
 from itertools import takewhile
@@ -54,7 +54,7 @@ def show(git: Git, job: PageJob) -> PageResult:
 
 
 def link_names(git: Git, refs: list[str]) -> dict[str, str]:
-    """An unambiguous name for each of these refs."""
+    """Returns an unambiguous name for each ref."""
     rivals = [
         rival for ref in refs for rival in takewhile(ref.__ne__, candidates(short_name(ref))) if rival.startswith("refs/")
     ]

@@ -48,7 +48,7 @@ def show(git: Git, job: PageJob) -> PageResult:
 
 
 def _names(paths: list[str], query: str) -> list[str]:
-    """Returns the paths that contain every word. File names that contain the last word sort first, then shorter paths."""
+    """Returns the paths containing every word. Paths with the last word in their file name sort first, then shorter paths."""
     words = query.lower().split()
     found = [path for path in paths if all(word in path.lower() for word in words)]
     return sorted(found, key=lambda path: (words[-1] not in path.lower().rpartition("/")[2], len(path))) if words else found

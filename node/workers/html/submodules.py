@@ -13,7 +13,7 @@ from node.workers.submodules import Submodule, page_elsewhere, repository_here, 
 class Linked(NamedTuple):
     submodule: Submodule
     href: str
-    """The URL of the pinned commit for a submodule on this server. For other submodules, their web page, or "" if unknown."""
+    """The URL of the pinned commit if the submodule is on this server, otherwise of its web page. Empty if unknown."""
 
 
 def show(git: Git, job: PageJob, entry: Entry) -> bytes:
@@ -22,7 +22,7 @@ def show(git: Git, job: PageJob, entry: Entry) -> bytes:
 
 
 def linked(git: Git, job: PageJob, entries: Sequence[Entry]) -> dict[str, Linked]:
-    """Returns the entries that ``.gitmodules`` describes, by path."""
+    """Maps the path of each submodule entry to its link. Omits submodules that are missing from ``.gitmodules``."""
     pinned = {entry.path: entry.oid for entry in entries if entry.mode == SUBMODULE}
     described = submodules_of(git, job.oid) if pinned else {}
     return {path: Linked(each, _href(job, each.url, pinned[path])) for path, each in described.items() if path in pinned}

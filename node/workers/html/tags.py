@@ -1,4 +1,4 @@
-"""The annotation of a tag, which is shown above the object that the tag points to."""
+"""Renders a tag's annotation, which is shown above the tagged object."""
 
 import re
 
@@ -10,14 +10,14 @@ from node.workers.identities import identity_in
 
 TAG_BYTES_MAX = 1024**2
 NESTED_MAX = 4
-"""The maximum number of tags that are shown when tags point to other tags."""
+"""The maximum number of tags to show from a chain of nested tags."""
 
 _HEADERS = re.compile(r"object ([0-9a-f]+)\ntype (\w+)\ntag (.*)")
 _SIGNATURE = re.compile(r"^-----BEGIN (?:PGP SIGNATURE|SSH SIGNATURE|SIGNED MESSAGE)-----$", re.MULTILINE)
 
 
 def annotations(git: Git, job: PageJob, oid: str) -> bytes:
-    """Renders the tag object ``oid``, and the tags that it points to."""
+    """Renders the tag object ``oid`` and any nested tags."""
     html = b""
     for _ in range(NESTED_MAX):
         output, complete = git.limited_output("cat-file", "tag", oid, bytes_max=TAG_BYTES_MAX)

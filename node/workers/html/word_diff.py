@@ -1,4 +1,4 @@
-"""Marks the changed part of a line in a diff, which is everything between the common leading and trailing words."""
+"""Highlights the changed part of a diff line: everything except the unchanged words at its start and end."""
 
 import re
 from collections.abc import Sequence

@@ -36,7 +36,7 @@ class Builder:
         return oid
 
     def refer_to(self, oid: str) -> str:
-        """Returns ``oid``. The empty tree is added to the pack, because git reports it as present even if it is not stored."""
+        """Returns ``oid``. If it is the empty tree, adds it to the pack, because git reports that tree even if not stored."""
         return self.add(Tree()) if oid == self._format.empty_tree else oid
 
     def blob(self, content: bytes) -> str:
@@ -44,7 +44,7 @@ class Builder:
 
     def commit(self, tree: str, parents: list[str], asked: Authored, signature: str | None = None) -> Parsed:
         made = Commit()
-        made.object_format = self.dulwich_format  # the format decides the name of the signature's header
+        made.object_format = self.dulwich_format  # the format determines the name of the signature header
         made.tree, made.parents = object_id(self.refer_to(tree)), [object_id(parent) for parent in parents]
         made.author, made.author_time, made.author_timezone = self.identity(asked.author or asked.committer)
         made.committer, made.commit_time, made.commit_timezone = self.identity(asked.committer or asked.author)
@@ -54,7 +54,7 @@ class Builder:
         return Parsed.of(self.add(made), made.as_raw_string())
 
     def identity(self, person: Person | None) -> tuple[bytes, int, int]:
-        """Returns the name and address, the seconds since 1970, and the seconds east of UTC."""
+        """Returns the name with the email address, the Unix time, and the UTC offset in seconds."""
         person = person or self.caller
         date = person.date or self._now
         seconds = int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
@@ -99,7 +99,7 @@ class TreeEditor:
         folder.tree[name] = mode, object_id(oid)
 
     def delete(self, path: str) -> None:
-        """Deletes an entry, and the folders that become empty."""
+        """Deletes an entry, and any folders that become empty as a result."""
         folder, name = self._parent(path)
         if name not in folder.tree:
             raise Refused(f"{path} cannot be deleted: it does not exist.")
@@ -142,7 +142,7 @@ def object_id(oid: str) -> ObjectID:
 
 
 def _names(path: str) -> list[bytes]:
-    """Validates and splits a path. Git itself refuses the spellings that only Windows or macOS would confuse with ``.git``."""
+    """Validates and splits a path. Windows and macOS aliases of ``.git`` are not checked here, because git refuses them."""
     names = path.encode().split(b"/")
     check_length(path.encode())
     if re.search(r"[\x00-\x1f\x7f]", path):

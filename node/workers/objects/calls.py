@@ -1,4 +1,4 @@
-"""The jobs that a node sends to a worker for REST requests, their result, and the request bodies that the worker decodes."""
+"""Defines the worker jobs for REST requests, their result type, and the request bodies."""
 
 import json
 from datetime import datetime
@@ -29,7 +29,7 @@ class Refused(Exception):
 
 
 class CallResult(Result):
-    """A REST response, with the objects to push first if the request is a write."""
+    """A REST response. For a write, it also contains the objects that must be pushed before responding."""
 
     body: bytes = b""
     compressed: bool = False
@@ -56,7 +56,7 @@ class Call(Job[CallResult], frozen=True, kw_only=True):
     web_url: str
     """The repository's URL in the web UI. ``api_url`` is its URL in the API."""
     own_urls: tuple[str, ...] = ()
-    """The cluster's base URLs, which identify the submodules that it hosts."""
+    """The cluster's base URLs, used to recognize submodules hosted on this cluster."""
     media: str = ""
     base: str = ""
     base_oid: str = ""
@@ -97,7 +97,7 @@ def decoded(body: bytes, shape: type[Body]) -> Body:
 
 
 def check_unique_fields(body: bytes) -> None:
-    """Raises ``Refused`` if a decoded body has a field twice, as the rest of the native API does."""
+    """Raises ``Refused`` if the body has a duplicate field. The rest of the native API also rejects duplicates."""
 
     def check(pairs: list[tuple[str, object]]) -> None:
         if len(dict(pairs)) != len(pairs):

@@ -1,6 +1,6 @@
 """Refuses the paths and files that git can store, but that make ``git clone`` or ``git status`` fail.
 
-The push that follows runs fsck, which refuses the rest: the NTFS and HFS+ spellings of ``.git``, a ``.gitmodules`` that is a
+The subsequent push runs fsck, which refuses other problems: NTFS and HFS+ aliases of ``.git``, a ``.gitmodules`` that is a
 link or has a dangerous URL, and duplicate entries. Only changed entries are checked, so that a commit can repair a bad tree.
 """
 
@@ -21,7 +21,7 @@ _ENCODING = b"working-tree-encoding"
 
 
 def check_changes(git: Git, parent: str, tree: str) -> None:
-    """Checks the entries of a stored tree that differ from the commit ``parent``, which is empty for a root commit."""
+    """Checks the entries of ``tree`` that differ from the commit ``parent``. For a root commit, ``parent`` is empty."""
     words = ("diff-tree", "-r", "-z", "--no-renames", "--diff-filter=d", parent or git.object_format.empty_tree, tree)
     fields = git.output(*words, bytes_max=CHANGES_BYTES_MAX).split(b"\0")
     with git.reader() as reader:

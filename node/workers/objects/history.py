@@ -11,7 +11,7 @@ from node.workers.objects.shapes import Json, escaped, result_of
 FILES_MAX = 300
 PATCHES_BYTES_MAX = 2 * 1024**2
 COUNT_S, ONLY_COUNT_S = 0.05, 3.0
-"""Time limits for counting commits for the last-page link. ``per_page=1`` gets longer, as clients use it to get a count."""
+"""Time limits for counting commits for the last-page link. The longer is for ``per_page=1``, which clients use to count."""
 
 _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 
@@ -48,7 +48,7 @@ def summary(git: Git, call: Call) -> CallResult:
 def commit(git: Git, call: Call) -> CallResult:
     try:
         oid = git.commit_id(call.oid, call.rev)
-    except Absent as absent:  # clients take 404 for a missing repository
+    except Absent as absent:  # not a 404, which clients would read as a missing repository
         raise Refused(f"No commit found for SHA: {call.rev}") from absent
     if call.media == "sha":
         return result_of(oid.encode(), oid=oid)
@@ -95,7 +95,7 @@ def compare(git: Git, call: Call) -> CallResult:
 
 
 def _patches(git: Git, known: str, tip: str) -> CallResult:
-    """Returns the commits that ``tip`` has and ``known`` lacks, as e-mails for ``git am``. Git omits merges."""
+    """Returns the commits in ``known..tip`` as emails for ``git am``. Git omits merges."""
     revisions = (f"{known}..{tip}",) if known else ("--root", tip)
     return result_of(git.output("format-patch", "--stdout", "--no-signature", *revisions, "--"))
 

@@ -53,8 +53,8 @@ def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str
 
 
 def _link_packs(source: Path, target: Path) -> None:
-    """Links the packs as cruft packs, marked by a ``.mtimes`` file. Otherwise, when git writes an object that a pack already
-    contains, it would update that pack's mtime instead, and the node would suspect damage."""
+    """Links the packs as cruft packs, marked by a ``.mtimes`` file. Otherwise git would update a pack's mtime whenever it
+    writes an object that is already in that pack, and the node would mistake the new mtime for damage."""
     target.mkdir()
     for index in source.glob("*.idx"):
         for file in (index, index.with_suffix(".pack")):

@@ -78,7 +78,7 @@ def ref(git: Git, call: Call) -> CallResult:
 
 
 def tags(git: Git, call: Call) -> CallResult:
-    """Omits the tags of blobs and trees, which have no commit to link to."""
+    """Omits tags that point to blobs or trees, because they have no commit to link to."""
 
     def shown(name: str, oid: str) -> Json:
         archives = {f"{form}_url": f"{call.api_url}/{form}/{shapes.escaped(name)}" for form in ("zipball", "tarball")}

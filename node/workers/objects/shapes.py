@@ -66,7 +66,7 @@ def content(call: Call, rev: str, entry: Entry, submodule_url: str = "") -> Json
 
 
 def entry_links(call: Call, rev: str, entry: Entry, submodule_url: str = "") -> Json:
-    """Returns the URLs of an entry. If no URL can contain the entry's path, the URLs name its object instead."""
+    """Returns the URLs of an entry. If the entry's path cannot appear in a URL, the URLs use its object id instead."""
     path, rev = escaped(entry.path), escaped(rev)
     url, place = f"{call.api_url}/contents/{path}?ref={rev}", f"{rev}:{path}"
     if entry.mode == SUBMODULE:

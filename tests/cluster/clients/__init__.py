@@ -1,1 +1,1 @@
-"""Tests of what git, SSH, REST and other clients see of a cluster."""
+"""Tests a cluster from the outside, with git, SSH, REST and other clients."""

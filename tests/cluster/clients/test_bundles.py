@@ -1,6 +1,6 @@
 """Tests cloning from four nodes behind nginx, configured as in docs/caching.md. One node has no copy of the repository.
 
-git before 2.40 does not ask for bundles, so it is given the bundle's address. ``tools/clients all`` installs a newer git if
+git before 2.40 does not ask for bundles, so the tests pass it the bundle's URL. ``tools/clients all`` installs a newer git if
 possible. ``GITQUORUM_TEST_CLONED`` names a repository to clone instead of a generated one.
 """
 

@@ -130,7 +130,7 @@ def test_a_clone_without_blobs_fetches_them_later_from_another_node(
 
 
 @over("direct", "ssh")
-def test_push_from_a_shallow_clone_has_full_history_on_every_node(cluster: Cluster, pushed: str, tmp_path: Path) -> None:
+def test_all_nodes_have_the_full_history_after_a_shallow_push(cluster: Cluster, pushed: str, tmp_path: Path) -> None:
     copy = cluster.clone(3, pushed, tmp_path / "copy", "--depth=1")
     oid = copy.commit("from the shallows")
     copy.git("push", "--quiet", cluster.url(2, pushed), "main")
@@ -276,7 +276,7 @@ def test_compressed_requests_are_accepted_for_fetch_and_push(cluster: Cluster, p
 # ---------------------------------------------------------------- refusals
 
 
-def test_refs_outside_the_writable_namespaces_are_refused_one_by_one(cluster: Cluster, pushed: str, work: Work) -> None:
+def test_only_refs_outside_the_writable_namespaces_are_refused(cluster: Cluster, pushed: str, work: Work) -> None:
     foreign = [f"refs/replace/{work.tip('main~1')}", "refs/pull/1/head", "refs/changes/01/1/1", "refs/conflicts/1"]
     foreign += ["refs/home/x", "refs/remotes/origin/x"]
     refused = work.git(

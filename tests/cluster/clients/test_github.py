@@ -56,7 +56,7 @@ MODELS = {
 def unused(monkeypatch):
     """Validates every JSON response, and returns the set of routes that have not yet answered successfully."""
     routes, send = set(ROUTES) - {each for each in ROUTES if each.path.endswith("/graphql")}, requests.Session.send
-    routes -= set(ROUTES[: len(SETTINGS)])  # tests/integration/api/github/test_settings.py calls these
+    routes -= set(ROUTES[: len(SETTINGS)])  # these are covered by tests/integration/api/github/test_settings.py
     routes -= {each for each in ROUTES if re.search("/(status|releases)", each.path)}  # integration tests validate these
 
     def checked(session, prepared, **options):

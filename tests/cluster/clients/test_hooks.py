@@ -23,7 +23,7 @@ pytestmark = pytest.mark.cluster
 
 
 class People:
-    """A cluster with access control and accounts for bob and eve. One webhook address is allowed, but has no listener yet."""
+    """A cluster with access control and accounts for bob and eve. It allows one webhook address, where nothing listens yet."""
 
     def __init__(self, folder: Path) -> None:
         self.cluster = Cluster(folder, "direct", base_port=free_port_range(len(NODES) + 1))
@@ -79,7 +79,7 @@ def people(tmp_path: Path) -> Iterator[People]:
 
 
 @pytest.mark.slow
-def test_a_hook_works_from_its_first_event_to_its_removal(people: People, tmp_path: Path) -> None:
+def test_a_webhook_can_be_added_used_and_removed(people: People, tmp_path: Path) -> None:
     cluster, add = people.cluster, f"hook add ci {people.target}/s3cr3t --repos"
     people.types("bob", "repo create bob/web")
     refused = people.types("bob", f"hook add ci {cluster.url(1)}/ --repos bob/*", ok=False)

@@ -49,7 +49,7 @@ LARGE = os.urandom(200_000)
 
 
 def litter(cluster: Cluster) -> dict[int, set[str]]:
-    """Returns the files that unfinished pushes left on each node. Ignores the quarantine of an idle, prestarted index-pack."""
+    """Returns each node's leftover files from unfinished pushes. Ignores the quarantine of an idle, prestarted index-pack."""
     return {node: {path for path in cluster.leftovers(node) if "/.warm-" not in path} for node in NODES}
 
 
@@ -178,7 +178,7 @@ def test_stock_git_shows_the_pusher_why_a_tree_was_refused(rabbitmq: Cluster, wo
     assert "(unpacker error)" in refused.err
 
 
-def test_a_wrong_old_value_is_refused_with_the_current_value(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
+def test_the_error_for_a_wrong_old_value_shows_the_current_value(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
     name, things = target
     tip = things[-1]
     child = commit(things[1], tip)
@@ -405,7 +405,7 @@ class Forger:
     """Sends peer messages to nodes, signed with a stolen or invented key."""
 
     def __init__(self, cluster: Cluster, name: str, *, key_of: int | None, cluster_name: str | None = None) -> None:
-        """``key_of`` is the node whose key is stolen. If ``key_of`` is ``None``, a new key is generated."""
+        """Signs with the key of node ``key_of``, or with a newly generated key if ``key_of`` is ``None``."""
         self.cluster = cluster
         self.repository = RepoId(name.lower())
         config = Config.from_file(cluster.home / f"node-{key_of or 2}" / "node.toml")
@@ -437,7 +437,7 @@ class Forger:
         return answer
 
     def take_epoch(self) -> None:
-        """Asks a peer for the impersonated node's journal epoch and uses it, since nodes ignore messages from other epochs."""
+        """Adopts the impersonated node's journal epoch, as reported by a peer. Nodes ignore messages from other epochs."""
         (tagged,) = self.post(1, "ping", self.sealed(Ping(), 1)).json["letters"]
         self.epoch = JournalEpoch(**tagged["body"]["seen"])
 
@@ -452,7 +452,7 @@ class Forger:
         return Change(self.repository, base, ChangeKind.UPDATE, (request,))
 
     def messages(self, base: Position, oid: str) -> list[Message]:
-        """Returns every message that could change state, each with a ballot that is higher than any existing ballot."""
+        """Returns one message of every state-changing kind. Their ballot is higher than any existing ballot."""
         ballot = Ballot(10**9, self.me, 1)
         change, digest = self.change(base, oid), self.voters.digest
         votes = tuple(SignedVote(node, 1, b"\0" * 64) for node in self.voters.nodes)
@@ -477,7 +477,7 @@ def standing(cluster: Cluster, name: str) -> tuple[Position, str]:
 
 @pytest.fixture
 def aimed(cluster: Cluster, work: Work) -> tuple[Cluster, str]:
-    """Creates a repository with one branch. A node that uses a broker accepts only queries over HTTP, not other messages."""
+    """Creates a repository with one branch. If a node uses a broker, the only messages it accepts over HTTP are queries."""
     name = cluster.create(label="forged")
     work.commit()
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")

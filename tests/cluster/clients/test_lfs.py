@@ -85,7 +85,7 @@ def test_an_interrupted_download_resumes_and_a_corrupt_copy_is_replaced(direct: 
     assert on_disk(direct, 3, logo).read_bytes() == logo
 
 
-def test_verify_replaces_a_corrupt_copy_and_reports_a_file_lost_on_all_nodes(direct: Cluster, work: Work) -> None:
+def test_verify_repairs_a_corrupt_copy_and_reports_an_unrecoverable_file(direct: Cluster, work: Work) -> None:
     name, logo = direct.create(), os.urandom(100_000)
     track(work, logo=logo)
     work.git("push", direct.url(1, name), "main")
@@ -106,7 +106,7 @@ def test_verify_replaces_a_corrupt_copy_and_reports_a_file_lost_on_all_nodes(dir
     wait(lambda: not any(direct.get(node, "/health").body["lfs_missing"] for node in NODES), PATIENCE_S, "all have it again")
 
 
-def test_a_lock_blocks_another_user_until_an_admin_removes_it(ssh: SshCluster, work: Work, tmp_path: Path) -> None:
+def test_a_lock_blocks_other_users_until_an_admin_unlocks_the_file(ssh: SshCluster, work: Work, tmp_path: Path) -> None:
     name, bob = ssh.create(), f"bob{os.getpid()}"
     track(work, logo=b"first")
     work.git("remote", "add", "origin", ssh.url(1, name))

@@ -183,7 +183,7 @@ def test_refs_are_paged_in_order_with_their_peeled_targets(rabbitmq: Cluster, wo
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_replicas_show_equal_digests_on_every_node(rabbitmq: Cluster, work: Work) -> None:
+def test_all_replicas_report_the_same_digest(rabbitmq: Cluster, work: Work) -> None:
     name = fresh()
     create(rabbitmq, 1, name)
     for _ in range(3):
@@ -335,7 +335,7 @@ def test_without_a_majority_only_local_reads_are_served(cluster: Cluster, work: 
 
 
 @pytest.mark.smoke
-def test_health_reports_when_peers_are_lost_and_when_they_return(rabbitmq: Cluster) -> None:
+def test_the_health_endpoint_reports_lost_and_recovered_peers(rabbitmq: Cluster) -> None:
     def health(node: int) -> dict[str, Any]:
         body: dict[str, Any] = get(rabbitmq, node, "/health").json
         return body
@@ -364,7 +364,7 @@ def test_health_reports_when_peers_are_lost_and_when_they_return(rabbitmq: Clust
 
 
 @pytest.mark.slow
-def test_health_and_doctor_report_a_lost_broker_and_the_suggested_fix_works(own_rabbitmq: Cluster) -> None:
+def test_doctor_reports_a_lost_broker_and_suggests_a_working_fix(own_rabbitmq: Cluster) -> None:
     own_rabbitmq.broker_kill()
     own_rabbitmq.kill(2)
     own_rabbitmq.start(2)

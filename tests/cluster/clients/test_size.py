@@ -1,6 +1,6 @@
 """Pushes, fetches, repairs and clones large files through three nodes with default settings.
 
-The first push is one file of ``GITQUORUM_TEST_SIZE_MIB`` (256). Two more pushes of smaller files add half that size.
+The first push is one file of ``GITQUORUM_TEST_SIZE_MIB`` (256). Two more pushes of smaller files add another 50 % in total.
 The test needs 9 times that size in disk space, for three replicas, the client, a clone, and one spare copy.
 """
 
@@ -106,7 +106,7 @@ def damage(pack: Path) -> None:
         file.write(bytes([byte ^ 1]))
 
 
-def test_large_files_pass_through_every_node_with_little_memory_use(roomy: Path) -> None:
+def test_large_files_are_transferred_with_little_memory_on_every_node(roomy: Path) -> None:
     source, copy = roomy / "source.git", roomy / "copy.git"
     git("init", "--quiet", "--bare", str(source), cwd=roomy)
     git("init", "--quiet", "--bare", str(copy), cwd=roomy)

@@ -127,7 +127,7 @@ def test_jgit_clones_fetches_and_pushes_with_a_deploy_key(ssh: SshCluster, name:
 
 
 @pytest.mark.slow
-def test_openssh_works_with_a_full_agent_a_shared_connection_and_32_clients(ssh: SshCluster, name: str, tmp_path: Path) -> None:
+def test_openssh_works_with_many_agent_keys_multiplexing_and_32_clients(ssh: SshCluster, name: str, tmp_path: Path) -> None:
     need("ssh-agent")
     usual = ssh_command(ssh.folder)
     with ExitStack() as stack:
@@ -169,7 +169,7 @@ def test_keys_are_added_listed_and_removed_through_the_cli(ssh: SshCluster, tmp_
 
 @pytest.mark.slow
 def test_host_keys_are_rotated_without_disrupting_clients(ssh: SshCluster, tmp_path: Path) -> None:
-    """OpenSSH learns new keys only if all old keys share one host name. Other clients need new known_hosts lines (S8)."""
+    """OpenSSH learns new keys only if all old keys are listed under one host name. Other clients must edit known_hosts (S8)."""
     file, known = ssh.home / "node-3" / "ssh.key", tmp_path / "known_hosts"
     known.write_text(before := "".join(f"cluster {key.public}\n" for key in read_host_keys(file)))
     by_name = f"{ssh_command(tmp_path, str(ssh.folder / 'id'))} -o HostKeyAlias=cluster -o UpdateHostKeys=yes"

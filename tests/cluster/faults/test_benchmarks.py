@@ -27,7 +27,7 @@ def bench(name: str, *arguments: str) -> dict[str, Any]:
     return found
 
 
-def test_in_doubt_benchmark_settles_every_push_after_killing_its_coordinator() -> None:
+def test_in_doubt_benchmark_settles_every_interrupted_push() -> None:
     seen = bench("in_doubt", "--kills", "3")
     assert seen["kills"] >= 3
     for way in ("before-decision", "before-commit-sent"):

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.cluster
 ROUNDS = int(os.environ.get("GITQUORUM_TEST_ROUNDS", "8"))
 
 GIT_S = 1.0
-"""The time that two concurrent git processes may add to a wait on a small machine."""
+"""The extra time allowed for running two git processes at once on a small machine."""
 
 STALE = re.compile(r"fetch first|stale info|non-fast-forward|remote rejected.*(fetch first|stale|changed|moved)")
 
@@ -86,7 +86,7 @@ def test_exactly_one_of_two_concurrent_pushes_to_a_branch_wins(cluster: Cluster,
 
 
 def begin_round(clone: Work, number: int) -> str:
-    """Creates a commit that the other clone does not have, on top of the last round's result."""
+    """Creates a commit in this clone only, on top of the previous round's winning commit."""
     clone.git("fetch", "--quiet", "origin")
     clone.git("reset", "--quiet", "--hard", "origin/main")
     return clone.commit(f"round {number} by {clone.path.name}")
@@ -183,7 +183,7 @@ def test_push_of_a_killed_client_is_applied_fully_or_not_at_all(cluster: Cluster
             pushing.kill()
             pushing.wait(10)
             assert cluster.ls_remote(2, name)["refs/heads/main"] in (first, oid)
-    # A push whose client is gone may still be in progress, and may still commit.
+    # A push may continue, and even commit, after its client has been killed.
     wait(lambda: work.git("push", cluster.url(1, name), "HEAD:main", ok=False).code == 0, PATIENCE_S, "pushed in the end")
     assert cluster.ls_remote(3, name) == {"refs/heads/main": oid}
     cluster.agree(name)

@@ -1,4 +1,4 @@
-"""Tests ``gitquorum drill`` on a real cluster: its report, the undoing of its faults, and that existing data is unchanged."""
+"""Tests ``gitquorum drill`` on a real cluster. A drill must report its results, undo its faults, and preserve existing data."""
 
 import json
 import signal
@@ -75,7 +75,7 @@ def test_drill_verifies_acknowledged_pushes_and_leaves_the_cluster_unchanged(sta
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.xdist_group("drill")
-def test_a_drill_that_is_interrupted_undoes_its_fault(staging: Cluster) -> None:
+def test_an_interrupted_drill_undoes_its_fault(staging: Cluster) -> None:
     command = [sys.executable, "-P", "-m", "node", "-C", str(staging.home), "drill", "--yes", "--only", "pause", "--hold", "50"]
     victim = psutil.Process(staging.pid(1))
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as drill:

@@ -2,7 +2,7 @@
 
 To leave a push in doubt, the tests use git's ``pre-push`` hook, which runs after git has read the refs and before it sends
 anything. A fault point (node/common/fault_points.py) kills the coordinator between the votes and the decision. The tests count
-its log lines, so that a fault that never fired fails the test.
+the fault point's log lines, and fail if the fault was never triggered.
 """
 
 import re
@@ -56,7 +56,7 @@ def refused_push(work: Work, url: str) -> tuple[Ran, float]:
 
 
 def where(cluster: Cluster, name: str, oid: str) -> set[int]:
-    """Returns the nodes whose history contains a change that set a ref to ``oid``."""
+    """Returns the nodes that have recorded a ref update to ``oid``."""
     return {
         node
         for node in NODES
@@ -166,7 +166,7 @@ def test_a_lagging_node_accepts_a_push_right_after_it_resumes(cluster: Cluster, 
 @pytest.mark.long
 @pytest.mark.slow
 @over("rabbitmq")
-def test_a_push_that_loses_its_quorum_midway_is_answered_in_time_and_settled(cluster: Cluster, work: Work) -> None:
+def test_a_push_is_answered_in_time_and_settled_after_a_quorum_loss(cluster: Cluster, work: Work) -> None:
     """Node 2 dies after git has read the refs. The coordinator may send a prepare before it notices the failure."""
     name = cluster.create()
     url = cluster.url(1, name)
@@ -217,7 +217,7 @@ def test_tx_show_eventually_reports_the_outcome_of_an_unanswered_push(cluster: C
     for _ in range(3):
         if "nothing was sent" not in clear(refused):
             break
-        # Git was so slow after its hook that node 1 already suspected both peers, which is not the scenario under test.
+        # Git was slow after its hook, so node 1 already suspected both peers. That is not the scenario under test.
         cluster.resume(2)
         cluster.resume(3)
         cluster.wait_ready()
@@ -406,7 +406,7 @@ def test_no_push_fails_when_the_broker_is_killed(own_rabbitmq: Cluster, tmp_path
 
 @pytest.mark.slow
 @over("rabbitmq")
-def test_acknowledged_pushes_survive_killing_all_nodes_at_once(cluster: Cluster, work: Work, tmp_path: Path) -> None:
+def test_acknowledged_pushes_survive_a_crash_of_all_nodes(cluster: Cluster, work: Work, tmp_path: Path) -> None:
     names = [cluster.create(node) for node in NODES]
     expected: dict[str, dict[str, str]] = {name: {} for name in names}
     for number in range(9):
@@ -479,7 +479,7 @@ def test_an_acknowledged_push_survives_an_immediate_kill_of_its_node(rabbitmq: C
     cluster.agree(name)
 
 
-def test_a_lagging_node_catches_up_with_small_and_large_packs_and_deletions(direct: Cluster, work: Work) -> None:
+def test_a_lagging_node_catches_up_on_pushes_of_any_size_and_on_deletions(direct: Cluster, work: Work) -> None:
     name, doomed = direct.create(), direct.create()
     work.commit()
     work.git("push", direct.url(1, name), "HEAD:main", "HEAD:refs/heads/gone")

@@ -1,6 +1,6 @@
 """Removes or renames ``data/`` or ``data/.journal``, or replaces it with an old copy, while a node is receiving pushes. The
 node's later writes could never be read back, so it must stop voting and rejoin by itself, whether or not it is killed first.
-The nodes are damaged in turn, so a push that one node failed to store would be lost when the next node is damaged.
+The nodes are damaged in turn. If one node failed to store a push, damaging the next node would lose that push.
 """
 
 import shutil
@@ -116,7 +116,7 @@ def test_a_node_without_its_journal_stops_voting_and_rejoins_by_itself(work: Wor
         pushes = Pushes(cluster, work, cluster.create())
         nodes, places = cycle(NODES), cycle(("", ".journal"))
         for kill in (False, True):
-            for strike in STRIKES:  # the number of faults is odd, so the second pass swaps each fault's target folder
+            for strike in STRIKES:  # the number of faults is odd, so in the second pass each fault hits the other folder
                 struck(cluster, pushes, next(nodes), next(places), strike, tmp_path / "old", kill=kill)
 
 

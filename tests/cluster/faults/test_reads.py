@@ -76,7 +76,7 @@ def test_strong_reads_are_monotonic_during_a_takeover(cluster: Cluster, work: Wo
     assert {served(cluster, node, name) for node in (1, 2, 3)} == {doubtful}
 
 
-def test_strong_reads_on_a_resumed_node_include_the_pushes_that_it_missed(cluster: Cluster, work: Work) -> None:
+def test_strong_reads_on_a_resumed_node_include_all_missed_pushes(cluster: Cluster, work: Work) -> None:
     """The node is frozen during five pushes, and receives the reads at the moment it resumes."""
     name = cluster.create()
     work.commit()
@@ -132,7 +132,7 @@ def test_a_partitioned_node_refuses_strong_reads_but_serves_local_reads(cluster:
     first = work.commit()
     work.git("push", cluster.url(1, name), f"HEAD:{MAIN}")
     cluster.start_with({"GITQUORUM_DRILLS": "true"}, 3)
-    version = cluster.agree(name)  # after the restart: the node may have died before its commit was written (J1)
+    version = cluster.agree(name)  # check after the restart: the node may have died before writing its commit (J1)
     git_local = ("-c", "http.extraHeader=X-Gitquorum-Consistency: local")
     with cut_off(cluster, 3):
         second = work.commit()

@@ -1,4 +1,4 @@
-"""Runs the commands in docs/recovery.md verbatim, each after the accident that its section describes."""
+"""Simulates each failure described in docs/recovery.md, and then runs the documented commands verbatim."""
 
 import json
 import os

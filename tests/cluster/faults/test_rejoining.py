@@ -1,5 +1,5 @@
 """Erases, rolls back and clones the disks of real nodes. The nodes must detect and repair this without an operator, unless a
-majority is gone (R4). Tests assert each fault's effect (a new incarnation), so that an ineffective fault fails the test.
+majority is gone (R4). Each test asserts that the node has a new incarnation, which proves that the fault took effect.
 """
 
 import shutil
@@ -78,7 +78,7 @@ def test_a_wiped_node_rejoins_and_its_vote_counts_again(cluster: Cluster, work: 
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_an_older_copy_of_a_data_directory_is_noticed(direct: Cluster, work: Work, tmp_path: Path) -> None:
+def test_a_rolled_back_data_directory_is_detected(direct: Cluster, work: Work, tmp_path: Path) -> None:
     name = direct.create()
     pushed(direct, work, name)
     direct.kill(3)

@@ -1,4 +1,4 @@
-"""Checks on real nodes that a second ``up`` finishes the work of a killed one, and that a rolling restart fails no request."""
+"""Tests on real nodes that an interrupted ``up`` can be rerun, and that no request fails during a rolling restart."""
 
 import itertools
 import os
@@ -42,7 +42,7 @@ defaults
 
 
 @pytest.mark.parametrize("wanted", [{"nodes": 2}, {"regions": "us:1,eu:1"}], ids=["growth", "regions"])
-def test_rerunning_the_up_command_finishes_adding_nodes_after_an_interruption(tmp_path, wanted):
+def test_an_interrupted_up_command_adds_the_remaining_nodes_when_rerun(tmp_path, wanted):
     home, usual = Home(tmp_path / "home"), {"base_port": free_port_range(2), "broker": "direct", "access": "open"}
 
     def prepare(_):

@@ -117,7 +117,7 @@ def fill(site: ClosedCluster, tmp_path: Path) -> tuple[Work, dict[str, str]]:
 
 
 def while_clients_push(site: ClosedCluster, tmp_path: Path, path: Path) -> dict[str, dict[str, str]]:
-    """Makes a backup while clients push. Returns the refs of each busy repository at the version in the backup."""
+    """Makes a backup while clients push. Returns each busy repository's refs as of the backed-up version."""
     stop, pushes = threading.Event(), [0] * CLIENTS
     copy, waited = Source.copy, list[int]()
 
@@ -254,7 +254,7 @@ def test_later_backups_are_incremental_and_verify_reports_damage(
     (path / pack).unlink()
     assert backup(site.url, path, None, output)["packs_copied"] == 1
 
-    # Restoring into a running cluster brings back a deleted repository, but not the grants that were deleted with it.
+    # Restoring into a running cluster recreates a deleted repository, but not its grants.
     site.do("DELETE", "/repos/acme/Web")
     assert restore(site.url, path, output)["restored"] == ["acme/web"]
     assert site.status_for(tokens["bob"], "/repos/acme/Web") == 404

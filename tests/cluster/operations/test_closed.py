@@ -1,4 +1,4 @@
-"""Tests a closed cluster, as ``gitquorum up`` creates it: commands work for the operator and fail without credentials."""
+"""Tests a cluster with access control, as created by ``gitquorum up``. Commands work for the operator, but not anonymously."""
 
 import re
 from collections.abc import Iterator
@@ -53,7 +53,7 @@ def test_every_command_works_for_an_operator_and_fails_without_credentials(close
 
 
 @pytest.mark.slow
-def test_the_folder_of_one_node_is_enough_to_act_as_operator(closed: Cluster) -> None:
+def test_the_folder_of_a_single_node_grants_operator_access(closed: Cluster) -> None:
     """A container has access only to the folder of its own node."""
     one = ("-C", str(closed.home / "node-2"))
     assert "Username: carol" in closed.cli(*one, "user", "add", "carol", "--admin").out
@@ -65,7 +65,7 @@ def test_the_folder_of_one_node_is_enough_to_act_as_operator(closed: Cluster) ->
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_git_forgets_a_wrong_password_but_not_an_unverifiable_password(closed: Cluster) -> None:
+def test_git_discards_a_password_only_if_it_is_known_to_be_wrong(closed: Cluster) -> None:
     store, url = closed.folder / "passwords", closed.url(1, "ada/web")
     helper = ("-c", "credential.helper=", "-c", f"credential.helper=store --file={store}")
     closed.cli("repo", "create", "ada/web")
@@ -99,7 +99,7 @@ def test_git_forgets_a_wrong_password_but_not_an_unverifiable_password(closed: C
 @pytest.mark.long
 @pytest.mark.slow
 def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster) -> None:
-    """Mirroring works after the node's cached permissions expire. Plain git fails, as it sends a password only after a 401."""
+    """Mirroring works even with expired cached permissions. Plain git fails, because it sends a password only after a 401."""
     closed.cli("repo", "create", "ada/app")
     work, copy = Work.init(closed.folder / "app"), closed.folder / "app.git"
     work.commit("first")

@@ -73,7 +73,7 @@ def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machin
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_nodes_on_three_machines_vote_catch_up_and_forward_over_tls(machines: Machines, tmp_path: Path) -> None:
+def test_nodes_on_separate_machines_replicate_and_forward_over_tls(machines: Machines, tmp_path: Path) -> None:
     assert request(machines.urls[0], "POST", "/repos", body={"repo_id": "alice/project"}).status == 201
     machines.stop(2)
     work, trusted = tmp_path / "work", {"GIT_SSL_CAINFO": str(tmp_path / "cert.pem")}
@@ -97,7 +97,7 @@ def test_nodes_on_three_machines_vote_catch_up_and_forward_over_tls(machines: Ma
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_nodes_with_and_without_mutual_tls_work_together_unless_strict_mode_is_on(machines: Machines) -> None:
+def test_mutual_tls_is_optional_unless_strict_mode_is_on(machines: Machines) -> None:
     machines.close()
     machines.start(0, GITQUORUM_MUTUAL_TLS="off")
     machines.start(1, GITQUORUM_MUTUAL_TLS="permissive")

@@ -25,7 +25,7 @@ def scraped(cluster: Cluster, node: int, until: Callable[[Figures], bool]) -> Fi
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_requests_neither_create_series_nor_appear_in_labels(direct: Cluster) -> None:
+def test_client_input_never_appears_in_metric_labels(direct: Cluster) -> None:
     """Client-chosen labels would leak names and create unbounded series (W3)."""
     chance, before = random.Random(1), scraped(direct, 1, lambda now: "repositories" in now)
     paths = (
@@ -54,7 +54,7 @@ def test_requests_neither_create_series_nor_appear_in_labels(direct: Cluster) ->
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_metrics_are_served_while_the_client_port_is_saturated_and_the_peers_are_down(direct: Cluster) -> None:
+def test_an_overloaded_and_isolated_node_still_serves_metrics(direct: Cluster) -> None:
     """Metrics must stay available on a partitioned or overloaded node (W2)."""
     direct.start_with({"GITQUORUM_CONNECTIONS_MAX": "8"}, 1)
     direct.kill(2, 3)

@@ -45,7 +45,7 @@ def test_a_local_cluster_adds_nodes_and_then_removes_its_first_node(tmp_path, wo
         work.git("push", cluster.url(2, name), "HEAD:refs/heads/main")
 
 
-def test_a_machine_joins_by_invitation_over_mutual_tls_and_changes_its_address(tmp_path, capsys, monkeypatch):
+def test_an_invited_machine_can_join_over_mutual_tls_and_change_its_address(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
     port = free_port_range(3)
     urls = [f"https://127.0.0.1:{port + offset}" for offset in range(3)]

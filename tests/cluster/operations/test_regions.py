@@ -1,4 +1,4 @@
-"""Tests every way to read from a read replica in a real two-region cluster, and runs short forms of ``tests.longruns.regions``.
+"""Tests all kinds of reads from a read replica in a real two-region cluster. Also runs ``tests.longruns.regions`` briefly.
 
 Clients read while the link is cut, so their answers cannot have come from the home region.
 """
@@ -100,7 +100,7 @@ def test_reads_in_a_remote_region_see_every_push_to_the_home_region(regions):
 
 @pytest.mark.skipif(compiler() is None, reason="the clocks need a C compiler")
 @pytest.mark.long
-def test_bounded_reads_stay_within_their_bound_despite_partitions_and_clock_jumps(regions):
+def test_read_staleness_stays_bounded_despite_partitions_and_clock_jumps(regions):
     assert not bounded(regions, bound_s=1, cut_s=3.0, rate=20, jump_s=0.1).bad
 
 
@@ -110,5 +110,5 @@ def test_every_conflict_policy_keeps_the_commits_of_both_regions(regions):
 
 
 @pytest.mark.long
-def test_recovery_names_the_pushes_that_were_lost_with_the_home_region(regions):
+def test_recovery_from_a_lost_home_region_lists_the_lost_pushes(regions):
     assert not recovery(regions, load_s=1.0, new_nodes=1).bad

@@ -1,4 +1,4 @@
-"""Pushes a password with stock git, reverts it and sweeps. Afterwards no file on any node may contain it."""
+"""Pushes a password with stock git, reverts the push, and runs a sweep. The password must then be gone from every node."""
 
 import os
 import secrets
@@ -64,7 +64,7 @@ def test_a_sweep_erases_a_pushed_password_from_every_file(tmp_path: Path, work: 
 
 
 @pytest.mark.long
-def test_a_node_that_rejoins_after_a_sweep_has_no_password_in_its_journal(tmp_path: Path, work: Work) -> None:
+def test_a_rejoining_node_does_not_copy_a_swept_password_into_its_journal(tmp_path: Path, work: Work) -> None:
     """The rejoining node copies the history, and its peers still serve the obsolete packs."""
     with closing(Cluster(tmp_path / "cluster", "direct")) as cluster:
         cluster.up()

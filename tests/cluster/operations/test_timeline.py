@@ -1,4 +1,4 @@
-"""Runs the transcripts of "A push is slow" in docs/troubleshooting.md on a cluster that has those problems."""
+"""Runs the transcripts of "A push is slow" in docs/troubleshooting.md, after causing the problems described there."""
 
 import re
 import sys
@@ -22,7 +22,7 @@ TRIES = 8
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.alone
-def test_tx_show_names_a_slow_disk_a_slow_link_and_a_full_disk(work: Work) -> None:
+def test_tx_show_identifies_a_slow_disk_a_slow_link_and_a_full_disk(work: Work) -> None:
     blocks = re.findall(r"```console\n.*?```", PAGE, re.DOTALL)
     with lab() as cluster, closing(Shell(work.path, git_environment(LC_ALL="C.UTF-8"))) as shell:
         shell.run(f'gitquorum() {{ {sys.executable} -P -m node -C {cluster.home.folder} "$@"; }}', 10)

@@ -22,7 +22,7 @@ def test_the_trace_of_an_aborted_push_links_to_the_clients_trace(direct: Cluster
     work.commit()
     with receiver() as jaeger:
         tracing = {"GITQUORUM_OTLP_URL": jaeger.url, "GITQUORUM_TRACE_SHARE": "1"}
-        # Even if git is slow after its hook, node 1 must not suspect node 3, or node 1 would refuse the push, not abort it.
+        # Node 1 must not suspect node 3, even if git is slow. Otherwise the push would be refused instead of aborted.
         direct.start_with({**tracing, "GITQUORUM_QUORUM": "all", "GITQUORUM_SUSPECT_AFTER_S": "15"}, 1)
         direct.agree(name)
         created = direct.post(1, "/repos", {"repo_id": f"{name}-2"}, {"traceparent": TRACEPARENT}).body["transaction_id"]
@@ -48,8 +48,8 @@ def test_the_trace_of_an_aborted_push_links_to_the_clients_trace(direct: Cluster
 
 
 @pytest.mark.long
-def test_pushes_continue_while_the_receiver_hangs_and_dropped_traces_are_counted(direct: Cluster) -> None:
-    """A push that waited for the receiver would take longer than its client's timeout of 8 s."""
+def test_a_hanging_receiver_causes_dropped_traces_but_blocks_no_push(direct: Cluster) -> None:
+    """If a push waited for the receiver, it would exceed the client's timeout of 8 s."""
     with receiver() as jaeger:
         jaeger.answers.clear()
         direct.start_with({"GITQUORUM_OTLP_URL": jaeger.url, "GITQUORUM_TRACE_SHARE": "1"}, 1)

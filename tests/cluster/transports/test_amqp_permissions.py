@@ -1,4 +1,4 @@
-"""Tries each operation that a node's broker user is denied, over plain AMQP, and checks the error code.
+"""Tries each operation that is forbidden to a node's broker user, over plain AMQP, and checks the error code.
 
 A node's user cannot read another node's queue or publish as that node. Operations that are still allowed are tested too. The
 tables in ``docs/broker.md`` list the same operations.
@@ -99,7 +99,7 @@ ALLOWED: dict[str, Act] = {
     "reject what it sent to itself": lambda c: reject_own(c),
     "let its own inbox dead-letter in another's name": lambda c: dead_letter_as(c, routing_key(THREE, TWO, KIND)),
 }
-"""Operations that one might expect to be refused, but are allowed. ``docs/broker.md`` explains the consequences."""
+"""Operations that are allowed, perhaps surprisingly. ``docs/broker.md`` explains the consequences."""
 GUEST = "log in as guest"
 MANAGEMENT = "ask the management UI"
 
@@ -181,8 +181,8 @@ def test_same_operations_succeed_for_a_user_with_permission(broker: Broker, user
 
 
 @pytest.mark.parametrize("what", ALLOWED)
-def test_broker_allows_a_node_user_the_operations_documented_as_exceptions(broker: Broker, what: str) -> None:
-    """Records that these operations are allowed, so that they are not assumed to be blocked."""
+def test_node_users_can_perform_the_documented_exceptions(broker: Broker, what: str) -> None:
+    """Documents that these operations are allowed, so that nobody relies on the broker to block them."""
     try:
         assert refusal(broker, ONE, ALLOWED[what]) == (0, "")
     finally:
@@ -193,7 +193,7 @@ def test_broker_allows_a_node_user_the_operations_documented_as_exceptions(broke
 
 
 @pytest.mark.parametrize("queue_type", ["classic", "quorum"])
-async def test_routing_key_forged_by_dead_lettering_does_not_impersonate_a_node(broker: Broker, queue_type: QueueType) -> None:
+async def test_dead_lettering_cannot_be_used_to_impersonate_a_node(broker: Broker, queue_type: QueueType) -> None:
     """Dead-lettering bypasses topic permissions, but it preserves ``user_id``, and signatures cannot be forged."""
     key = routing_key(THREE, TWO, "claim")
     captured = codec(THREE).seal(TWO, TaggedMessage("1", claim("node-3"))).data
@@ -305,8 +305,8 @@ def test_guest_user_does_not_exist_and_node_users_cannot_use_the_management_ui(b
     assert "guest" not in {user["name"] for user in broker.api("users")}
 
 
-async def test_a_node_connects_although_passive_declares_need_the_configure_permission(broker, monkeypatch):
-    """Imitates RabbitMQ 4.2.6 and 4.3.0 by declaring the shared resources actively, which every version refuses with 403."""
+async def test_a_node_connects_even_if_the_broker_refuses_passive_declares(broker, monkeypatch):
+    """Simulates the 403 that RabbitMQ 4.2.6 and 4.3.0 return, by using active declares, which every version refuses."""
     make_missing, checked = consuming._make_missing, []
 
     async def strictly(session, act, what):
@@ -321,7 +321,7 @@ async def test_a_node_connects_although_passive_declares_need_the_configure_perm
 
 
 def test_connection_and_channel_limits_stop_a_leaking_node_but_not_its_peers(broker: Broker) -> None:
-    """Connects as ``GHOST``, a user that no other test uses, because closed connections and channels still count briefly."""
+    """Connects as ``GHOST``, which no other test uses. Closed connections and channels briefly count toward a user's limits."""
     refused, leaks = f"({NOT_ALLOWED})", broker.url(GHOST)
     assert in_the_end(lambda: refused_when_opening(leaks, channels=NODE_CHANNELS_MAX), "") == ""
     words = in_the_end(lambda: refused_when_opening(leaks, channels=NODE_CHANNELS_MAX + 1), refused)
@@ -333,7 +333,7 @@ def test_connection_and_channel_limits_stop_a_leaking_node_but_not_its_peers(bro
         told(broker, "one connection too many", NOT_ALLOWED, words)
         assert refused in words
         assert f"user connection limit ({NODE_CONNECTIONS_MAX}) is reached" in words
-        room = NODE_CHANNELS_MAX // 2  # half the limit, since closed channels of neighboring tests still count briefly
+        room = NODE_CHANNELS_MAX // 2  # half the limit, since channels closed by other tests may still be counted
         assert refused_when_opening(broker.url(TWO), channels=room) == ""
 
 
@@ -356,7 +356,7 @@ def test_vhost_accepts_extra_queues_only_up_to_its_limit(broker: Broker) -> None
         broker.purge()
 
 
-def test_the_live_broker_has_the_limits_that_the_topology_states(broker: Broker) -> None:
+def test_the_live_broker_has_the_limits_defined_in_the_topology(broker: Broker) -> None:
     (vhost,) = broker.api(f"vhost-limits/{VHOST}")
     assert vhost["value"] == dict(vhost_limits(MEMBERS))
     limits = {each["user"]: each["value"] for each in broker.api("user-limits")}
@@ -365,7 +365,7 @@ def test_the_live_broker_has_the_limits_that_the_topology_states(broker: Broker)
 
 
 async def test_deleting_the_inspect_queue_does_not_affect_other_nodes(broker: Broker) -> None:
-    """The inspect queue is the only shared resource that a node may delete, because a node setting determines its length."""
+    """A node may delete the inspect queue, because its length is a node setting. It may delete no other shared resource."""
     async with amqp_cluster(broker) as cluster:
         two, three = await cluster.start(TWO), await cluster.start(THREE)
         assert await asyncio.to_thread(refusal, broker, ONE, lambda c: c.queue_delete(INSPECT_QUEUE)) == (0, "")

@@ -31,7 +31,7 @@ async def cluster(broker: Broker) -> AsyncIterator[AmqpCluster]:
 
 
 async def test_broker_accepts_every_queue_argument_and_creates_the_declared_queues(cluster: AmqpCluster) -> None:
-    """The nodes declare the queues themselves. A broker that did not know an argument would close their channel."""
+    """The nodes declare the queues themselves. The broker would close their channel on an unknown argument."""
     wanted = {queue["name"]: queue["arguments"] for queue in broker_definitions("quorum")["queues"]}
     for name in wanted:
         await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{name}", method="DELETE")
@@ -52,7 +52,7 @@ async def test_requests_inspection_and_fast_failure_work_with_quorum_queues(clus
         assert sorted(each["properties"]["type"] for each in found) == ["gitquorum.prepare.v1", "gitquorum.refused.v1"]
 
 
-async def test_reading_the_inspect_queue_beyond_the_delivery_limit_loses_nothing(cluster: AmqpCluster) -> None:
+async def test_the_inspect_queue_can_be_read_repeatedly_without_loss(cluster: AmqpCluster) -> None:
     """By default, RabbitMQ 4 would drop a message after 20 deliveries."""
     one, _ = await cluster.start(ONE), await cluster.start(TWO)
     await one.ask(TWO, claim())

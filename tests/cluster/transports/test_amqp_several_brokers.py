@@ -1,4 +1,4 @@
-"""Tests a URL with several brokers: a dead one is skipped, and the next is used when the current one dies.
+"""Tests a URL that lists several brokers. A node skips dead brokers, and fails over when its current broker dies.
 
 Two independent brokers stand in for a RabbitMQ cluster. That is enough, since a node only has to connect.
 """
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture(autouse=True)
 def no_time_limit_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Raises the timeouts, so that the test fails if a node waits for one, and so that a slow broker is not skipped."""
+    """Increases the timeouts, so that a slow broker is not skipped, and a node that waits for a timeout fails the test."""
     for name in ("CONNECT_TIMEOUT_S", "HANDSHAKE_TIMEOUT_S"):
         monkeypatch.setattr(f"broker.connection.{name}", 4 * PATIENCE_S)
 

@@ -37,7 +37,7 @@ async def cluster(broker: Broker) -> AsyncIterator[AmqpCluster]:
 
 
 async def test_prepare_can_be_read_from_the_inspect_queue_repeatedly(cluster: AmqpCluster) -> None:
-    """The headers describe the message for inspection, and the reply names its request (M6)."""
+    """The headers describe the message for inspection, and a reply identifies the request that it answers (M6)."""
     one, _ = await cluster.start(ONE), await cluster.start(TWO)
     await one.ask(TWO, prepare(pack_bytes=100))
     for _ in range(2):
@@ -158,7 +158,7 @@ async def test_a_deleted_queue_is_declared_again(cluster: AmqpCluster) -> None:
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
-async def test_nodes_sharing_a_user_declare_the_same_topology_as_the_definitions(cluster: AmqpCluster) -> None:
+async def test_nodes_declare_the_full_topology_when_they_share_a_user(cluster: AmqpCluster) -> None:
     """When only a broker's URL is configured, no definitions are loaded, so the nodes must declare the topology."""
 
     def shape() -> tuple[dict[str, Any], set[tuple[str, str, str]], dict[str, str]]:
@@ -193,7 +193,7 @@ async def test_nodes_work_when_the_dead_letter_queue_is_missing(cluster: AmqpClu
     await asyncio.to_thread(cluster.broker.purge)  # recreates the queue, which the next test may need
 
 
-async def test_the_inspect_queue_is_recreated_or_removed_when_its_length_setting_changes(cluster: AmqpCluster) -> None:
+async def test_the_inspect_queue_follows_changes_to_its_length_setting(cluster: AmqpCluster) -> None:
     def lengths() -> list[int]:
         queues = cluster.broker.api(f"queues/{VHOST}")
         return [q["arguments"]["x-max-length"] for q in queues if q["name"] == INSPECT_QUEUE]

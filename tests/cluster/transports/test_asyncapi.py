@@ -72,7 +72,7 @@ async def test_every_message_kind_matches_the_document_through_a_real_broker(clu
     assert ("x-delivery-count" in added) == (cluster.queue_type == "quorum")
 
 
-async def test_dead_lettered_message_has_both_its_own_headers_and_rabbitmqs_headers(cluster: AmqpCluster) -> None:
+async def test_dead_lettering_adds_headers_and_keeps_the_original_ones(cluster: AmqpCluster) -> None:
     one, _ = await cluster.start(ONE, its_codec=codec(ONE, "another cluster")), await cluster.start(TWO)
     one.post(TWO, claim())
     (tagged,) = await seen(cluster.broker, DEAD_QUEUE, bool)
@@ -90,7 +90,7 @@ def test_messages_of_a_running_cluster_match_the_document(own_rabbitmq: Cluster,
         work.commit()
         work.git("push", own_rabbitmq.url(node, name), "HEAD:main")
     work.commit()
-    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # if paused earlier, they are suspected and get no prepare
+    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # peers paused earlier would be suspected and get no prepare
     work.git("push", own_rabbitmq.url(1, name), "HEAD:main", ok=False)
     own_rabbitmq.resume(2)
     own_rabbitmq.resume(3)

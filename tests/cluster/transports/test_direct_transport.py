@@ -88,9 +88,7 @@ async def test_a_late_vote_is_sent_in_its_own_request(cluster: DirectCluster) ->
     assert not one.lost + two.lost
 
 
-async def test_unanswered_messages_leave_connections_free_for_heartbeats(
-    cluster: DirectCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_unanswered_messages_do_not_block_heartbeats(cluster: DirectCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("broker.direct.CONNECTIONS_PER_PEER", HELD_MAX + 1)
     one, two = await cluster.start(ONE), await cluster.start(TWO, lambda sender, message: None)
     for number in range(1, 51):
@@ -135,7 +133,7 @@ async def test_a_pack_is_streamed_from_its_offset(cluster: DirectCluster) -> Non
     assert await drained(cluster.peers[ONE], Download(REPO, PACK, False, 300)) == BYTES[300:1000]
 
 
-async def test_a_download_is_unaffected_by_an_expired_timer_of_an_idle_connection(cluster: DirectCluster) -> None:
+async def test_a_timeout_on_an_idle_connection_does_not_break_the_next_download(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO, download=serving([BYTES[:1000]]))
     await drained(cluster.peers[ONE])

@@ -98,7 +98,7 @@ def test_all_messages_of_a_push_can_be_inspected(own_rabbitmq: Cluster, manageme
     wait(lambda: len(of(management.messages(), name, "gitquorum.commit.v1")) >= 2, 60, "commits are seen, too")
 
     def yeses() -> list[tuple[dict[str, Any], dict[str, Any]]]:
-        """Pairs prepares with their votes. A late vote may share an envelope, and a retransmitted prepare gets two votes."""
+        """Pairs each prepare with its vote. A late vote may arrive in a batch, and a resent prepare gets two votes."""
         messages = management.messages()
         return [
             (prepare, vote)
@@ -125,9 +125,7 @@ def test_reading_the_inspect_queue_does_not_disturb_pushes(own_rabbitmq: Cluster
     assert queue["arguments"]["x-overflow"] == "drop-head"
 
 
-def test_the_inspecting_user_cannot_publish_declare_delete_or_read_protocol_queues(
-    own_rabbitmq: Cluster, management: Management
-) -> None:
+def test_the_inspecting_user_cannot_change_anything_or_read_inboxes(own_rabbitmq: Cluster, management: Management) -> None:
     published = management.ask(
         "POST",
         f"/api/exchanges/{VHOST}/gitquorum/publish",

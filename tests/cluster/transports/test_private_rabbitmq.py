@@ -36,7 +36,7 @@ def answers(port: int) -> bool:
 
 
 @pytest.mark.long
-def test_a_later_process_finds_stops_and_restarts_the_broker_on_the_same_ports(server: PrivateRabbitmq) -> None:
+def test_another_process_can_stop_and_restart_the_broker_on_the_same_ports(server: PrivateRabbitmq) -> None:
     first = server.start(DEFINITIONS)
     assert PrivateRabbitmq(server.folder).endpoints() == first
     assert server.start(DEFINITIONS) == first
@@ -59,7 +59,7 @@ def test_a_later_process_finds_stops_and_restarts_the_broker_on_the_same_ports(s
     assert again.pid != first.pid
 
 
-def test_a_broker_that_cannot_start_says_why_and_leaves_nothing_running(server: PrivateRabbitmq) -> None:
+def test_a_failed_broker_start_is_explained_and_leaves_no_process(server: PrivateRabbitmq) -> None:
     with pytest.raises(RabbitmqRefused, match=r"exited with status"):
         server.start({"vhosts": "nonsense", "users": 5})
     assert server.endpoints() is None

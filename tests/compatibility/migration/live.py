@@ -1,4 +1,4 @@
-"""Upgrades a cluster that an installed release c5eb477 has just written, and checks that nothing is lost.
+"""Creates a cluster with an installed release c5eb477, upgrades the cluster, and checks that nothing is lost.
 
     python -m tests.compatibility.migration.live OLD/.venv/bin/gitquorum [--broker local]
 
@@ -26,7 +26,7 @@ NEW = (sys.executable, "-P", "-m", "node")
 
 
 class Upgraded(Cluster):
-    """Runs ``program``, with no settings in the environment."""
+    """A cluster that runs ``program``, with no settings in the environment."""
 
     program = NEW
 

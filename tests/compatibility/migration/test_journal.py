@@ -42,7 +42,7 @@ async def opened(data):
 
 
 def edit(data, script):
-    """Runs an SQL script, and leaves the journal as after a clean stop."""
+    """Runs an SQL script on the journal, and closes the journal cleanly."""
     with closing(sqlite3.connect(data / JOURNAL)) as db:
         db.create_function("row_sum", -1, row_sum)
         db.executescript(f"{script}; PRAGMA user_version = 0")
@@ -118,7 +118,7 @@ async def test_a_damaged_repository_stays_damaged_until_it_is_repaired(data, tmp
         "ALTER TABLE refs RENAME COLUMN oid TO oie",
     ],
 )
-async def test_a_node_rejoins_if_a_promise_or_file_record_is_damaged(data, damage):
+async def test_a_damaged_promise_or_file_record_forces_a_rejoin(data, damage):
     edit(data, damage)
     async with opened(data) as journal:
         assert journal.epochs.member_record.state is MemberState.REJOINING

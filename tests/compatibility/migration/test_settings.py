@@ -44,7 +44,7 @@ def test_a_node_on_loopback_keeps_open_access(config, encoding):
     assert config.stat().st_mode & 0o777 == 0o600
 
 
-async def test_migration_does_not_disable_access_control_on_a_configured_or_newer_node(config, monkeypatch):
+async def test_migration_keeps_access_control_on_a_configured_or_newer_node(config, monkeypatch):
     monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
     assert not migrate_settings(config)
     await open_journal(config.with_name("data")).close()
@@ -53,7 +53,7 @@ async def test_migration_does_not_disable_access_control_on_a_configured_or_newe
 
 
 @pytest.mark.parametrize("line", ['host = "0.0.0.0"', 'public_url = "https://proxy.example.org"'])
-def test_migrating_an_exposed_node_fails_and_suggests_working_settings(config, line):
+def test_migration_of_an_exposed_node_fails_with_working_advice(config, line):
     config.write_text(config.read_text().replace('host = "127.0.0.1"', line))
     before = files(config.parent)
     with pytest.raises(JournalRefused) as refused:
@@ -81,7 +81,7 @@ def test_the_up_command_changes_nothing_if_a_repository_has_the_reserved_access_
     assert files(tmp_path) == before
 
 
-def test_init_compose_names_the_lines_missing_from_an_old_configuration(config, tmp_path):
+def test_init_compose_lists_the_settings_missing_from_an_old_configuration(config, tmp_path):
     assert "plaintext = true" in missing_in_compose(cluster_in(tmp_path))[1]
     config.write_text(f"plaintext = true\n{config.read_text()}")
     assert not missing_in_compose(cluster_in(tmp_path))
@@ -107,7 +107,7 @@ async def test_only_cluster_admins_see_the_path_of_a_repository(tmp_path):
             assert shown.json["path"] == path
 
 
-def test_audit_reads_a_journal_that_is_not_migrated_yet(config, tmp_path):
+def test_the_audit_can_read_an_unmigrated_journal(config, tmp_path):
     before = files(tmp_path)
     printed = subprocess.check_output([*NEW, "-C", tmp_path, "audit", "--json"])
     assert "alice/busy" in str(json.loads(printed))

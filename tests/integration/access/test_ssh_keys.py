@@ -1,4 +1,4 @@
-"""Tests which SSH keys are accepted, and that each has one holder."""
+"""Tests which SSH keys are accepted, and that each key has only one holder."""
 
 import asyncio
 import subprocess
@@ -79,7 +79,7 @@ def test_a_key_belongs_to_one_holder_at_a_time() -> None:
     assert keys_of(moved["bob"])["k"].by == "bob/all"
 
 
-def test_a_key_that_is_in_two_records_authenticates_nobody() -> None:
+def test_a_key_listed_in_two_records_is_rejected() -> None:
     """The key's holder would be ambiguous (S3)."""
     world, by = access({"ada": user("ada", **DESK), "bob": user("bob", **DESK)}), Credential(key=fingerprint_of_line(KEY))
     for name in ("ada/web", "bob/web"):

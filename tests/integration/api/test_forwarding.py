@@ -1,4 +1,4 @@
-"""Tests forwarding through a node without a copy: git over HTTP and SSH, large files, REST and pages."""
+"""Tests that a node without a replica forwards git over HTTP and SSH, large files, REST requests and web pages."""
 
 import asyncio
 import os
@@ -66,7 +66,7 @@ async def branches(site):
 
 
 def dying_before(site, node, text):
-    """Returns a fault that kills the node's server just before it would send these bytes."""
+    """Returns a fault that kills the node's server just before the server sends ``text``."""
 
     async def fault(app, scope, receive, send):
         held = []
@@ -84,7 +84,7 @@ def dying_before(site, node, text):
     return fault
 
 
-async def test_a_request_at_the_limits_gets_the_same_answer_from_every_node(site):
+async def test_a_maximum_size_request_gets_the_same_answer_from_every_node(site):
     async def status(node, target, headers=b""):
         reader, writer = await asyncio.open_connection("127.0.0.1", URL(site.url(node)).port)
         with closing(writer):
@@ -105,7 +105,7 @@ async def test_a_request_at_the_limits_gets_the_same_answer_from_every_node(site
         assert [await status(node, target, headers) for node in (site.voters[0], site.outsider)] == [expected] * 2, target[:20]
 
 
-async def test_rest_pages_and_large_files_are_forwarded(site):
+async def test_rest_requests_web_pages_and_large_files_are_forwarded(site):
     shown = await call(site, "GET", f"/repos/{WEB}")
     assert (shown.json["version"], site.forwarded) == (2, site.voters[:1])
     assert (await call(site, "GET", f"/repos/{WEB}", If_None_Match=shown.headers["etag"])).status == 304
@@ -223,7 +223,7 @@ async def test_requests_fail_over_to_another_voter_if_the_first_is_cut_off(site,
     first, second, _ = site.voters
     cut_off(site, first)
     with monkeypatch.context() as patch:
-        patch.setattr(routing, "FRESH_BEATS", 0)  # simulates an idle cluster whose heartbeats have missed the partition so far
+        patch.setattr(routing, "FRESH_BEATS", 0)  # simulates an idle cluster that has not detected the partition yet
         assert (await call(site, "GET", f"/repos/{WEB}/refs")).status == 200
     await until(lambda: second in site.cluster[first].runtime.cluster.peers.silent, every_s=0.02)
     site.forwarded.clear()
@@ -232,7 +232,7 @@ async def test_requests_fail_over_to_another_voter_if_the_first_is_cut_off(site,
     assert (await call(site, "DELETE", f"/repos/{WEB}")).status == 200
 
 
-async def test_the_last_voter_still_serves_local_reads_and_explains_a_failed_push(site):
+async def test_a_lone_voter_serves_local_reads_and_explains_why_pushes_fail(site):
     last, *others = site.voters
     site.cluster.network.down.update(others)
     peers = [site.cluster[node].runtime.cluster.peers for node in (last, site.outsider)]
@@ -310,7 +310,7 @@ async def test_a_signature_is_valid_for_only_one_request_to_one_node(site):
 
 
 @pytest.mark.slow
-async def test_access_rules_also_apply_through_a_node_without_a_copy(site):
+async def test_access_rules_also_apply_to_forwarded_requests(site):
     async def token(holder, may):
         return (await site.service.edits.create_token(OPERATOR, TokenRequest(holder, may, may, None, False))).secret
 

@@ -38,7 +38,7 @@ EXPECTED = {route: TABLE[route] for route, needs in ROUTES.items() if needs.on i
 
 
 @pytest.mark.slow
-async def test_access_rules_also_apply_to_a_former_name_and_in_the_trash(tmp_path, monkeypatch):
+async def test_access_rules_also_apply_to_former_names_and_trashed_repositories(tmp_path, monkeypatch):
     """A user who owned the repository before it was renamed must not retain access through the former name (N4)."""
     monkeypatch.setattr("node.service.access.authorizer.PAUSE_S", 0)
     async with site(tmp_path, trash_days=7) as here:
@@ -98,7 +98,7 @@ async def test_the_cli_can_rename_delete_and_undelete_a_repository(tmp_path, cap
         assert "trash" not in (await shell.run("repo delete root/shop --yes --permanent")).out
 
 
-async def test_the_web_ui_asks_for_the_token_to_rename_delete_or_undelete(tmp_path):
+async def test_renaming_deleting_and_undeleting_in_the_web_ui_require_the_token(tmp_path):
     async with site(tmp_path, trash_days=7) as here:
         ada, eve = await here.account("ada"), await here.account("eve")
         await here.create("ada/web")

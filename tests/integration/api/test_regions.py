@@ -36,7 +36,7 @@ async def two_regions(folder, **settings):
 
 
 async def copied(site, name):
-    """Waits until the read replica is current. Returns its node and a node of the same region that has no replica."""
+    """Waits until the read replica is current. Returns two nodes of its region: one with the replica, and one without."""
     (replica,) = site.cluster[A].runtime.cluster.catalog.read_replicas(name)
     async with asyncio.timeout(30):
         while not await site.cluster[replica].service.routing.pin(name, read=True):  # noqa: ASYNC110
@@ -56,7 +56,7 @@ async def switch_off(site, nodes):
     await until(lambda: all(box.runtime.cluster.peers.silent >= set(nodes) for box in alive), 30, 0.05)
 
 
-async def test_reads_are_served_in_the_region_and_writes_go_to_the_home_region(tmp_path):
+async def test_reads_are_served_locally_and_writes_go_to_the_home_region(tmp_path):
     async with two_regions(tmp_path, access_max_age_s=86_400) as site:
         site.auth = {"Authorization": f"Bearer {(await site.account('ada', admin=True)).token}"}
         await site.create(WEB, {"README.md": "hello\n"})
@@ -102,7 +102,7 @@ async def test_reads_are_served_in_the_region_and_writes_go_to_the_home_region(t
 
 
 @pytest.mark.slow
-async def test_a_new_cluster_is_restored_from_read_replicas_after_losing_the_home_region(tmp_path, capsys):
+async def test_read_replicas_can_restore_a_lost_home_region_into_a_new_cluster(tmp_path, capsys):
     async with two_regions(tmp_path, access_max_age_s=86_400) as site:
         shell = Terminal(site.url(FAR[0]), (await site.account("ada", admin=True)).token, tmp_path, capsys)
         site.auth, folder = {"Authorization": f"Bearer {shell.token}"}, tmp_path / "rescued"

@@ -1,4 +1,4 @@
-"""A request is counted by the outcome that its client received, whatever the HTTP status (W1)."""
+"""Requests are counted by the outcome reported to the client, regardless of the HTTP status (W1)."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator

@@ -1,4 +1,4 @@
-"""The command's requests to a node over TLS."""
+"""Tests CLI requests to a node over TLS."""
 
 import asyncio
 from pathlib import Path

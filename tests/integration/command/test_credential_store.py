@@ -55,7 +55,7 @@ def is_operator(home: Home, secret: str, on: str = "node-1") -> bool:
     return credential(secret, "berlin", NodeId(on), int(time.time()), keys.verify).operator == "node-1"
 
 
-def test_an_operators_secret_goes_to_the_clusters_own_addresses_only(home: Home) -> None:
+def test_an_operator_secret_is_sent_only_to_addresses_of_its_cluster(home: Home) -> None:
     wallet = CredentialStore(home)
     for node in home.load().nodes:
         assert is_operator(home, wallet.secret(node.url), node.id) == (node.port != 4003), "whoever listens there is no node"
@@ -81,7 +81,7 @@ def test_a_secret_sent_to_one_node_is_invalid_on_other_nodes(home: Home) -> None
 def test_no_token_is_sent_to_an_address_configured_inside_a_clone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], brought: str
 ) -> None:
-    """A command run in a hostile clone must not send GITQUORUM_TOKEN to the address in its .gitquorum/node.toml."""
+    """Inside a hostile clone, a command must not send GITQUORUM_TOKEN to the address in the clone's .gitquorum/node.toml."""
     monkeypatch.setenv("GITQUORUM_TOKEN", "gqt_mine")
     monkeypatch.delenv("GITQUORUM_HOME", raising=False)
     monkeypatch.chdir(tmp_path)
@@ -134,7 +134,7 @@ def test_a_credential_stored_by_git_is_used_for_its_address(home: Home, tmp_path
     assert CredentialStore(home).secret("http://other.example.org") == ""
 
 
-def test_an_open_cluster_is_sent_no_secret(tmp_path: Path) -> None:
+def test_no_secret_is_sent_to_an_open_cluster(tmp_path: Path) -> None:
     home = Home(tmp_path / "state")
     init(home, base_port=4001, access="open")
     assert CredentialStore(home).secret("http://127.0.0.1:4001") == ""

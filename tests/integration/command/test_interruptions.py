@@ -63,7 +63,7 @@ def test_rerunning_an_interrupted_repo_import_finishes_it(node, monkeypatch):
         assert refs(node, f"imported/r{step}") == refs(node, "acme/web")
 
 
-def test_rerunning_repo_import_does_not_restore_data_deleted_since_the_import(node):
+def test_a_repeated_import_does_not_restore_deleted_refs(node):
     import_(node.url, str(node.source), "acme/used", Recorder())
     node.git("push", node.remote("acme/used"), ":refs/tags/v1", cwd=node.source)
     with pytest.raises(CommandError, match="exists already"):

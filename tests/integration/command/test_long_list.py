@@ -1,4 +1,4 @@
-"""Commands, both REST APIs and the front page read a list of repositories that is on disk, in pages of two or three names."""
+"""Commands, both REST APIs and the front page read an on-disk repository list, in pages of two or three names."""
 
 import asyncio
 import json
@@ -53,7 +53,7 @@ def _no_logs():
         yield
 
 
-async def test_every_reader_pages_through_a_list_on_disk(tmp_path, capsys, monkeypatch):
+async def test_every_interface_can_paginate_an_on_disk_list(tmp_path, capsys, monkeypatch):
     for name, value in LIMITS.items():
         monkeypatch.setattr(name, value)
     start = runtime.Box.start

@@ -1,4 +1,4 @@
-"""``backup``, ``restore``, ``verify``, ``repair`` and ``dataloss`` where no node stores every repository."""
+"""Tests ``backup``, ``restore``, ``verify``, ``repair`` and ``dataloss`` when no single node stores all repositories."""
 
 import asyncio
 import json
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 async def placed(tmp_path, capsys):
-    """Yields the site, a terminal on a node that lacks acme/site, and each repository's tip. The name acme/web is reused."""
+    """Yields the site, a terminal on a node without acme/site, and each repository's tip. The name acme/web has been reused."""
     with capture_logs():
         async with forwarding_site(tmp_path) as here:
             token = (await here.account("ada", admin=True)).token

@@ -72,7 +72,7 @@ async def test_a_trashed_repository_is_checked_saved_and_recovered_by_id(tmp_pat
 
 
 @pytest.mark.long
-async def test_surviving_repositories_can_be_saved_after_the_access_records_lose_their_majority(tmp_path, capsys):
+async def test_repositories_can_be_saved_after_the_access_records_lose_their_majority(tmp_path, capsys):
     with capture_logs():
         async with forwarding_site(tmp_path) as here:
             tips = {name: await here.create(name, {"name": name}) for name in (WEB, "acme/gone")}

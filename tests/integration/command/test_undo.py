@@ -82,7 +82,7 @@ def test_a_concurrent_push_is_not_overwritten(node, repo):
     assert repo.refs()[TOPIC] == node.commits[1]
 
 
-def test_each_refusal_names_its_cause(node, repo):
+def test_each_refusal_states_its_cause(node, repo):
     repo.push(":topic", "main:refs/tags/main")
     node.do("PATCH", "/access", {repo.name: {"protect": {TOPIC: {"push": ["admin"]}, "refs/heads/frozen": {"push": []}}}})
     before = repo.refs()

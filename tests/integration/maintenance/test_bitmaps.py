@@ -1,4 +1,4 @@
-"""A large repository has a bitmap, whatever happens to its packs (K5). Runs on a full node with real git."""
+"""A large repository keeps a bitmap through all changes to its packs (K5). Runs on a full node with real git."""
 
 import asyncio
 import os
@@ -47,7 +47,7 @@ async def grown(cluster: InProcessCluster, parent: Thing | None, commits: int) -
 
 
 async def covered(cluster: InProcessCluster, packs: int) -> Path:
-    """Waits until the repository has ``packs`` packs and one bitmap that covers exactly those packs. Verifies it with git."""
+    """Waits until the repository has ``packs`` packs, all covered by one bitmap. Then verifies the bitmap with git."""
     replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))
 
     def done() -> bool:
@@ -105,7 +105,7 @@ async def test_a_sweep_does_not_wait_for_the_next_bitmap(tmp_path: Path) -> None
         assert set(seen) == {False}, "one that is late gives way to the deletion, and is begun again"
 
 
-async def test_a_restarted_node_deletes_swept_packs_without_a_bitmap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_restarted_node_needs_no_bitmap_to_delete_swept_packs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
     async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 2.5}) as cluster:
         await cluster.create()
@@ -160,7 +160,7 @@ async def test_swept_packs_are_hidden_and_deleted_even_if_bitmap_builds_hang(tmp
         await until(lambda: begun[-1], every_s=0.02)
 
 
-async def test_a_clone_gets_no_delta_without_its_base(tmp_path: Path) -> None:
+async def test_a_clone_receives_the_base_of_every_delta(tmp_path: Path) -> None:
     """After a force push from a shallow clone, the largest pack is thin and has deltas against an unreachable blob."""
     work, text = tmp_path / "work", "".join(f"{number**7}\n" for number in range(500))
     git("init", "--quiet", work)

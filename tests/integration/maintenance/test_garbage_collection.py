@@ -137,7 +137,7 @@ async def test_every_node_removes_exactly_the_unreachable_objects(tmp_path: Path
         assert {each.kind for each in activity.pushes} == {ChangeKind.CREATE, ChangeKind.UPDATE}
 
 
-async def test_a_rejoining_node_hides_downloaded_packs_that_were_already_swept(
+async def test_a_rejoining_node_hides_swept_packs_after_downloading_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The first page of history is written before the node learns of the sweep. The repository is idle afterwards."""
@@ -177,7 +177,7 @@ async def test_recently_reachable_objects_are_kept_for_the_retention_period(tmp_
 
 @pytest.mark.parametrize("held", ["before the sweep", "before the old packs are hidden"])
 @pytest.mark.parametrize("sends", ["nothing", "a commit", "a large file"])
-async def test_a_push_that_depends_on_marked_objects_preserves_them(tmp_path: Path, held: str, sends: str) -> None:
+async def test_marked_objects_are_kept_if_a_push_depends_on_them(tmp_path: Path, held: str, sends: str) -> None:
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         store = cluster[A].store
@@ -241,7 +241,7 @@ async def test_another_node_sweeps_if_the_first_node_has_a_faulty_git(tmp_path: 
 
 
 async def test_a_node_cancels_its_slow_sweep_when_a_peer_finishes_first(tmp_path: Path) -> None:
-    """A node runs one maintenance git process at a time, so its own sweep would otherwise delay checking the peer's pack."""
+    """A node runs one maintenance git process at a time, so its own sweep would delay its check of the peer's pack."""
     async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=2.0, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         slow, begun = cluster[A].store.repacker, asyncio.Event()
@@ -263,7 +263,7 @@ async def test_a_node_cancels_its_slow_sweep_when_a_peer_finishes_first(tmp_path
         await until(lambda: cluster[A].service.status.state().maintenance.startswith("1 sweep replaced"))
 
 
-async def test_a_fast_node_whose_packs_are_refused_does_not_starve_the_others(tmp_path: Path) -> None:
+async def test_a_fast_but_faulty_node_does_not_starve_the_other_sweepers(tmp_path: Path) -> None:
     async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=0.05, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.sweep
@@ -297,7 +297,7 @@ async def test_a_second_mark_cancels_the_first_sweep(tmp_path: Path) -> None:
         assert await swept(cluster) == names(*main)
 
 
-async def test_a_sweep_cancelled_at_the_last_moment_lets_its_staged_pack_expire(tmp_path: Path) -> None:
+async def test_the_staged_pack_expires_if_a_sweep_is_cancelled_late(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         await (replica := await cluster[A].replica()).write_out()
@@ -380,10 +380,8 @@ async def test_the_scrub_starts_a_sweep_if_it_would_free_enough_space(
         assert await swept(cluster) == names(*main, *([] if goes else gone))
 
 
-async def test_a_requested_sweep_runs_before_those_suggested_by_the_scrub(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A thorough scrub pass suggests every repository for a sweep, faster than the suggestions are processed."""
+async def test_a_requested_sweep_has_priority_over_automatic_sweeps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A thorough scrub suggests a sweep for every repository, and does so faster than the node can process them."""
     monkeypatch.setattr(garbage_collection, "FREED_BYTES_MIN", 100)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.25)  # processing all suggestions would take four minutes
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
@@ -436,7 +434,7 @@ def staged(cluster: InProcessCluster, node: NodeId) -> dict[str, int]:
     }
 
 
-async def test_a_pack_downloaded_late_by_a_peer_is_unstaged_within_15_minutes(tmp_path: Path) -> None:
+async def test_a_pack_is_unstaged_within_15_minutes_after_a_late_download(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, main := history(1))
@@ -459,7 +457,7 @@ async def test_a_pack_downloaded_late_by_a_peer_is_unstaged_within_15_minutes(tm
 
 
 async def test_looking_up_a_pack_for_a_promise_does_not_keep_it_staged(tmp_path: Path) -> None:
-    """B's claim makes A look up the packs of the last change that A accepted. That change is already applied on A."""
+    """When B claims, A looks up the packs of its last accepted change, although A has already applied that change."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, things := history(1, os.urandom(LARGE_BYTES)))

@@ -26,7 +26,7 @@ STEPS = int(os.environ.get("STEPS", "120"))
 
 
 def pointing(content: bytes, padding: int = 0) -> list[Thing]:
-    """Returns the objects of a commit with one LFS pointer. Padding makes the pack so large that only git can read it."""
+    """Returns the objects of a commit with one LFS pointer. With enough ``padding``, the node needs git to read the pack."""
     blobs = [blob(pointer(content)), *(blob(os.urandom(500)) for _ in range(padding))]
     root = tree(*((b"100644", b"%06d" % number, each) for number, each in enumerate(blobs)))
     return [*blobs, root, commit(root)]
@@ -106,7 +106,7 @@ async def test_a_sweep_drops_only_old_unreferenced_files(tmp_path: Path) -> None
 
 @pytest.mark.timeout(420 + STEPS)
 async def test_random_sweeps_never_drop_a_referenced_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Four clients behave like git-lfs, while sweeps drop every file that they are allowed to drop (L5)."""
+    """Four clients behave like git-lfs, while sweeps drop files as aggressively as allowed (L5)."""
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.01)
     rng, steps, counts = random.Random(STEPS), iter(range(STEPS)), Counter[str]()
     contents = {pointing(b"%d" % number)[-1].oid: b"%d" % number for number in range(12)}

@@ -95,7 +95,7 @@ async def test_the_coordinator_repacks_and_every_node_deletes_the_old_packs(tmp_
         assert ChangeKind.PACK not in {each.kind for each in activity.pushes}
 
 
-async def test_another_node_repacks_an_idle_repository_if_the_first_does_not(tmp_path: Path) -> None:
+async def test_another_node_repacks_if_the_first_node_stalls(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, join_quiet_packs=2, join_quiet_s=0.5, replaced_packs_keep_s=0.05) as cluster:
         cluster[A].store.repacker.join = lambda *_: asyncio.Event().wait()  # A's repack never finishes
         await cluster.create()
@@ -162,7 +162,7 @@ async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path
 
 
 async def test_the_pack_of_an_accepted_change_is_kept(tmp_path: Path) -> None:
-    """After a restart, the stage no longer holds a reference that protects the pack (K4)."""
+    """After a restart, the stage's reference to the pack is gone, and no longer protects it (K4)."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote | Commit) else 0.0
@@ -256,7 +256,7 @@ async def test_access_records_are_repacked_too_and_stay_readable(tmp_path: Path)
         assert len(rights.packs) < len(names) <= len(wanted)
 
 
-def test_a_repack_adds_one_audit_row_and_is_not_reported_as_an_event_or_loss() -> None:
+def test_a_repack_is_audited_but_not_reported_as_an_event_or_loss() -> None:
     first, second, joined = (pack_of(bytes([number]))[0] for number in range(3))
     change = replacing(nothing(), joined, first, second)
     span = events.Movement(0, 1)

@@ -72,7 +72,7 @@ async def test_a_sweep_reuses_a_clean_pack_and_continues_after_a_restart(tmp_pat
         assert after.pack_bytes < 320_000
 
 
-async def test_a_second_node_finishes_a_sweep_after_a_push_of_garbage_and_a_repack(tmp_path: Path) -> None:
+async def test_another_node_can_finish_a_sweep_despite_a_push_and_a_repack(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, join_quiet_s=3600.0, **SOON) as cluster:  # no node takes over automatically
         main = await filled(cluster)
         await push(cluster, A, TOPIC, None, revived := history(1, b"deleted, and pushed again\n", main[-1]))

@@ -1,4 +1,4 @@
-"""Starting with damaged rows removes no repository, and a repository that cannot be replayed does not block the others."""
+"""A node with damaged journal rows starts without removing any repository. One failed replay does not block the others."""
 
 import asyncio
 import sqlite3

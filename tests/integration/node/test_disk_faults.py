@@ -79,7 +79,7 @@ async def test_a_failed_node_votes_again_after_a_restart_and_replay() -> None:
 
 
 @simulated
-async def test_after_a_full_disk_everything_is_rewritten_before_the_sync_is_retried() -> None:
+async def test_a_sync_is_retried_with_rewritten_files_after_a_full_disk() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -221,7 +221,7 @@ async def test_a_large_push_whose_fsync_fails_is_refused_and_leaves_no_files(
 
 
 @pytest.mark.parametrize("at", [1, 2, 3])
-async def test_a_fetched_pack_whose_fsync_fails_is_fetched_again(
+async def test_a_pack_is_fetched_again_if_its_fsync_fails(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, at: int
 ) -> None:
     path = tmp_path / "source.pack"
@@ -243,7 +243,7 @@ async def test_a_fetched_pack_whose_fsync_fails_is_fetched_again(
     assert asked == [(False, 0), (True, 0)] * 2, "all of it came again"
 
 
-async def test_replay_rewrites_files_even_if_they_can_be_read_back(objects: DiskObjects) -> None:
+async def test_replay_rewrites_even_readable_files(objects: DiskObjects) -> None:
     """After a failed fsync, the page cache still returns data that never reached the disk."""
     before = await created(objects)
     things = history(1)
@@ -251,7 +251,7 @@ async def test_replay_rewrites_files_even_if_they_can_be_read_back(objects: Disk
     folder = objects.path(after.name)
     watched = [folder / "HEAD", folder / "config", *(folder / "objects" / "pack").iterdir()]
     inodes = {path: path.stat().st_ino for path in watched}
-    held = [path.open("rb") for path in watched]  # so that no inode number is used again
+    held = [path.open("rb") for path in watched]  # keeps the inode numbers from being reused
     async with await receive(objects, pack_of(*things), "again") as received:
         change = moved(before, {MAIN: things[-1].oid}, packs=received.packs, txn="one")
         await objects.apply((change,), after, received.inline)
@@ -283,7 +283,7 @@ def test_a_short_write_is_resumed_and_a_failed_write_leaves_no_file(tmp_path: Pa
 
 
 async def test_linking_a_file_onto_itself_leaves_no_temporary_file(objects: DiskObjects) -> None:
-    """rename(2) between two links of one file does nothing."""
+    """rename(2) does nothing if both paths are hard links to the same file."""
     register = await created(objects)
     things = history(1, os.urandom(100_000))
     async with await receive(objects, pack_of(*things)) as received:
@@ -301,7 +301,7 @@ async def test_linking_a_file_onto_itself_leaves_no_temporary_file(objects: Disk
 # ---------------------------------------------------------------- errors that are not disk failures
 
 
-async def test_failing_to_write_the_multi_pack_index_does_not_fail_the_sync(
+async def test_a_sync_succeeds_even_if_the_multi_pack_index_cannot_be_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked = []

@@ -99,7 +99,7 @@ def test_every_command_has_help(capsys: pytest.CaptureFixture[str]) -> None:
         assert "Usage:" in capsys.readouterr().out
 
 
-def test_help_groups_every_command_by_task_and_lists_the_up_command_first(capsys):
+def test_the_help_text_groups_commands_by_task_and_starts_with_the_up_command(capsys):
     assert command.main(["--help"]) == Exit.OK
     lines = capsys.readouterr().out.splitlines()
     headings = {line.strip("╭─╮ "): number for number, line in enumerate(lines) if line.startswith("╭")}
@@ -130,7 +130,7 @@ def test_doctor_detects_a_git_that_is_too_old(said, state, tmp_path, monkeypatch
     assert {check.check: check.state for check in machine.environment()}["git"] == state
 
 
-def test_doctor_names_each_problem_with_the_command_that_fixes_it(home: Home) -> None:
+def test_doctor_suggests_a_command_to_fix_each_problem(home: Home) -> None:
     cluster = init(home, nodes=3, base_port=base_port())
     first, second, third = cluster.nodes
     first.key.chmod(0o644)
@@ -159,14 +159,14 @@ def test_doctor_warns_before_a_certificate_expires(
     (found,) = settings.configurations(home, cluster)
     assert found.state == state
     if state != "problem":
-        with capture_logs():  # a server that other tests share may still log, in this process
+        with capture_logs():  # a shared server from other tests may still write logs in this process
             capsys.readouterr()
             assert run(Home(node.folder), "doctor", "--json") == Exit.FAILED, "the node does not run"
             shown = asdict(found) | {"commands": [], "may_lose": []}
             assert shown in json.loads(capsys.readouterr().out), "the folder of one node is enough"
 
 
-def test_doctor_compares_what_nodes_report_about_their_machines() -> None:
+def test_doctor_compares_the_machine_reports_of_all_nodes() -> None:
     def state(**health: object) -> dict[str, object]:
         return {"running": True, "serving": True, "ready": True, "reason": None, "health": health}
 
@@ -190,7 +190,7 @@ def test_doctor_compares_what_nodes_report_about_their_machines() -> None:
     assert not settings.same_program({places[1]: answers[1]})
 
 
-def test_doctor_names_the_members_that_lack_history() -> None:
+def test_doctor_lists_the_members_with_incomplete_history() -> None:
     places = [ClusterNode(f"node-{number}", 0, Path(), "https://git.example.org") for number in range(1, 5)]
     healths = (
         {"standing": "member", "history_whole": True},

@@ -62,7 +62,7 @@ async def test_a_node_that_was_down_catches_up_automatically_while_pushes_contin
 
 
 @simulated
-async def test_catching_up_on_a_recreated_repository_needs_no_packs_of_the_deleted_one() -> None:
+async def test_catch_up_skips_packs_from_before_a_repository_was_recreated() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1, content=b"small, seen by all")
@@ -85,7 +85,7 @@ async def test_catching_up_on_a_recreated_repository_needs_no_packs_of_the_delet
 
 
 @simulated
-async def test_a_node_starts_after_crashing_while_catching_up_on_a_deleted_repository() -> None:
+async def test_a_node_restarts_after_a_crash_during_catch_up_of_a_deletion() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -151,14 +151,14 @@ async def test_catch_up_does_not_spin_when_the_journal_refuses_writes() -> None:
 
 
 @simulated
-async def test_a_returning_node_learns_a_committed_change_that_has_no_certificate() -> None:
+async def test_a_returning_node_learns_a_committed_change_without_a_certificate() -> None:
     """B only infers that the change was committed (V2). C learns the change because B reports its position as committed."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to == C else 0.001
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
-        # The coordinator of the next change dies before deciding. B infers the earlier commit from that prepare's base.
+        # The next change's coordinator dies before deciding. That change's base tells B that the earlier change committed.
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to in (C, A) else 0.001
         pushing = asyncio.create_task(cluster.push(A, 2, 1, content=b"y"))
         await asyncio.sleep(0.05)
@@ -250,7 +250,7 @@ async def test_idle_replicas_are_evicted_unless_they_are_in_doubt(monkeypatch: p
 
 
 @simulated
-async def test_an_unloadable_repository_does_not_block_the_settling_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unloadable_repository_does_not_keep_others_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first repository in doubt has a damaged row. The others must still be loaded and settled."""
     async with InProcessCluster() as cluster:
         for number in (0, 1):
@@ -361,7 +361,7 @@ async def test_waiting_requests_are_answered_at_once_when_a_replica_is_set_aside
 
 
 @simulated
-async def test_a_node_keeps_following_its_peers_after_an_error() -> None:
+async def test_a_node_keeps_catching_up_after_a_storage_error() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster[C].crash()
@@ -380,7 +380,7 @@ async def test_a_node_keeps_following_its_peers_after_an_error() -> None:
 
 
 @simulated
-async def test_a_peer_is_suspected_after_silence_and_trusted_after_its_first_reply() -> None:
+async def test_a_silent_peer_is_suspected_until_it_replies() -> None:
     async with InProcessCluster() as cluster:
         cluster.network.cut = {frozenset((A, C))}
         await cluster.settle(2.5)
@@ -415,7 +415,7 @@ async def test_stopping_closes_the_journal_even_if_an_earlier_step_fails() -> No
 
 @pytest.mark.parametrize("seed", [1, 4, 7])
 @simulated
-async def test_random_crashes_lose_no_acknowledged_push_and_apply_no_aborted_one(seed: int) -> None:
+async def test_random_crashes_never_lose_acknowledged_pushes_or_apply_aborted_pushes(seed: int) -> None:
     chance = random.Random(seed)
     async with InProcessCluster() as cluster:
         await cluster.create(A)

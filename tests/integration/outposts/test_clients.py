@@ -1,4 +1,4 @@
-"""What clients and operators see of an outpost."""
+"""Tests an outpost from the point of view of clients and operators."""
 
 import json
 import re
@@ -22,7 +22,7 @@ def gauges(w):
     return {each.name: each.value for each in w.cluster[w.leader()].runtime.readings() if each.name.startswith("outpost_")}
 
 
-async def test_pushes_on_both_sides_of_a_partition_conflict_and_can_be_merged(tmp_path, capsys):
+async def test_conflicting_pushes_made_during_a_partition_can_be_merged(tmp_path, capsys):
     async with world(tmp_path, ("us", "eu", "eu")) as w:
         shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
         assert "accepts pushes while its region is cut off" in (await shell.run(f"repo edit {WEB} --outpost eu")).out
@@ -122,7 +122,7 @@ async def test_an_ssh_client_reaches_the_outpost_through_a_node_without_a_copy(t
 
 
 @pytest.mark.slow
-async def test_a_restore_recovers_conflicts_and_pushes_that_had_not_reached_home(tmp_path, capsys):
+async def test_a_restore_recovers_conflicts_and_unsent_outpost_pushes(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())

@@ -1,4 +1,4 @@
-"""Home applies an outpost's push if the credential has since expired, but stores it as a conflict if it was revoked (H6)."""
+"""The home region applies an outpost's push if its credential has expired, but stores a conflict if it was revoked (H6)."""
 
 from unittest.mock import patch
 
@@ -47,7 +47,7 @@ async def push_branches(w, credentials):
 
 
 async def arrived(w):
-    """Returns the new branches at home, and the branches that have become conflicts."""
+    """Returns the new branches in the home region, and the branches that were stored as conflicts."""
     refs = (await w.equal()).keys() - {"refs/heads/main"}
     conflicts = {ref for ref in refs if ref.startswith("refs/conflicts/")}
     names = refs - conflicts, (conflict_of(ref)[1] for ref in conflicts)

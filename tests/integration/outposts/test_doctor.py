@@ -1,4 +1,4 @@
-"""What ``doctor`` reports about an outpost that needs an operator's help to continue."""
+"""Tests the ``doctor`` report for an outpost that is stuck until an operator intervenes."""
 
 import asyncio
 import os
@@ -41,7 +41,7 @@ def limit_packs(w, node, size_bytes):
     w.cluster[node].store._shared.limits = git.limits
 
 
-async def test_doctor_reports_a_persistent_failure_and_a_large_backlog_is_sent_after_the_fix(tmp_path):
+async def test_doctor_reports_a_stuck_backlog_until_the_cause_is_fixed(tmp_path):
     program = tmp_path / "pre-receive"
     program.write_text("#!/bin/sh\n")
     program.chmod(0o755)
@@ -74,7 +74,7 @@ async def test_doctor_reports_a_persistent_failure_and_a_large_backlog_is_sent_a
         assert (found.state, found.fix.endswith(f"gitquorum repo conflicts {WEB}")) == ("problem", True)
 
 
-async def test_the_printed_command_completes_a_removal_blocked_by_a_lost_region(tmp_path, capsys):
+async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost()
         near, key, home = w.leader(), w.outpost().id, w.site.service

@@ -60,8 +60,8 @@ async def test_the_home_region_rechecks_outpost_pushes_against_its_current_rules
         assert any("bob is disabled" in each["reason"] for each in w.logs if each["event"] == "conflict kept")
 
 
-async def test_large_files_are_copied_both_ways_but_dropped_files_only_when_referenced(tmp_path):
-    """Large files are copied first, so that no pointer lacks its file (H9)."""
+async def test_large_files_are_copied_both_ways_unless_dropped_and_unreferenced(tmp_path):
+    """Large files are copied before refs, so that every pointer has its file (H9)."""
 
     async def upload(node, content):
         name = sha256(content).hexdigest()
@@ -199,7 +199,7 @@ async def test_an_outpost_serves_local_reads_hides_its_internal_refs_and_counts_
             assert await w.site.service.quotas.count("acme") > 20_000
 
 
-async def test_a_push_that_reaches_a_trashed_repository_moves_no_branch(tmp_path):
+async def test_a_push_to_a_trashed_repository_moves_no_branch(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
         bob = await w.clone("bob", w.leader())

@@ -52,7 +52,7 @@ async def sweep(cluster, node=C):
         pytest.param((0, 0, 0), (15, 15, 15), B, False, id="old, with a node down"),
     ],
 )
-async def test_a_sweep_judges_the_age_of_data_by_a_majority_of_clocks(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
+async def test_a_sweep_uses_the_majoritys_time_to_compute_the_age_of_data(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     async with InProcessCluster(disks=tmp_path) as cluster:
         set_clocks(cluster, *at_push)
@@ -117,7 +117,7 @@ async def test_history_compression_uses_the_majoritys_time_and_pauses_in_a_parti
 
 @pytest.mark.parametrize(("days", "said"), [(30, "30 days ahead of"), (-1, "24 hours behind")])
 @simulated
-async def test_a_wrong_clock_is_reported_by_health_metrics_and_doctor(days, said):
+async def test_a_wrong_clock_is_reported_in_health_in_metrics_and_by_doctor(days, said):
     async with InProcessCluster() as cluster:
         cluster[C].clock.ahead_ms = days * DAY_MS
         await cluster.settle()

@@ -1,4 +1,4 @@
-"""How long a node waits for a peer that checks a replacement pack (K2)."""
+"""Tests how long a node waits while a peer checks a replacement pack (K2)."""
 
 import asyncio
 from types import SimpleNamespace

@@ -27,7 +27,7 @@ OTHER = RefName("refs/heads/other")
 
 
 @simulated
-async def test_a_large_pack_is_on_a_quorum_before_the_change_is_prepared() -> None:
+async def test_a_large_pack_reaches_a_quorum_before_the_change_is_prepared() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         order: list[str] = []
@@ -89,7 +89,7 @@ async def test_a_push_waits_only_briefly_for_the_slowest_peer() -> None:
 
 
 @simulated
-async def test_one_peer_that_cannot_store_a_pack_does_not_prevent_a_quorum() -> None:
+async def test_a_push_succeeds_even_if_one_peer_cannot_store_its_pack() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures["stage_downloaded"] = DiskRefused("disk full")
@@ -187,7 +187,7 @@ async def test_a_cancelled_push_ends_its_transfers() -> None:
 
 @pytest.mark.parametrize("method", ["missing", "stage_inline"])
 @simulated
-async def test_a_voter_whose_store_fails_votes_no_and_does_not_hang(method: str) -> None:
+async def test_a_voter_rejects_the_change_promptly_if_its_store_fails(method: str) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures[method] = Busy("too many small packs")
@@ -258,7 +258,7 @@ async def test_a_stream_abandoned_by_a_peer_is_closed() -> None:
 
 
 @simulated
-async def test_fetches_that_are_never_read_release_their_slot() -> None:
+async def test_an_unread_fetch_releases_its_slot() -> None:
     async with InProcessCluster(fetches_max=2) as cluster:
         await cluster.create(A)
         register = await cluster.read(A)

@@ -59,7 +59,7 @@ async def journal(tmp_path: Path, store: DiskObjects) -> AsyncIterator[SqliteJou
 
 
 async def pushed(journal: SqliteJournal, store: DiskObjects, name: RepositoryName, value: Register | None = None) -> Register:
-    """Creates a repository with one push that is committed and applied but not synced. ``value`` is the initial register."""
+    """Creates a repository with one committed and applied push that is not yet synced. ``value`` is the initial register."""
     value = value or register(name)
     change = creation(value, name)
     await journal.write(CommitOp(name.key, change), at_ms=1)
@@ -159,7 +159,7 @@ async def test_a_repository_whose_row_is_damaged_keeps_its_files(journal: Sqlite
 async def test_damage_in_one_repository_does_not_prevent_startup(
     journal: SqliteJournal, store: DiskObjects, sql: str, part: DamagedPart
 ) -> None:
-    """The scrub repairs the damage, and it runs only after the node has started."""
+    """Startup must succeed, because the scrub that repairs the damage runs only afterwards."""
     await pushed(journal, store, NAME)
     other = await pushed(journal, store, OTHER)
     await damaged(journal, sql)
@@ -172,7 +172,7 @@ async def test_damage_in_one_repository_does_not_prevent_startup(
         assert OTHER.key not in {repository for repository, *_ in await journal.unsynced()}, synced
 
 
-async def test_replay_moves_a_folder_aside_only_if_no_journal_row_could_refer_to_it(
+async def test_replay_moves_a_folder_aside_only_if_it_is_certainly_an_orphan(
     journal: SqliteJournal, store: DiskObjects, tmp_path: Path
 ) -> None:
     """Repositories listed after damaged rows must not be mistaken for leftovers and removed."""
@@ -204,7 +204,7 @@ async def test_startup_removes_locks_only_in_repositories_with_unsynced_changes(
     assert [lock.exists() for lock in locks] == [False, True]
 
 
-async def test_a_deleted_folder_is_removed_even_if_its_name_is_reused_in_another_case(
+async def test_a_deleted_folder_is_removed_even_if_a_new_name_differs_only_in_case(
     journal: SqliteJournal, store: DiskObjects
 ) -> None:
     old, new = RepositoryName("alice", "Project"), RepositoryName("alice", "pROJECT")
@@ -220,7 +220,7 @@ async def test_a_deleted_folder_is_removed_even_if_its_name_is_reused_in_another
 
 
 async def test_replaying_a_deletion_does_not_remove_newer_packs(journal: SqliteJournal, store: DiskObjects) -> None:
-    """A damaged row loses the synced version, and the repository's folder contains the only copy of the packs."""
+    """The synced version is lost because its row is damaged. The repository's folder has the only copy of the packs."""
     value = register(NAME)
     for make in (lambda value: creation(value, NAME), deletion):
         change = make(value)

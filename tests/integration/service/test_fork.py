@@ -100,7 +100,7 @@ async def test_an_interrupted_fork_resumes_and_a_complete_fork_is_not_repeated(m
 
 
 @simulated
-async def test_a_fork_does_not_fill_an_empty_repository_owned_by_someone_else() -> None:
+async def test_a_fork_does_not_write_into_someone_elses_empty_repository() -> None:
     async with InProcessCluster() as cluster:
         await asyncio.gather(cluster.create(), cluster.create(name=FORK))
         await cluster.push(A, 1, content=pack_of())
@@ -109,7 +109,7 @@ async def test_a_fork_does_not_fill_an_empty_repository_owned_by_someone_else() 
 
 
 @simulated
-async def test_a_fork_overtaken_by_a_push_is_not_reported_as_complete() -> None:
+async def test_a_fork_is_not_reported_as_complete_after_a_concurrent_push() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1, content=b"first")

@@ -1,4 +1,4 @@
-"""The size up to which a pack travels in the prepare depends on the cluster level (O1). These tests run real git."""
+"""The size limit for packs sent inline with a prepare message depends on the cluster level (O1). These tests run real git."""
 
 import os
 from pathlib import Path
@@ -39,14 +39,14 @@ def test_the_limit_rises_at_level_3_and_fits_into_a_message() -> None:
     assert INLINE_PACK_BYTES_MAX <= INLINE_TOTAL_BYTES_MAX
 
 
-def test_a_message_leaves_out_the_packs_that_exceed_its_total() -> None:
+def test_a_message_omits_packs_beyond_its_total_size_limit() -> None:
     sizes = (INLINE_TOTAL_BYTES_MAX - 10, 11, 9)
     first, second, third = (InlinePack(Digest(str(size)), bytes(size), b"i") for size in sizes)
     assert for_one_message([first, second, third]) == (first,)
     assert for_one_message([second, third, first]) == (second, third)
 
 
-async def test_a_completed_thin_pack_travels_in_the_prepare_only_from_level_3(tmp_path: Path) -> None:
+async def test_a_completed_thin_pack_is_sent_inline_only_from_level_3(tmp_path: Path) -> None:
     async with at_level_1(disks=tmp_path) as cluster:
         await cluster.create()
         tip, carried, staged = None, set(), set()

@@ -1,4 +1,4 @@
-"""Tokens whose lifetime is given in minutes, and tokens and keys that may write only to certain refs."""
+"""Tests short-lived tokens, and tokens and keys that are restricted to certain refs."""
 
 import asyncio
 import json
@@ -27,7 +27,7 @@ def job(name="job", *, may=None, rotate=False, **limits):
 
 
 @simulated
-async def test_a_one_minute_token_and_its_session_and_ticket_expire_on_every_node():
+async def test_a_short_lived_token_expires_everywhere_with_its_session_and_ticket():
     async with HookCluster() as world:
         by, here = Credential.of((await world.service.edits.create_token(BOB, job(minutes=1))).secret), world.service.access
         ticket = await here.credential(here.ticket(by, "bob/web", Right.WRITE), tickets=True)
@@ -61,7 +61,7 @@ def test_a_token_restricted_to_tags_cannot_shadow_a_branch():
 
 
 @simulated
-async def test_level_1_stores_nothing_that_an_older_node_cannot_read(tmp_path):
+async def test_everything_stored_at_level_1_is_readable_by_older_nodes(tmp_path):
     async with at_level_1(access="tokens", hook_targets=(TARGET,)) as cluster:
         service, key = cluster[A].service, {"key": new_key(tmp_path / "key"), "refs": [MAIN]}
         await service.edits.edit(OPERATOR, {"bob": {"kind": "user"}})

@@ -39,7 +39,7 @@ async def test_a_ref_of_another_tool_needs_level_2():
 
 
 @simulated
-async def test_access_records_that_an_old_node_cannot_read_need_level_2():
+async def test_new_kinds_of_access_records_need_level_2():
     patch = {NAME.key: {"protect": {"refs/meta/*": {"push": ["admin"]}}}}
     async with at_level_1(access="tokens") as cluster:
         service = cluster[A].service
@@ -52,7 +52,7 @@ async def test_access_records_that_an_old_node_cannot_read_need_level_2():
         check_level(Hook("https://ci.example.org", ("acme/*", "acme/.github"), "ada", 0), 1)
 
 
-def test_the_record_of_a_name_with_a_leading_dot_has_a_valid_tag():
+def test_a_name_with_a_leading_dot_gets_a_valid_record_tag():
     assert name_of(check_writable_ref(tag_of("acme/.github"))) == "acme/.github"
 
 

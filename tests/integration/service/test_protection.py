@@ -74,7 +74,7 @@ async def test_ancestry_is_checked_only_when_it_matters() -> None:
 
 
 @simulated
-async def test_a_rule_that_was_just_changed_applies_on_every_node() -> None:
+async def test_a_changed_rule_applies_immediately_on_every_node() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         cluster.network.rule = _only_when_asked
@@ -112,7 +112,7 @@ async def test_a_lagging_node_refuses_to_rewind_a_new_default_branch() -> None:
 
 
 @simulated
-async def test_concurrent_first_pushes_all_commit_although_one_sets_the_default_branch() -> None:
+async def test_concurrent_first_pushes_all_commit() -> None:
     async with InProcessCluster(access="tokens", repository_writes_max=1) as cluster:
         await edit(cluster, {"ada": user("ada", admin=True)})
         await cluster[A].service.names.create(NAME, by=ADA, head=None, key=None)
@@ -121,7 +121,7 @@ async def test_concurrent_first_pushes_all_commit_although_one_sets_the_default_
 
 
 @simulated
-async def test_a_push_is_refused_for_the_refs_that_exceed_the_limit_on_ancestry_checks() -> None:
+async def test_refs_beyond_the_ancestry_check_limit_are_refused() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         await edit(cluster, {str(NAME): {"protect": {"refs/heads/*": {}}}})
@@ -145,7 +145,7 @@ def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | No
     return None if to == C and isinstance(message, Prepare | Commit | Pong) else 0.001
 
 
-async def test_a_slow_pre_receive_hook_does_not_delay_disabling_the_pusher(tmp_path: Path) -> None:
+async def test_a_user_can_be_disabled_while_a_slow_pre_receive_hook_runs(tmp_path: Path) -> None:
     """The hook must not occupy the upload slots, because changes to access records need those slots too."""
     program, work = tmp_path / "judge", tmp_path / "work"
     program.write_text("#!/bin/sh\nsleep 3\n")

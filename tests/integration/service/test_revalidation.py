@@ -92,7 +92,7 @@ async def node(tmp_path: Path) -> AsyncIterator[Behind]:
 TAKEN = pkt(b"ok refs/heads/x\n")
 
 
-async def test_a_node_accepts_a_new_branch_at_a_commit_that_only_its_peers_have(node: Behind) -> None:
+async def test_a_new_branch_may_point_to_a_commit_known_only_to_peers(node: Behind) -> None:
     answer = await node.push(node.seen, EMPTY_PACK)
     assert TAKEN in answer.body
     assert answer.headers["x-gitquorum-version"] == "3", "one created, one caught up, one pushed"
@@ -107,9 +107,7 @@ async def test_a_small_thin_pack_is_checked_twice_if_this_node_lacks_its_base(no
     assert git("rev-parse", "refs/heads/x", cwd=node.store.path(str(NAME))).decode().strip() == new
 
 
-async def test_a_push_that_needs_lost_objects_is_rechecked_after_the_repair(
-    node: Behind, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_push_is_rechecked_after_missing_objects_are_repaired(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     async def repaired(register: Register, said: str, repairs: int) -> bool:
         await node.read(NAME, Consistency.LINEARIZABLE)
         return True
@@ -119,7 +117,7 @@ async def test_a_push_that_needs_lost_objects_is_rechecked_after_the_repair(
     assert node.questions == 0, "the push itself asks nobody"
 
 
-async def test_a_push_to_a_node_under_repair_is_told_about_the_repair(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_push_error_explains_that_a_repair_is_in_progress(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     said = "alice/project is being repaired on this node; try again in a moment"
 
     async def repairing(register: Register, words: str, repairs: int) -> bool:
@@ -188,7 +186,7 @@ async def test_without_a_majority_the_refusal_says_that_this_node_may_be_behind(
 
 
 async def test_a_push_succeeds_after_a_partial_catch_up(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The node caught up with the history that the push needs, and then timed out on a newer change."""
+    """The node fetches enough history for the push, but then times out while fetching a newer change."""
 
     async def late(name: RepositoryName, consistency: Consistency) -> Register:
         register: Register = await node.read(name, consistency)

@@ -85,7 +85,7 @@ async def test_a_sha256_repository_is_pushed_read_edited_and_maintained(tmp_path
         await shell.run(f"hook add ci {URL} --repos '*' --format github")
         await shell.run(f"repo create {WEB}")
 
-        # The first push chooses the format. Hooks and history see 64 zeros.
+        # The first push determines the format. Hooks and history show the null ID as 64 zeros.
         assert f"hook: {ZERO} commit" in (await run_git(work.path, "push", remote, "main")).err
         shown = (await shell.rest("GET", f"/repos/{WEB}")).body
         assert (shown["object_format"], shown["object_format_fixed"]) == ("sha256", True)

@@ -1,4 +1,4 @@
-"""An import unarchives a repository and immediately writes to it, possibly before the node sees that it is unarchived."""
+"""An import unarchives a repository and immediately writes to it. The node's cached records may still say "archived"."""
 
 from node.access.rules import Right, Ruling
 from tests.support.in_process.patience import _wait_for_records  # noqa: F401

@@ -1,8 +1,8 @@
 """Stores the hash tree in three tables, so that it needs no memory and is not rebuilt at startup.
 
-The tree follows the journal's sequence with a short delay, in separate transactions, so no push writes it. Its rows need no
+The tree is updated shortly after the journal, in separate transactions, so a push never writes to it. Its rows need no
 checksums, because the tree is itself a checksum. Damage makes two nodes' trees differ. The peer then descends to the damaged
-subtree, whose children do not add up to its sum, and this causes the tree to be rebuilt.
+subtree. That subtree's sum does not match the sums of its children, and the mismatch triggers a rebuild of the tree.
 
 The trees of peers share these tables. Their keys begin with ``~PEER/``, which sorts after all other keys.
 """
@@ -81,7 +81,7 @@ def _grow(db: sqlite3.Connection, limit: int, *, anew: bool, per_peer: bool) -> 
 
 
 def leaves(held: Held, me: NodeId, peers: Iterable[str]) -> dict[str, Position | None]:
-    """Returns the repository's leaf for each peer's tree, or ``None`` for a peer whose leaf a handover has removed."""
+    """Maps each peer to the repository's leaf in that peer's tree. The leaf is ``None`` if a handover removed it."""
     if held.voters is None:
         return {}
     shared = held.voters.others(me) if me in held.voters.nodes else ()
@@ -99,7 +99,7 @@ def _peers(db: sqlite3.Connection) -> Iterator[str]:
 
 
 class _Cells:
-    """Implements ``hash_tree.Cells`` in one transaction. Ancestors' sums are written last, since many leaves share them."""
+    """Implements ``hash_tree.Cells`` in one transaction. Sums are written last, because many leaves share each ancestor."""
 
     def __init__(self, db: sqlite3.Connection, peer: str) -> None:
         self._scope = peer and f"~{peer}/"

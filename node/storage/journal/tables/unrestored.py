@@ -1,6 +1,6 @@
-"""The table of repositories that this node has not restored since it rejoined (P6). Journals below level 2 do not have it.
+"""The table of repositories not yet restored since this node rejoined (P6). Journals below level 2 have no such table.
 
-The table begins with a row for each entry of the list of repositories, so only the number of rows is kept in memory.
+Initially the table has a row for every listed repository, so only the row count is kept in memory.
 """
 
 import sqlite3
@@ -30,7 +30,7 @@ class Unrestored(Set[RepoId]):
         return self.rows
 
     def __contains__(self, repository: object) -> bool:
-        """Also verifies the rows on both sides, because a search that a damaged key has misled ends next to that key."""
+        """Also verifies the two neighboring rows. If a damaged key misdirects the search, the search ends next to that key."""
         try:
             return bool(self.rows) and repository in self._verified(_NEAREST, repository)
         except StorageError:

@@ -1,4 +1,4 @@
-"""The register's value as rows: its columns in ``registers``, and the tables ``refs``, ``packs``, ``files`` and ``locks``.
+"""Stores a register's value in columns of ``registers``, and in the tables ``refs``, ``packs``, ``files`` and ``locks``.
 
 Writes touch only the rows that change. They return the register's row with its new sums, and the caller stores it.
 """
@@ -22,7 +22,7 @@ Columns = tuple[Any, ...]
 
 
 class _Rows:
-    """Accesses one of the tables. A repository's checksum is the XOR of its rows' checksums."""
+    """Reads and writes one table. A repository's checksum is the XOR of the checksums of its rows."""
 
     def __init__(self, table: str, columns: str) -> None:
         self._table = table
@@ -46,7 +46,7 @@ class _Rows:
             raise JournalDamaged(RepoId(repository), DamagedPart.REFS, f"the table of {self._table} is corrupt")
 
     def change(self, db: sqlite3.Connection, repository: str, total: int, changes: Mapping[Any, Columns | None]) -> int:
-        """Writes the rows, deleting those that map to ``None``. Returns the updated checksum ``total``."""
+        """Writes the rows, and deletes each row whose value is ``None``. Returns the new value of the checksum ``total``."""
         first = not total  # there are no rows yet, so skip the lookups, which cost as much as the writes
         for name, columns in changes.items():
             if not first and (known := db.execute(self._sum, (repository, name)).fetchone()):
@@ -112,7 +112,7 @@ def unsynced_uses(db: sqlite3.Connection, repository: RepoId, synced: int) -> li
 
 
 def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, sequence: int) -> RegisterRow:
-    """Applies ``change`` to the rows as ``Register.applied`` does (tested). ``row`` already has the new position."""
+    """Applies ``change`` to the rows, mirroring ``Register.applied`` (tested). ``row`` must already have the new position."""
     repository = row.repository
     if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
         for table in (_REFS, _PACKS, _FILES, _LOCKS):

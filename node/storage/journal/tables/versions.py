@@ -1,6 +1,6 @@
-"""Reads history rows by version, whether they are plain or in a block (K7). All readers of old versions use this module.
+"""Reads history rows by version, whether plain or compressed in a block (K7). All readers of old versions use this module.
 
-A version is in one of the two tables. The newest change of a repository is always plain. Before changing an old row, call
+Each version is either plain or compressed. A repository's newest change is always plain. Before changing an old row, call
 ``thaw``. A damaged block yields no rows, so its versions are repaired like any other missing versions.
 """
 
@@ -55,7 +55,7 @@ def all_packed(db: sqlite3.Connection) -> Iterator[HistoryRow]:
 
 
 def thaw(db: sqlite3.Connection, repository: str, version: int) -> None:
-    """Expands the block that holds this version into plain rows. Deletes a block that is damaged or has an empty range."""
+    """Expands this version's block into plain rows. The block is deleted if it is damaged or its version range is empty."""
     for found in db.execute(_THAW, (repository, version)).fetchall():
         for row in Block._make(found).rows():
             taken = db.execute("SELECT 1 FROM history WHERE sequence = ?", (row.sequence,)).fetchone()
@@ -63,7 +63,7 @@ def thaw(db: sqlite3.Connection, repository: str, version: int) -> None:
 
 
 def old_sequence(db: sqlite3.Connection) -> int:
-    """Returns an unused sequence for a backfilled row. It is negative, so peers and users do not see the row as new."""
+    """Returns an unused sequence number for a backfilled row. It is negative, so peers and users do not see the row as new."""
     (lowest,) = db.execute("SELECT COALESCE(MIN(sequence), 0) FROM history").fetchone()
     return min(int(lowest), 0) - 1
 

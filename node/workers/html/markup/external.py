@@ -1,6 +1,6 @@
 """Runs an external program, if it is installed, to convert a format that has no suitable Python library.
 
-Each program runs in the mode that ignores a document's requests to include files. It inherits the worker's memory limit.
+Each program runs in a mode that does not let a document include files. The program inherits the worker's memory limit.
 """
 
 import os

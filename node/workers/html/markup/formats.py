@@ -32,7 +32,7 @@ def rendered(git: Git, job: PageJob, path: str, text: str) -> Markup | None:
             return sanitized(to_html(text.replace("\r\n", "\n")), targets)
     except Unreadable:
         raise
-    except (OutOfTime, Exception):  # docutils and HTMLParser raise many types on malformed input
+    except (OutOfTime, Exception):  # docutils and HTMLParser raise many exception types on malformed input
         return None
 
 

@@ -32,7 +32,7 @@ def to_html(text: str) -> str:
 
 
 class _Translator(HTMLTranslator):
-    """Writes the same elements as Markdown does, so that one stylesheet fits both."""
+    """Emits the same HTML elements as the Markdown converter, so that one stylesheet works for both formats."""
 
     def visit_image(self, node: nodes.image) -> None:
         """Overridden because the base method reads a local file for ``:loading: embed``, even if file insertion is off."""

@@ -41,7 +41,7 @@ _CLEANER = nh3.Cleaner(
 _ATTRIBUTE = re.compile("[a-z-]+")
 _URL = re.compile(r"(https?://[^\s<>\"\[\]\\|]*[^\s<>\"\[\]\\|.,:;!?')])")
 _BETWEEN_MARKS = re.compile("[^\u061c\u200e\u200f]+")
-"""Matches the text between direction marks. The marks are kept: right-to-left text needs them, and they reverse no letters."""
+"""Matches the text between direction marks. The marks are harmless, and are kept because right-to-left text needs them."""
 
 
 def sanitized(html: str, targets: Targets) -> Markup:
@@ -51,7 +51,7 @@ def sanitized(html: str, targets: Targets) -> Markup:
 
 
 def linkified(text: str) -> Markup:
-    """Plain text with its URLs as links."""
+    """Renders plain text as HTML, turning its URLs into links."""
     link = Markup('<a href="{0}" rel="nofollow noreferrer">{0}</a>')
     return Markup().join(link.format(part) if index % 2 else part for index, part in enumerate(_URL.split(visible(text))))
 
@@ -129,7 +129,7 @@ class _Rewriter(HTMLParser):
         return {"id": ID_PREFIX + name}
 
     def _slug(self, words: str) -> str:
-        """The anchor that GitHub gives a heading."""
+        """Returns the anchor that GitHub would generate for this heading."""
         kept = (each for each in words.lower() if each in " -_" or unicodedata.category(each)[0] in "LMN")
         slug = "".join(kept).replace(" ", "-")
         self._slugs[slug] = count = self._slugs.get(slug, -1) + 1

@@ -19,12 +19,12 @@ _REPOSITORY_PAGE = re.compile(r"\.\./\.\./((?:blob|tree|raw|commits?|compare|arc
 
 
 def anchor(name: str) -> str:
-    """Returns the id without ``ID_PREFIX``. Links written for GitHub may differ in case, or carry GitHub's own prefix."""
+    """Normalizes an anchor, without adding ``ID_PREFIX``. Links written for GitHub may use another case or GitHub's prefix."""
     return name.lower().removeprefix("user-content-")
 
 
 class Targets:
-    """Resolves the links of a document in ``folder`` of the commit or tree ``top``."""
+    """Resolves a document's links. The document is in ``folder``, within the commit or tree ``top``."""
 
     def __init__(self, git: Git, top: str, links: Links, folder: str) -> None:
         self._git = git

@@ -1,4 +1,4 @@
-"""Tests that stock git clients see the same behavior over smart HTTP as from any correct server."""
+"""Tests that the node behaves like any correct smart HTTP server toward stock git clients."""
 
 import os
 import subprocess
@@ -48,7 +48,7 @@ def test_the_quarantine_is_removed_soon_after_the_response(server: Server) -> No
         time.sleep(0.01)
 
 
-def test_the_outcome_is_always_shown_but_progress_only_at_a_terminal(server: Server) -> None:
+def test_progress_needs_a_terminal_but_the_outcome_is_always_shown(server: Server) -> None:
     work = server.work()
     said = {}
     for name, option in (("loud", "--progress"), ("quiet", "--quiet")):
@@ -316,7 +316,7 @@ def test_a_clone_makes_exactly_two_reads(filled: Server) -> None:
     assert len(filled.service.consistencies) == 2
 
 
-def test_a_fetch_by_object_id_is_linearizable_although_it_lists_no_refs(filled: Server) -> None:
+def test_a_fetch_by_object_id_is_linearizable(filled: Server) -> None:
     oid = filled.git("rev-parse", "main~2", cwd=filled.folder / "work").out.strip()
     filled.git("init", "--quiet", "copy")
     filled.service.consistencies.clear()
@@ -326,7 +326,7 @@ def test_a_fetch_by_object_id_is_linearizable_although_it_lists_no_refs(filled: 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_git_shows_why_a_read_cannot_be_served(filled: Server, protocol: str) -> None:
-    """git must show the reason even when a later HTTP request fails, although it prints only the status of such requests."""
+    """git prints only the status code if a later HTTP request fails. The user must still see the reason."""
     why = "an up-to-date read needs 2 of 3 voters; no answer from node-2, node-3"
     filled.service.fails["read"] = ReadUnavailable(why)
     for command in (("ls-remote", filled.url()), ("clone", filled.url(), "copy")):
@@ -348,7 +348,7 @@ OLDER = {"GIT_TEST_SIDEBAND_ALL": "0"}
 
 
 @pytest.mark.parametrize(("protocol", "environment"), [("0", {}), ("2", {}), ("2", OLDER)])
-def test_a_queued_client_is_told_its_position(filled: Server, protocol: str, environment: dict[str, str]) -> None:
+def test_a_queued_client_sees_its_queue_position(filled: Server, protocol: str, environment: dict[str, str]) -> None:
     filled.service.queue = (12, 7)
     quietly = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "quiet", **environment)
     assert [line.strip() for line in quietly.err.splitlines() if "turn" in line] == [

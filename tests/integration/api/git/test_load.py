@@ -163,7 +163,7 @@ def test_one_connection_serves_several_requests(server: Server) -> None:
             assert exchange(connection, request).startswith(b"HTTP/1.1 200 OK")
 
 
-def test_a_refused_push_drains_the_request_before_ending_the_response(server: Server) -> None:
+def test_the_request_body_is_drained_when_a_push_is_refused(server: Server) -> None:
     begun = push_body([FORBIDDEN], bytes(600_000), "report-status")
     connection = connect(server, begun, len(begun) + 2_400_000)
     with connection:

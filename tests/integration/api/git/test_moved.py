@@ -24,7 +24,7 @@ PACK = pkt(b"\x01PACK and objects") + FLUSH_PKT
         (pkt(b"NAK\n") + b"PACK without side-bands", b""),
     ],
 )
-def test_the_notice_precedes_the_pack_however_the_response_is_split(before: bytes, after: bytes) -> None:
+def test_the_notice_precedes_the_pack_regardless_of_chunking(before: bytes, after: bytes) -> None:
     answer = before + after
     for size in range(1, len(answer) + 1):
         inserter = NoticeInserter("moved")

@@ -15,7 +15,7 @@ from tests.support.in_process.runtime import A
 from tests.support.wire import PUSH_TYPE
 
 
-async def test_an_oversized_ref_list_is_refused_with_a_message_that_names_the_limit(tmp_path):
+async def test_the_error_for_an_oversized_ref_list_states_the_limit(tmp_path):
     body = b"".join(pkt(f"{ZERO_OID} {'1' * 40} refs/tags/{n}".encode()) for n in range(100)) + FLUSH_PKT
     async with git_node(tmp_path) as node:
         await node.make("alice/project")
@@ -31,7 +31,7 @@ async def test_an_oversized_ref_list_is_refused_with_a_message_that_names_the_li
 
 
 @pytest.mark.slow
-def test_the_error_for_a_far_oversized_push_suggests_repo_import(tmp_path):
+def test_the_error_for_a_huge_push_suggests_repo_import(tmp_path):
     with serve(tmp_path, pack_bytes_max=100_000, push_commands_bytes_max=500_000) as server:
         objects = server.service.cluster[A].store
         objects._git.limits = objects._shared.limits = replace(objects._git.limits, pack_bytes_max=100_000)

@@ -49,7 +49,7 @@ def test_a_refused_push_to_a_protected_ref_shows_the_protection_rule(work: tuple
     assert server.refs()["refs/heads/main"] == server.git("rev-parse", "main", cwd=path).out.strip()
 
 
-def test_one_protected_ref_among_ten_stops_an_atomic_push(work: tuple[Server, Path]) -> None:
+def test_an_atomic_push_fails_if_one_of_its_refs_is_protected(work: tuple[Server, Path]) -> None:
     server, path = work
     before = server.refs()
     branches = [f"main:b{n}" for n in range(9)]

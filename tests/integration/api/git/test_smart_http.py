@@ -37,7 +37,7 @@ V2 = ("Git-Protocol", "version=2")
 GONE = (ZERO_OID, "1" * 40, "refs/heads/gone")
 """A command that refers to a missing object."""
 BEGUN = 2
-"""The number of transactions before a test: one created the repository, and one filled it."""
+"""The number of setup transactions: one creates the repository, and one fills it."""
 
 
 @pytest.fixture
@@ -115,7 +115,7 @@ async def test_the_fetch_advertisement_matches_stock_git(
     path = str(service.bare(f"alice/{repository}"))
     # The node uses this setting for its own git processes.
     real = git("-c", "uploadpack.allowSidebandAll=true", "upload-pack", "--http-backend-info-refs", path, env=env)
-    if b" capabilities^{}" in real:  # newer git sends capabilities without refs to name the hash; clients accept either form
+    if b" capabilities^{}" in real:  # newer git always sends capabilities, to name the hash; clients accept either form
         real = b"0000"
     assert answer.body.startswith(b"001e# service=git-upload-pack\n0000")
     assert agentless(answer.body.removeprefix(b"001e# service=git-upload-pack\n0000")) == agentless(real)
@@ -245,7 +245,7 @@ async def test_an_invalid_request_is_refused_with_a_problem_document(
 
 
 @pytest.mark.parametrize("lonely", [False, True], ids=["others are slow", "no majority"])
-async def test_a_push_gets_no_404_before_the_peers_have_answered(
+async def test_a_push_waits_for_the_peers_before_returning_404(
     app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch, lonely: bool
 ) -> None:
     """The repository was just created on another node. Even if the peers take longer to answer than a push normally waits, this
@@ -273,7 +273,7 @@ async def test_a_push_gets_no_404_before_the_peers_have_answered(
         (StorageError("the journal refuses writes"), 503, "10"),
     ],
 )
-async def test_a_retryable_error_has_retry_after(
+async def test_a_retryable_error_has_a_retry_after_header(
     app: SmartHttp, service: GitNode, error: Exception, status: int, retry: str
 ) -> None:
     service.fails["read"] = error
@@ -283,7 +283,7 @@ async def test_a_retryable_error_has_retry_after(
     assert answer.body.decode() == f"{error}\n"
 
 
-async def test_a_busy_upload_pack_gives_503_if_no_data_was_sent_yet(app: SmartHttp, service: GitNode) -> None:
+async def test_a_busy_upload_pack_returns_503_if_no_data_was_sent_yet(app: SmartHttp, service: GitNode) -> None:
     service.fails["upload_pack"] = Busy("16 fetches are running")
     body = pkt(b"want " + main_of(service).encode() + b" ofs-delta\n") + b"0000" + pkt(b"done\n")
     assert (await ask(app, "POST", UPLOAD, body, [UPLOAD_TYPE])).status == 503
@@ -331,12 +331,12 @@ async def test_a_client_that_hangs_up_gets_no_response_and_leaves_no_files(app: 
     assert (service.transactions, service.quarantines()) == (BEGUN, [])
 
 
-async def test_a_stall_in_the_middle_of_a_pack_is_408(app: SmartHttp, service: GitNode) -> None:
+async def test_a_stall_in_the_middle_of_a_pack_returns_408(app: SmartHttp, service: GitNode) -> None:
     assert (await push(app, [push_of(service, "refs/heads/x")[:-10]], then="stall")).status == 408
     assert (service.transactions, service.quarantines()) == (BEGUN, [])
 
 
-async def test_a_pack_above_the_size_limit_is_413(app: SmartHttp, service: GitNode) -> None:
+async def test_a_pack_above_the_size_limit_returns_413(app: SmartHttp, service: GitNode) -> None:
     noise = random.Random(1).randbytes(5_000_000)
     pack = b"PACK" + bytes([0, 0, 0, 2, 0, 0, 0, 1]) + bytes([0xB0, 0xB4, 0x89, 0x13]) + zlib.compress(noise, 0)
     pieces = [push_of(service, "refs/heads/x", pack=b""), *(pack[at : at + 50_000] for at in range(0, len(pack), 50_000))]
@@ -380,7 +380,7 @@ async def test_buffered_requests_share_one_memory_limit(service: GitNode, monkey
     assert app.budget.held == 0
 
 
-async def test_many_identical_large_fetches_are_admitted_while_their_clients_stall(
+async def test_identical_large_fetches_are_admitted_even_if_clients_stall(
     service: GitNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Identical requests must share memory while they download. Otherwise, with 20,000 tags, some of 70 clones get a 503."""
@@ -485,7 +485,7 @@ async def test_the_report_says_why_a_pack_was_refused(app: SmartHttp, service: G
         (StorageError("the journal refuses writes"), b"unpacker error"),
     ],
 )
-async def test_an_unavailable_node_sends_git_a_push_report_and_other_clients_a_503(
+async def test_an_unavailable_node_sends_a_push_report_to_git_and_a_503_to_others(
     app: SmartHttp, service: GitNode, error: Exception, reason: bytes
 ) -> None:
     service.fails["push"] = error
@@ -497,7 +497,7 @@ async def test_an_unavailable_node_sends_git_a_push_report_and_other_clients_a_5
     assert b"ng refs/heads/x " + reason + b"\n" in said
 
 
-async def test_missing_objects_fail_only_their_own_ref(app: SmartHttp, service: GitNode) -> None:
+async def test_only_the_ref_with_missing_objects_is_refused(app: SmartHttp, service: GitNode) -> None:
     said = bands(await push(app, push_body([(ZERO_OID, main_of(service), "refs/heads/x"), GONE])))[1]
     assert pkt(b"ok refs/heads/x\n") in said
     assert b"ng refs/heads/gone missing necessary objects\n" in said
@@ -541,7 +541,7 @@ async def test_a_long_wait_sends_keepalives_and_progress(
     assert answer.complete
 
 
-async def test_a_client_that_vanishes_after_submission_does_not_cancel_the_push(app: SmartHttp, service: GitNode) -> None:
+async def test_a_submitted_push_continues_after_its_client_disconnects(app: SmartHttp, service: GitNode) -> None:
     async def lost(event: dict[str, Any]) -> None:
         if event.get("more_body"):  # do not block on headers, or on a response that is sent in one piece
             await asyncio.Event().wait()  # the client never reads
@@ -593,7 +593,7 @@ async def test_upload_pack_is_stopped_when_its_client_hangs_up(app: SmartHttp, s
     assert service.fetches_closed == 1
 
 
-async def test_a_client_that_does_not_read_is_dropped_and_its_upload_pack_is_stopped(app: SmartHttp, service: GitNode) -> None:
+async def test_a_stalled_reader_is_dropped_and_its_upload_pack_is_stopped(app: SmartHttp, service: GitNode) -> None:
     async def never(event: dict[str, Any]) -> None:
         if event["type"] == "http.response.body":
             await asyncio.Event().wait()

@@ -80,7 +80,7 @@ class Gh:
         }
 
     async def __call__(self, command, stdin="", *, fails=False):
-        """Returns the output and the errors of a command, which is split at spaces."""
+        """Splits the command at spaces, runs it, and returns its output and errors."""
         pipes = {"stdin": asyncio.subprocess.PIPE, "stdout": asyncio.subprocess.PIPE, "stderr": asyncio.subprocess.STDOUT}
         process = await asyncio.create_subprocess_exec(GH, *command.split(), cwd=self.home, env=self.environment, **pipes)
         try:
@@ -93,7 +93,7 @@ class Gh:
         return output
 
     async def lists(self, command, *names):
-        """Waits until the first column has exactly these names. Lists and settings may lag behind a write on another node."""
+        """Waits until the output's first column has exactly these names. Lists and settings may lag behind a write."""
         deadline = time.monotonic() + 30
         while sorted(line.partition("\t")[0] for line in (await self(command)).splitlines()) != sorted(names):
             assert time.monotonic() < deadline, (command, await self(command))

@@ -138,7 +138,7 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
     assert (await error(archive % web["node_id"], bob)).startswith("NOT_FOUND")
     assert await ask(archive % web["node_id"]) == {"data": {"archiveRepository": {"repository": {"isArchived": True}}}}
 
-    # Another site's page can make the browser send a cookie or a saved password, so neither is accepted.
+    # Cookies and saved passwords are not accepted, because another site could make the browser send them.
     foreign, body = {"origin": "https://example.org"}, {"query": "{viewer{login}}"}
     token = ada.headers["Authorization"].split()[1]
     await guest("POST", "/api/graphql", body, 401, cookie=f"{COOKIE}={token}", **foreign)

@@ -90,7 +90,7 @@ async def test_paging_and_etags_work_and_a_repository_may_be_named_api_v3(tmp_pa
         assert [each["full_name"] for each in await api.get("/api/v3/user/repos?per_page=1&page=2")] == ["api/v3"]
 
 
-async def test_revisions_and_comparisons_behave_as_github_documents(tmp_path, monkeypatch):
+async def test_revisions_and_comparisons_follow_githubs_documentation(tmp_path, monkeypatch):
     monkeypatch.setattr("api.github.contents.COMPARED_COMMITS", 2)
     async with site(tmp_path, access="open") as here:
         api = Api(here)

@@ -98,7 +98,7 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
         assert await api.get("/api/v3/repos/acme/fork/releases") == []
 
 
-async def test_statuses_and_releases_survive_a_move_a_rename_a_sweep_and_a_restore(tmp_path, capsys, monkeypatch):
+async def test_statuses_and_releases_survive_maintenance_and_a_restore(tmp_path, capsys, monkeypatch):
     for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"), (obsolete_packs, "SYNC_POLL_S"):
         monkeypatch.setattr(module, name, 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)

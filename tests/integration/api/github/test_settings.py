@@ -44,7 +44,7 @@ FROM_TERRAFORM = {
 
 
 class Client(Api):
-    """Validates responses, and removes each route that it has called from ``unused``."""
+    """Validates responses, and removes each called route from ``unused``."""
 
     def __init__(self, here, account, unused):
         super().__init__(here, token=f"{account}-all")
@@ -208,7 +208,7 @@ async def check_hooks(here, ada, root):
     tip = await here.commit(WEB, {"a": "4"})
     assert [each.id for each in (await event("first sécret")).commits] == [tip]
 
-    # The secret is still readable in a record that was saved two rotations ago and is now restored, as if from a backup.
+    # Restores a record from two key rotations ago, as a backup would. Its secret must still be readable.
     use(new_hook_key([new_hook_key([KEY])]))
     await ada("DELETE", path, status=204)
     await here.edit({name: exported | {"active": False}})

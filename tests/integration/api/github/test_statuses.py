@@ -191,7 +191,7 @@ def test_a_full_log_drops_whole_commits_and_keeps_every_context(monkeypatch):
 
 
 @pytest.mark.parametrize("object_format", ObjectFormat)
-def test_git_builds_the_same_index_for_a_pack_of_metadata(tmp_path, object_format):
+def test_the_index_of_a_metadata_pack_matches_gits_index(tmp_path, object_format):
     kind = LogKind(lambda text, _: text, 1000, lambda _: [LargeFile(Digest(digit * 64), 7) for digit in "ba"])
     builder = PackBuilder(object_format, DAY_MS)
     chain = builder.extend(builder.extend(Chain(), b"one\n" * 99, kind, compact=False), "twö\n".encode(), kind, compact=False)

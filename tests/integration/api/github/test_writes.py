@@ -86,7 +86,7 @@ async def test_bad_input_is_explained_and_changes_nothing(tmp_path):
         assert await version(here) == before
 
 
-async def test_git_can_check_out_whatever_rest_commits(tmp_path):
+async def test_git_can_check_out_every_commit_created_through_rest(tmp_path):
     async with site(tmp_path, access="open") as here:
         api, first = Api(here), await here.create(WEB, {"a": "1"})
         longest = f"{'x' * 240}/" * 16 + "x" * 239
@@ -151,7 +151,7 @@ async def test_a_json_body_may_have_a_byte_order_mark_or_be_utf_16(tmp_path):
         assert refused.json["message"] == "The request body, line 2: not valid UTF-8; save the file as UTF-8."
 
 
-async def test_the_caller_is_the_default_committer_of_a_file_and_the_default_author_of_a_commit(tmp_path):
+async def test_the_author_or_committer_defaults_to_the_caller(tmp_path):
     async with site(tmp_path) as here:
         api, bob = Api(here, token=(await here.account("acme")).token), {"name": "Bob", "email": "bob@example.org"}
         await here.create(WEB)
@@ -250,7 +250,7 @@ async def test_an_idempotency_key_creates_one_commit_across_all_nodes(tmp_path, 
         await one("POST", NATIVE, files({"y": ""}), 503, idempotency_key="perhaps-in-the-skipped-history")
 
 
-async def test_an_idempotency_key_used_with_a_repository_token_survives_a_rename(tmp_path):
+async def test_an_idempotency_key_of_a_repository_token_survives_a_rename(tmp_path):
     async with site(tmp_path, trash_days=7) as here:
         await here.edit({"acme": {"kind": "user"}})
         await here.create(WEB)
@@ -294,7 +294,7 @@ async def test_unreferenced_objects_survive_sweeps_until_they_expire(tmp_path, m
         git("fsck", "--strict", cwd=here.cluster[A].store.path(WEB))
 
 
-async def test_a_tag_of_the_empty_tree_stores_that_tree(tmp_path):
+async def test_the_empty_tree_is_stored_when_it_is_tagged(tmp_path):
     async with site(tmp_path, access="open") as here:
         await here.create(WEB)
         await Api(here).create("tags", tag="empty", message="m", type="tree", object=ObjectFormat.SHA1.empty_tree)

@@ -1,4 +1,4 @@
-"""Archives with large files in place of their pointers."""
+"""Tests archives in which LFS pointers are replaced by the large files."""
 
 import os
 import tarfile

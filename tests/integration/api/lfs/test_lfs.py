@@ -98,7 +98,7 @@ async def test_every_route_checks_the_required_permission(site: LfsNode) -> None
         assert ("lfs-authenticate" in answer.headers, "www-authenticate" in answer.headers) == (stranger == 401, False)
 
 
-async def test_a_files_hash_gives_no_access_through_another_repository(site: LfsNode) -> None:
+async def test_knowing_a_hash_gives_no_access_to_files_of_other_repositories(site: LfsNode) -> None:
     """A repository serves only the files that were uploaded to it (L3)."""
     assert (await site.batch("ada", "download", "acme/other")).json["objects"][0]["error"]["code"] == 404
     assert (await site.ask("ada", "GET", f"objects/{OID}", on="acme/other")).status == 404

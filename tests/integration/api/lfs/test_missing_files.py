@@ -62,7 +62,7 @@ async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_unreferen
 
 
 @pytest.mark.slow
-async def test_files_missing_after_a_mirror_push_are_reported_until_the_loss_is_accepted(tmp_path: Path, capsys) -> None:
+async def test_missing_files_are_reported_until_the_loss_is_accepted(tmp_path: Path, capsys) -> None:
     async with site(tmp_path) as web, terminal(web, capsys) as shell:
         ada, bob = await web.account("ada"), await web.account("bob")
         await web.create("ada/old", {"a": pointer(b"a"), "b": pointer(b"b")})

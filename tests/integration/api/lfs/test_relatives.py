@@ -75,7 +75,7 @@ async def test_a_fork_and_its_parent_serve_each_others_large_files(family: Famil
     assert (await family.download("ada", PARENT, UNRELATED)).status == 404
 
 
-async def test_reusing_the_name_of_a_deleted_fork_does_not_make_a_repository_a_fork(family: Family) -> None:
+async def test_a_new_repository_with_a_deleted_forks_name_is_not_a_fork(family: Family) -> None:
     assert (await family.download("ada", FORK, PARENT)).status == 200
     await family.web.service.names.delete(RepositoryName.parse(FORK), by=OPERATOR, key=None, permanent=True)
     await family.web.create(FORK, public=True)
@@ -107,7 +107,7 @@ async def test_a_file_that_would_exceed_the_quota_is_reported_as_missing(family:
     assert missing.files == (file_of(PARENT.encode()).sha256,)
 
 
-async def test_a_forks_token_or_ticket_cannot_download_the_private_parents_files(family: Family) -> None:
+async def test_credentials_for_a_fork_cannot_download_files_of_its_private_parent(family: Family) -> None:
     family.tokens["ci"] = secret = new_secret(bytes(RANDOM_BYTES))
     await family.web.edit({FORK: {"tokens": {"ci": {"sha256": sha256_of(secret), "may": "write"}}}})
     header = (await family.batch("ci", "upload", FORK, PARENT))["actions"]["upload"]["header"]
@@ -115,7 +115,7 @@ async def test_a_forks_token_or_ticket_cannot_download_the_private_parents_files
         assert [(await family.download(who, FORK, holder)).status for holder in (FORK, PARENT)] == [200, 404]
 
 
-async def test_a_push_does_not_copy_private_files_for_pointers_pushed_by_others(family: Family) -> None:
+async def test_a_push_copies_no_private_files_for_other_users_pointers(family: Family) -> None:
     assert (await family.push("bob", FORK, PARENT, b"missing-files")).kind is OutcomeKind.COMMITTED
     assert (await family.push("ada", FORK, PARENT, ref="refs/heads/other")).kind is OutcomeKind.COMMITTED
     assert (await family.download("bob", FORK, PARENT)).status == 404

@@ -56,7 +56,7 @@ APP = create_app(SERVICE, make_config(Path("/nonexistent"), public_url="http://t
 SCHEMA: Any = schemathesis.openapi.from_asgi("/openapi.json", APP)
 SCHEMA.config.checks.negative_data_rejection.expected_statuses.append("413")  # an invalid body may also be too large
 
-# Schemathesis merges a string's pattern and length limit into one regular expression, which takes half a minute for this one.
+# Schemathesis merges a pattern and a length limit into one regular expression. For this pattern, that takes half a minute.
 COMMIT = SCHEMA.raw_schema["paths"]["/repos/{owner}/{repo}/commits"]["post"]["requestBody"]["content"]["application/json"]
 del COMMIT["schema"]["properties"]["message"]["pattern"]
 

@@ -200,7 +200,7 @@ async def test_headers_are_not_delayed_while_the_application_waits_for_the_clien
         client.writer.close()
 
 
-async def test_the_response_ends_after_its_headers_if_the_application_then_fails(tmp_path: Path) -> None:
+async def test_an_application_error_after_the_headers_truncates_the_response(tmp_path: Path) -> None:
     async def failing(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
@@ -239,7 +239,7 @@ async def test_a_request_sent_byte_by_byte_is_parsed(server: Server) -> None:
     client.writer.close()
 
 
-async def test_only_the_first_pipelined_request_is_answered_before_the_connection_closes(server: Server) -> None:
+async def test_only_the_first_pipelined_request_is_answered(server: Server) -> None:
     one = b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
     status, received = await server.say(one * 10_000)
     assert (status, received.count(b"HTTP/1.1 ")) == (200, 1)
@@ -311,7 +311,7 @@ async def test_oversized_requests_are_refused_with_a_readable_error(server: Serv
     assert server.service.calls == []
 
 
-async def test_a_client_that_keeps_sending_after_a_refusal_still_receives_the_response(server: Server) -> None:
+async def test_a_refusal_reaches_a_client_that_is_still_sending(server: Server) -> None:
     client = await server.connect()
     await client.send(post(b"", b"Content-Length: 2000000"))
     client.writer.transport.pause_reading()  # type: ignore[attr-defined]
@@ -444,14 +444,14 @@ async def test_a_client_that_does_not_read_uses_bounded_memory_and_is_disconnect
         await asyncio.sleep(2.0)
         gone.set()
         async with asyncio.timeout(5):
-            await ended.wait()  # returns when the server closes the connection; the client never does
+            await ended.wait()  # only the server can end this wait, since the client never closes the connection
         client.writer.transport.abort()
 
 
 # ---------------------------------------------------------------- crowds
 
 
-async def test_clients_above_the_limit_get_503_quickly_and_the_others_are_served(tmp_path: Path) -> None:
+async def test_only_clients_above_the_connection_limit_get_a_quick_503(tmp_path: Path) -> None:
     limits = replace(QUICK, connections_max=20, header_timeout_s=5, crowded_patience_s=5, keep_alive_s=5)
     async with serving(tmp_path, limits) as server:
         served = [await server.connect() for _ in range(20)]
@@ -627,7 +627,7 @@ async def test_an_address_in_use_raises_an_os_error(tmp_path: Path) -> None:
             await serve(create_app(FakeService(), config), config)
 
 
-async def test_setting_the_cut_event_stops_the_server_without_waiting_for_requests(tmp_path: Path) -> None:
+async def test_the_cut_event_stops_the_server_without_draining(tmp_path: Path) -> None:
     """``serve`` also returns whether a signal arrived. After a signal, the caller must not restart the server."""
 
     async def never(scope: Any, receive: Any, send: Any) -> None:

@@ -1,4 +1,4 @@
-"""Responses that mix bytes with ranges of a file arrive complete, in order, and at the client's pace."""
+"""Tests responses that combine in-memory bytes with file ranges. They must arrive complete, in order, at the client's pace."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""Where the HTTP server behaves differently over TLS. Other client behavior is tested in ``test_connection.py``."""
+"""Tests the TLS-specific behavior of the HTTP server. Other client behavior is tested in ``test_connection.py``."""
 
 import asyncio
 import ssl

@@ -1,4 +1,4 @@
-"""Fetch, push and archive over SSH: what differs from HTTP. ``tests/cluster/clients/test_git_features.py`` runs over both."""
+"""Tests SSH-specific parts of fetch, push and archive. ``tests/cluster/clients/test_git_features.py`` covers SSH and HTTP."""
 
 import asyncio
 import os
@@ -26,7 +26,7 @@ def command(new: str, ref: str) -> bytes:
     return pkt(f"{ZERO_OID} {new} refs/heads/{ref}\0report-status".encode()) + FLUSH_PKT
 
 
-async def test_a_push_completes_after_its_pack_even_if_the_client_sends_no_eof(here: SshSite) -> None:
+async def test_a_push_completes_even_if_the_client_sends_no_eof(here: SshSite) -> None:
     """The node detects the end of the pack itself, even if the checksum arrives byte by byte (S5)."""
     things = history(3, b"new\n")
     async with here.connect("ada") as connection:
@@ -170,7 +170,7 @@ async def test_a_connection_is_not_idle_while_its_client_still_reads(here: SshSi
     assert (ran.exit_status, len(ran.stdout) > 40_000) == (0, True)
 
 
-async def test_a_fetch_that_git_refuses_is_not_counted_as_the_nodes_failure(here: SshSite) -> None:
+async def test_a_fetch_refused_by_git_does_not_count_as_a_node_failure(here: SshSite) -> None:
     await here.git(*V0, "clone", "--shallow-since=2090-01-01", here.url, ok=False)
     assert (here.request_log.counts["clone", "refused"], here.request_log.counts["clone", "failed"]) == (1, 0)
 

@@ -209,7 +209,7 @@ async def test_a_connection_allows_ten_commands_and_closes_when_idle(here: SshSi
     await wait_for(lambda: not children() and not here.listener.load.running)
 
 
-async def test_a_client_that_does_not_read_uses_bounded_memory_and_holds_no_fetch_slot(tmp_path: Path) -> None:
+async def test_a_stalled_reader_uses_bounded_memory_and_holds_no_fetch_slot(tmp_path: Path) -> None:
     """The node must also notice when the client disconnects (S10). The client advertises a 2 GB window, as PuTTY does."""
     async with ssh_site(tmp_path, fetches_max=1, body_timeout_s=600) as here:
         tip = await here.site.commit(WEB, {"large": os.urandom(16 * 1024**2)})
@@ -240,8 +240,8 @@ async def test_a_crashed_process_ends_only_its_own_connection(here: SshSite) -> 
     assert here.tip in (await here.git("ls-remote", here.url)).out
 
 
-async def test_the_port_opens_only_when_the_node_is_ready_and_a_peer_knows_its_host_keys(here: SshSite) -> None:
-    """Clients must not be shown host keys that no peer knows (S8), and must not reach a node that cannot serve them (S9)."""
+async def test_the_port_stays_closed_until_the_node_is_ready_and_its_keys_are_shared(here: SshSite) -> None:
+    """Before clients can connect, a peer must know the node's host keys (S8), and the node must be able to serve them (S9)."""
 
     async def expect(word: str, problem: str = "") -> None:
         await wait_for(
@@ -296,7 +296,7 @@ async def test_the_number_of_have_lines_passed_to_git_is_bounded(here: SshSite, 
     assert max(sizes) < 50 * negotiation.HAVES_MAX
 
 
-def test_an_old_connection_is_evicted_for_a_new_one_from_the_same_network() -> None:
+def test_a_new_connection_evicts_an_old_one_from_the_same_network() -> None:
     for sure_s, gives_way in ((600, False), (0, True)):
         limiter, old = ConnectionLimiter[Any](1, lead=1, sure_s=sure_s), Mock()
         limiter.add(old, network_of("2001:db8::1"))

@@ -95,7 +95,7 @@ async def test_each_form_requires_permission_a_matching_origin_and_confirmation(
             assert step.fields["do"] == "add" or "✓" in words(page), step
 
 
-async def test_a_refused_form_explains_the_reason_and_keeps_the_input(here: WebSite) -> None:
+async def test_a_refused_form_shows_the_reason_and_keeps_the_input(here: WebSite) -> None:
     boss = await here.account("boss", admin=True)
     await here.edit({"bob": {"kind": "user"}, "acme": {"kind": "group"}, "ada": {"links": {"corp": "taken"}}})
     before = here.service.access.snapshot.records

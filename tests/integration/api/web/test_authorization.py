@@ -182,7 +182,7 @@ async def test_a_reused_name_shows_no_content_of_the_deleted_repository(world: S
         assert (answer.status, SECRET.encode() in answer.body) == (404, False)
 
 
-async def test_a_download_accepts_a_token_and_a_page_does_not(world: SiteWithViewers) -> None:
+async def test_tokens_are_accepted_for_downloads_but_not_for_pages(world: SiteWithViewers) -> None:
     app, bearer = world.here.apps[A], {"Authorization": f"Bearer {world.viewers['reader'].token}"}
     assert (await ask(app, "GET", "/acme/hidden/raw/main:README.md", headers=bearer)).body == SECRET.encode()
     assert (await ask(app, "GET", "/acme/public/raw/main:README.md", headers={"Authorization": "Bearer x"})).status == 401
@@ -190,7 +190,7 @@ async def test_a_download_accepts_a_token_and_a_page_does_not(world: SiteWithVie
     assert (await ask(app, "GET", "/acme/public")).json["type"] == "/problems/no-such-path", "no browser: as before"
 
 
-async def test_a_partitioned_node_warns_and_later_serves_only_operators(tmp_path: Path) -> None:
+async def test_a_partitioned_node_first_shows_a_warning_and_then_admits_only_operators(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, C), access_max_age_s=6.0) as here:
         viewers = (await populate(here)).viewers
         assert "majority" not in await viewers["reader"].reads("/acme/hidden")

@@ -1,4 +1,4 @@
-"""URLs and credentials in the forms that CI jobs and build tools send."""
+"""Tests the URL and credential formats used by CI jobs and build tools."""
 
 import io
 import tarfile

@@ -45,7 +45,7 @@ async def refuse(here: WebSite, ref: str) -> str:
     return f"/-/push/{outcome.txn}"
 
 
-async def test_each_role_sees_its_part_of_the_cluster(here: WebSite) -> None:
+async def test_the_cluster_page_shows_different_details_to_each_role(here: WebSite) -> None:
     ada, bob, root = await here.account("ada"), await here.account("bob"), await here.account("root", admin=True)
     await here.create("ada/Web", {"a": "1"})
     await refuse(here, "refs/heads/topic")
@@ -73,7 +73,7 @@ async def test_a_hidden_push_looks_like_a_nonexistent_one(here: WebSite) -> None
     assert [(await here.stranger().get(address)).status for address in (addresses[0], ABSENT)] == [401, 401]
 
 
-async def test_revoking_a_grant_removes_its_pushes_from_the_list(here: WebSite) -> None:
+async def test_pushes_are_hidden_from_a_user_whose_grant_was_revoked(here: WebSite) -> None:
     await here.account("ada")
     bob = await here.account("bob")
     await here.create("ada/Web", {"a": "1"}, grants={"bob": "read"})
@@ -100,7 +100,7 @@ async def test_only_cluster_admins_see_pushes_from_before_a_deletion(here: WebSi
         assert [(await each.get(address)).status for each in (ada, root)] == [404, 200]
 
 
-async def test_older_pushes_are_on_further_pages(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_push_list_is_paginated(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pushes, "CHANGES_SHOWN", 2)
     ada = await here.account("ada")
     first = await here.create("ada/Web", {"a": "1"})
@@ -183,9 +183,7 @@ async def test_a_first_push_lists_the_new_default_branch_only_once(here: WebSite
     assert "ada/Web master ✓ committed" in await ada.reads("/-/cluster")
 
 
-async def test_an_operator_who_watches_the_cluster_is_logged_once_a_minute(
-    here: WebSite, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_an_operators_page_refreshes_are_logged_once_a_minute(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
     operator = Visitor(here.apps[A], here.service.access.begin_session(OPERATOR))
     with capture_logs() as logs:
         for path in ("/-/cluster", "/", "/-/cluster", "/", "/-/cluster"):

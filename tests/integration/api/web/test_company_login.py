@@ -177,7 +177,7 @@ async def test_a_failure_of_the_issuer_is_explained_without_the_secret(tmp_path:
         assert "cannot load the settings of corp" in words(await it.browser().send("/git/-/sign-in/corp"))
 
 
-async def test_a_first_sign_in_creates_an_account_but_never_takes_a_used_name(tmp_path: Path) -> None:
+async def test_a_first_sign_in_creates_an_account_unless_the_name_is_taken(tmp_path: Path) -> None:
     async with world(tmp_path, create_accounts=True, groups=GROUPS) as it:
         await it.here.edit({"ada": {"kind": "user", "admin": True}, "qa": {"kind": "group"}, "gone": {"kind": "user"}})
         await it.here.edit({"gone": None})
@@ -205,7 +205,7 @@ async def test_a_first_sign_in_creates_an_account_but_never_takes_a_used_name(tm
         assert "confirm with corp first" in words(await browser.send("/git/-/admin/accounts/bob", unlink))
 
 
-async def test_a_sign_in_adds_and_removes_only_the_mapped_groups(tmp_path: Path) -> None:
+async def test_a_sign_in_changes_membership_only_in_mapped_groups(tmp_path: Path) -> None:
     async with world(tmp_path, groups={**GROUPS, "Mistake": {"ada": "admin"}}) as it:
         await it.here.edit({"ada": {"kind": "user"}, "qa": {"kind": "group", "members": {"bob": "read"}}})
         for claim, roles in (

@@ -81,7 +81,7 @@ async def test_a_revision_is_never_interpreted_as_a_git_option(here: WebSite, yo
             assert (await you.get(f"/{WEB}/{page}/{place}")).status == 404, (page, place)
 
 
-async def test_familiar_urls_redirect_to_the_right_page(here: WebSite, you: Visitor) -> None:
+async def test_alternative_urls_redirect_to_the_canonical_page(here: WebSite, you: Visitor) -> None:
     await here.create(WEB)
     await here.commit(WEB, {"src/a": "1"}, branch="feature/x")
     assert "src/" in await you.reads(f"/{WEB}"), "the default branch was never pushed"
@@ -225,7 +225,7 @@ async def test_a_raw_file_is_served_as_image_text_or_download_but_never_as_html(
     assert headers["content-disposition"] == "attachment; filename=\"a__.bin\"; filename*=UTF-8''a%22%C3%BC.bin"
 
 
-async def test_a_file_that_hangs_pygments_is_shown_as_plain_text_without_blocking_pushes(here: WebSite, you: Visitor) -> None:
+async def test_a_pygments_hang_falls_back_to_plain_text_and_blocks_no_push(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"slow.html": "<!--" * 100_000})  # for each "<!--", the lexer scans to the end of the file
     page, longest_s = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.html")), 0.0
     await here.commit(WEB, {"b": "1"})

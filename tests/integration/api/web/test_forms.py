@@ -1,4 +1,4 @@
-"""Tests every form that changes state: sent cross-origin, sent twice, racing another change, and with a stolen cookie."""
+"""Tests every state-changing form against cross-origin posts, double submission, concurrent changes and stolen cookies."""
 
 import asyncio
 import re

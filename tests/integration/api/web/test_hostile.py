@@ -1,4 +1,4 @@
-"""Pushed content that git cannot display is not logged as a node error, and search timing does not leak private names."""
+"""Tests that undisplayable content is not logged as a node error, and that search timing does not leak private names."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -16,7 +16,7 @@ from tests.support.in_process.site import site
 WEB = "acme/web"
 
 
-async def test_content_that_git_cannot_display_is_not_a_node_error(tmp_path: Path) -> None:
+async def test_undisplayable_content_is_not_a_node_error(tmp_path: Path) -> None:
     async with site(tmp_path, access="open") as here:
         you, first = here.stranger(), await here.create(WEB, {"a": "1"})
         await here.commit(WEB, {"README.md": f"<div>&#{'9' * 5000};</div>"}, branch="digits", onto=first)
@@ -89,7 +89,7 @@ async def test_a_patch_of_a_tree_bomb_is_refused(tmp_path: Path) -> None:
         assert (await here.stranger().get(f"/{WEB}/commit/bomb.patch")).status == 422
 
 
-async def test_a_download_that_does_not_start_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_download_times_out_if_it_never_starts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The timeout is needed because a client's disconnect is only detected on a write."""
 
     async def silent(*_: object, **__: object) -> AsyncIterator[bytes]:

@@ -26,7 +26,7 @@ async def signed_in(visitor: Visitor) -> bool:
     return b"/-/account" in (await visitor.get("/")).body
 
 
-async def test_a_session_works_on_every_node_and_ends_with_its_token(tmp_path: Path) -> None:
+async def test_a_session_works_on_every_node_while_its_token_is_valid(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, C)) as here:
         ada = await here.account("ada")
         elsewhere = Visitor(here.apps[C], ada.cookie)

@@ -203,7 +203,7 @@ def test_a_change_without_a_certificate_is_proven_by_the_next_change(recorded: R
     assert run(recorded, disk, Text()) == 1
 
 
-def test_voters_that_differ_from_the_cluster_members_must_be_trusted_explicitly(recorded: Recorded, disk: Path) -> None:
+def test_unexpected_voter_sets_must_be_trusted_explicitly(recorded: Recorded, disk: Path) -> None:
     """Otherwise the owner of one machine could forge changes that only their own node has signed."""
     fewer = recorded.config.model_copy(update={"members": recorded.config.members[:2]})
     with copied(disk) as db:
@@ -229,7 +229,7 @@ def test_a_record_missing_on_this_node_is_reported(recorded: Recorded, disk: Pat
     assert "missing on this node" in capsys.readouterr().out
 
 
-def test_the_command_reads_the_disk_of_the_node_in_the_given_folder(
+def test_the_command_reads_the_journal_from_the_given_node_folder(
     recorded: Recorded, disk: Path, tmp_path_factory: pytest.TempPathFactory, capsys: Capture
 ) -> None:
     folder = tmp_path_factory.mktemp("etc")

@@ -40,7 +40,7 @@ def push_file(node, name, content, ref="refs/heads/main"):
     node.git("push", node.remote(BIG), f"HEAD:{ref}", "v1", cwd=node.work)
 
 
-def test_a_partly_restored_repository_cannot_be_cloned_and_the_restore_can_be_resumed(node, monkeypatch, tmp_path):
+def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, tmp_path):
     for number in range(4):
         push_file(node, f"noise-{number}", random.Random(number).randbytes(60_000))
     before = node.git("ls-remote", node.remote(BIG)).out

@@ -44,7 +44,7 @@ def test_repositories_with_old_names_are_restored(node, tmp_path):
     assert refs() == before
 
 
-def test_a_legacy_name_can_be_created_only_by_a_cluster_admins_restore(node):
+def test_a_legacy_name_can_be_created_only_when_a_cluster_admin_restores_it(node):
     assert request(node.url, "POST", "/repos", body={"repo_id": "ada/new."}).status == 422
     token = node.do("POST", "/tokens", {"for": "ada", "name": "t", "may": "all"})["token"]
     ada = Operated(node.server)

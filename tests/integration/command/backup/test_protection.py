@@ -65,7 +65,7 @@ def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(no
     assert records(node)[WEB] == KEPT
 
 
-def test_a_restored_rule_grants_nothing_to_a_same_named_user_of_another_cluster(node, tmp_path):
+def test_a_restored_rule_does_not_match_a_namesake_in_another_cluster(node, tmp_path):
     with operated(tmp_path) as other:
         other.do("PATCH", "/access", {"ada": {"kind": "user"}, "eve": {"kind": "user"}})
         left_out = "\n".join(restore(other.url, node.backup, Recorder())["left_out"])

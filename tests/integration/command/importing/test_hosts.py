@@ -59,7 +59,7 @@ def test_a_github_organization_is_listed_page_by_page(host: Server) -> None:
     assert {each.headers["Authorization"] for each in host.asked} == {"Bearer secret"}
 
 
-def test_private_repositories_of_a_github_user_are_listed_through_the_authenticated_user(host: Server) -> None:
+def test_a_github_users_private_repositories_are_listed_when_authenticated(host: Server) -> None:
     host.answer(f"GET /api/v3/users/ada/repos?{GITHUB_QUERY}", 200, named("ada/open"))
     private = f"GET /api/v3/user/repos?{GITHUB_QUERY}&visibility=private&affiliation=owner,collaborator"
     host.answer(private, 200, named("ada/closed", "adam/shared"))
@@ -74,7 +74,7 @@ def test_a_403_for_an_organization_does_not_fall_back_to_its_public_repositories
         listed(f"{host.url}/acme")
 
 
-def test_listing_gitea_under_a_path_prefix_continues_after_an_empty_page(host: Server) -> None:
+def test_a_gitea_listing_with_a_path_prefix_continues_after_an_empty_page(host: Server) -> None:
     host.answer("GET /git/api/v1/users/ada/repos?limit=50", 200, [], Link='</ignored?limit=50&page=2>; rel="next"')
     host.answer("GET /git/api/v1/users/ada/repos?limit=50&page=2", 200, named("ada/web"))
     assert listed(f"{host.url}/git/ada") == (GITEA, ["/ada/web.git"])
@@ -134,7 +134,7 @@ def test_an_unusable_list_is_an_error(host: Server, status: int, body: Any, head
         (502, "", {}, [1, 2]),
     ],
 )
-def test_a_request_is_repeated_after_the_time_that_the_server_demands(
+def test_a_rate_limited_request_is_retried_after_the_requested_delay(
     host: Server, monkeypatch: pytest.MonkeyPatch, status: int, message: str, headers: dict[str, str], seconds: list[int]
 ) -> None:
     monkeypatch.setattr("http.server.BaseHTTPRequestHandler.date_time_string", lambda _: NOON["Date"])
@@ -144,7 +144,7 @@ def test_a_request_is_repeated_after_the_time_that_the_server_demands(
 
 
 @pytest.mark.parametrize(("after", "requests"), [("1", TRIES), ("86400", 1)])
-def test_a_rate_limit_that_does_not_end_soon_is_an_error(host: Server, after: str, requests: int) -> None:
+def test_a_long_lasting_rate_limit_is_an_error(host: Server, after: str, requests: int) -> None:
     host.answer("GET /", 429, {}, **{"Retry-After": after})
     with pytest.raises(CommandError, match="try again later") as raised:
         SourceApi("", Recorder(), Waits()).get(host.url)
@@ -155,7 +155,7 @@ def test_a_rate_limit_that_does_not_end_soon_is_an_error(host: Server, after: st
     ("status", "kind", "allowed"),
     [(200, "application/x-git-upload-pack-advertisement", True), (200, "text/html", False), (401, "text/plain", False)],
 )
-def test_anonymous_access_is_assumed_only_after_a_successful_anonymous_git_request(
+def test_a_source_counts_as_public_only_if_an_anonymous_git_request_succeeds(
     host: Server, status: int, kind: str, *, allowed: bool
 ) -> None:
     host.answer("GET /acme/a.git/info/refs?service=git-upload-pack", status, b"", **{"Content-Type": kind})

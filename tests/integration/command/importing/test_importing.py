@@ -120,7 +120,7 @@ def test_an_existing_repository_is_left_alone(node: Server) -> None:
     assert node.refs("team/there") == {}
 
 
-def test_without_a_source_nothing_is_created(node: Server) -> None:
+def test_nothing_is_created_if_the_source_does_not_exist(node: Server) -> None:
     with pytest.raises(CommandError, match="git ls-remote failed, for the reason above"):
         import_(address(node), str(node.folder / "nowhere"), "team/nothing", Recorder())
     assert get(address(node), "/repos/team/nothing").status == 404
@@ -247,7 +247,7 @@ def test_the_default_branch_is_inferred_if_an_old_server_does_not_report_it(list
     assert branch_in(listing) == found
 
 
-def test_everything_that_is_left_out_or_changed_is_listed(node):
+def test_an_import_lists_everything_it_omits_or_changes(node):
     path = source_of(node, "listed")
     node.git("symbolic-ref", "refs/heads/alias", "refs/heads/topic", cwd=path)
     node.git("branch", "line\u2028separator", cwd=path)

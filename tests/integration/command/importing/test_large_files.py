@@ -41,7 +41,7 @@ def install_git_lfs(tmp_path, monkeypatch, script):
 
 @pytest.fixture(scope="module")
 def old(node):
-    """Returns the URL of a source whose only large file is on a non-branch ref. Its .lfsconfig names the wrong server."""
+    """Returns a source repository's URL. Its only large file is on a non-branch ref, and its .lfsconfig has a wrong server."""
     path = node.work("old", commits=1)
     node.git("config", "--file", ".lfsconfig", "lfs.url", f"{node.url('team/gone')}/info/lfs", cwd=path)
     node.commit(path, "configured")
@@ -53,7 +53,7 @@ def old(node):
 
 
 @pytest.mark.parametrize(("script", "reason"), [("exit 127", "git-lfs is not installed"), ("exit 0", "not available")])
-def test_an_import_fails_and_lists_the_files_that_git_lfs_did_not_fetch(node, old, tmp_path, monkeypatch, script, reason):
+def test_an_import_fails_with_a_list_of_unfetched_large_files(node, old, tmp_path, monkeypatch, script, reason):
     install_git_lfs(tmp_path, monkeypatch, script)
     with pytest.raises(CommandError, match=rf"{reason}.*--missing-files:\n  \w{{64}} art.bin$"):
         import_(node.address, old, "team/lacking", Recorder())
@@ -89,7 +89,7 @@ def test_updates_and_mirrors_report_a_lost_file_and_copy_everything_else(node, t
         with pytest.raises(CommandError, match=r"except for 1 large file.*--missing-files"):
             mirror(node.address, "team/lost", target, Recorder())
         mirror(node.address, "team/lost", target, Recorder(), missing_files=True)
-    mirror(node.address, "team/lost", target, Recorder())  # a file that was never uploaded is listed, and is no failure
+    mirror(node.address, "team/lost", target, Recorder())  # a file that was never uploaded is listed, but is not an error
     assert {file.read_bytes() for file in target.glob("lfs/objects/*/*/*")} == {b"first", b"last"}
     assert (target / "HEAD").read_text() == "ref: refs/heads/next\n"
     capsys.readouterr()

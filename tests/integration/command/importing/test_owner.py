@@ -107,7 +107,7 @@ async def test_other_repositories_of_the_same_name_are_left_alone(tmp_path, caps
         assert (await move.shell.rest("GET", "/repos/acme/open/refs")).body["refs"] == []
 
 
-async def test_the_final_comparison_detects_that_the_source_changed_during_the_import(tmp_path, capsys, monkeypatch):
+async def test_the_final_comparison_detects_a_changed_source(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         work, run = move.add("busy"), Mover.run
         monkeypatch.setattr(Mover, "run", lambda *arguments: (run(*arguments), work.commit("meanwhile")))

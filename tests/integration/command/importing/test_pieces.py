@@ -1,4 +1,4 @@
-"""A history that is larger than one push reaches a real single-node cluster in pieces."""
+"""A history too large for one push is imported in pieces, into a real single-node cluster."""
 
 import random
 
@@ -23,7 +23,7 @@ def node(tmp_path_factory):
 
 
 def history(node, name, *commits):
-    """Creates a repository. Each commit is given as the sizes of the incompressible files that it adds."""
+    """Creates a repository. Each item of ``commits`` lists the sizes of the incompressible files to add in one commit."""
     path, noise = node.work(name, commits=1), random.Random(name)
     for number, sizes in enumerate(commits):
         for index, size in enumerate(sizes):
@@ -74,7 +74,7 @@ def test_an_interrupted_transfer_is_marked_incomplete_and_resumes_without_resend
     assert 5 * 9000 < sum(sizes) < 6 * 9000
 
 
-def test_pieces_are_refused_while_a_node_may_be_too_old_to_hide_them(node, monkeypatch):
+def test_an_import_in_pieces_is_refused_if_the_cluster_level_is_too_low(node, monkeypatch):
     monkeypatch.setattr(pieces, "MARK_LEVEL", 4)
     node.create("team/old")
     with pytest.raises(CommandError, match=r"in pieces needs cluster level 4.*upgrade finalize"):

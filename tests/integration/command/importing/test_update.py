@@ -47,7 +47,7 @@ def test_refs_are_overwritten_or_deleted_only_with_the_prune_option(there, here,
 
 
 @pytest.mark.slow
-def test_an_update_sends_new_commits_and_overwrites_diverged_branches_only_with_prune(node, monkeypatch):
+def test_an_update_overwrites_diverged_branches_only_with_the_prune_option(node, monkeypatch):
     path, counts = node.server.work("source", commits=3), []
 
     def update(**options):
@@ -141,7 +141,7 @@ def test_a_repository_is_marked_as_incomplete_during_a_slow_download(node, monke
 
 
 @pytest.mark.slow
-def test_a_failed_update_does_not_leave_an_empty_repository_marked_incomplete(node, monkeypatch):
+def test_a_failed_update_of_an_empty_repository_leaves_no_incomplete_marker(node, monkeypatch):
     def failing(*arguments):
         wait(lambda: is_half("import", refs_of(node.url, "team/empty")), 30, "the repository is marked", 0.1)
         raise CommandError("git clone failed")

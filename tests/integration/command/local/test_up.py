@@ -71,13 +71,13 @@ def test_a_large_cluster_is_founded_by_five_nodes_and_then_grows(home: Home, opt
 
 
 @pytest.mark.parametrize("port", [64_500, 65_530])
-def test_up_creates_no_founders_if_the_ports_of_later_nodes_are_out_of_range(home: Home, port: int) -> None:
+def test_up_creates_nothing_if_any_port_would_be_out_of_range(home: Home, port: int) -> None:
     with pytest.raises(CommandError, match=f"--base-port {port} is out of range"):
         up(home, UpOptions(nodes=30, base_port=port, broker="direct"), Recorder())
     assert not home.exists
 
 
-def test_status_of_a_large_cluster_lists_the_copies_instead_of_a_column_for_each_node() -> None:
+def test_status_lists_replicas_instead_of_node_columns_for_a_large_cluster() -> None:
     replicas = [{"node_id": "node-2", "version": 7, "state": "current"}, {"node_id": "node-29", "state": "unreachable"}]
     repositories = [{"repo_id": "ada/web", "replicas": replicas}, {"repo_id": "ada/api", "replicas": []}]
     shown = _versions_table(repositories, [f"node-{number}" for number in range(1, 31)])
@@ -109,7 +109,7 @@ def test_up_starts_only_the_nodes_that_are_not_running(home: Home, options: UpOp
     assert after["node-2"] not in (None, before["node-2"])
 
 
-def test_up_names_the_process_that_occupies_a_port_and_creates_nothing(home: Home, options: UpOptions) -> None:
+def test_up_reports_which_process_uses_a_port_and_creates_nothing(home: Home, options: UpOptions) -> None:
     assert options.base_port is not None
     with socket.create_server(("127.0.0.1", options.base_port + 1)), pytest.raises(CommandError) as refused:
         up(home, options, Recorder())
@@ -217,7 +217,7 @@ def test_status_distinguishes_a_dead_node_from_one_that_cannot_write(home: Home,
     assert not state["ready"]
 
 
-def test_breaking_a_nonexistent_broker_is_a_usage_error(home: Home, options: UpOptions) -> None:
+def test_killing_a_nonexistent_broker_is_a_usage_error(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     with pytest.raises(CommandError, match="direct transport") as refused:
         faults.kill_broker(home, Recorder())

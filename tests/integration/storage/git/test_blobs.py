@@ -10,7 +10,7 @@ from node.storage.git.read.blobs import read_blobs
 from node.storage.threads import Threads
 
 
-def test_git_is_started_only_for_blobs_that_the_newest_pack_cannot_supply(tmp_path: Path) -> None:
+def test_git_is_started_only_if_a_blob_cannot_be_read_from_the_newest_pack(tmp_path: Path) -> None:
     git = Git(tmp_path, GitLimits(), Threads(1))
 
     def run(*arguments: str, given: str = "") -> str:

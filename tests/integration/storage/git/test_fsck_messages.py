@@ -1,5 +1,5 @@
-"""Checks the table of accepted and refused objects in docs/git.md, by pushing one object for each ``git fsck`` message
-that a push can cause. Messages that the installed git does not know are skipped."""
+"""Checks the table of accepted and refused objects in docs/git.md. Pushes one object for each ``git fsck`` message
+that a push can trigger, skipping messages unknown to the installed git."""
 
 import re
 import subprocess

@@ -28,7 +28,7 @@ def _often(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def holder(git: Git, mib: int) -> Spawned:
-    """Starts a small process whose child holds the memory, as ``upload-pack`` and ``pack-objects`` do."""
+    """Starts a small process with a large child, imitating ``upload-pack`` and its ``pack-objects`` child."""
     program = f"import sys; held = b'x' * {mib * MIB}; print(flush=True); sys.stdin.read()"
     spawned = git.spawn(["-c", '"$0" -c "$1"; true', sys.executable, program], {}, git.home, binary="/bin/sh")
     assert spawned.process.stdout is not None

@@ -1,4 +1,4 @@
-"""The steps that remove an obsolete pack, while git runs and while new changes need the pack again (K4)."""
+"""Tests each step of removing an obsolete pack, including while git is running or a new change needs the pack again (K4)."""
 
 import asyncio
 import os
@@ -28,7 +28,7 @@ REPOSITORY = str(NAME)
 
 
 class Joined:
-    """A repository that has a multi-pack index, and whose packs have been replaced by a single pack."""
+    """A repository with a multi-pack index, after a repack into a single pack."""
 
     def __init__(self, objects: DiskObjects, before: Register, after: Register) -> None:
         assert objects.obsolete_packs is not None
@@ -112,7 +112,7 @@ async def test_the_regular_index_rewrite_does_not_list_obsolete_packs_again(join
     assert named_in_index(joined.folder) == set(register.packs)
 
 
-async def test_a_pack_is_kept_if_it_may_be_needed_at_the_last_moment(joined: Joined) -> None:
+async def test_a_pack_is_kept_unless_the_final_check_finds_it_unneeded(joined: Joined) -> None:
     await joined.hide(needed=None)
     assert joined.old <= await joined.shown()
     await joined.hide(needed={joined.first.name})

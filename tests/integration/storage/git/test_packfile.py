@@ -40,7 +40,7 @@ def test_types_and_tag_targets_match_git(base: Path) -> None:
 
 
 @pytest.mark.parametrize("suffix", [".idx", ".pack"])
-def test_a_file_emptied_during_a_read_is_reported_as_damaged_without_a_crash(base: Path, suffix: str) -> None:
+def test_truncating_a_file_during_a_read_is_reported_as_damage(base: Path, suffix: str) -> None:
     with Pack(base, ObjectFormat.SHA1) as pack:
         oid = Oid(git("rev-parse", "--tags", cwd=base.parent).out.split()[0])
         assert pack.kind(oid) is EntryKind.TAG

@@ -102,7 +102,7 @@ async def test_ending_git_also_kills_children_that_ignore_sigterm(git: Git, tmp_
     await process.end()
 
 
-async def test_a_start_that_is_cancelled_leaves_no_process(git: Git, tmp_path: Path) -> None:
+async def test_a_cancelled_start_leaves_no_process(git: Git, tmp_path: Path) -> None:
     started: list[Spawned] = []
 
     def spawn() -> Spawned:
@@ -189,7 +189,7 @@ async def test_a_failed_fetch_reports_the_error_and_output_of_git(objects: DiskO
 async def test_a_running_node_recreates_its_own_folders(
     objects: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The deletion of a large data directory may still be in progress when the node restarts in that directory."""
+    """A node may restart in a large data directory while that directory is still being deleted."""
     monkeypatch.setattr(store_module, "FREE_S", 0.0)
     things = history(1, os.urandom(MIB))
     data = objects.path(str(NAME)).parents[1]
@@ -242,7 +242,7 @@ def _children() -> list[int]:
         ("exit 3", "does not run"),
     ],
 )
-def test_a_git_version_that_would_ignore_the_limits_is_refused_at_startup(
+def test_startup_refuses_a_git_too_old_to_enforce_the_limits(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, reason: str
 ) -> None:
     """Git before 2.31 does not support GIT_CONFIG_COUNT."""
