@@ -117,7 +117,7 @@ JOURNAL_WATCH_S = 2.0
 
 
 class Runtime:
-    """One node. ``service`` is for the API, ``serving`` for the transports, ``readings`` for the metrics."""
+    """One node. The API calls ``service``, the transports call ``serving``, and the metrics come from ``readings``."""
 
     def __init__(
         self,
@@ -155,7 +155,7 @@ class Runtime:
         self.journal_abandoned = asyncio.Event()
         """Set when the journal has vanished and is no longer in use. ``serve.py`` then starts over with a new journal."""
 
-        # The basic parts. Their callbacks are their only way to call a higher layer, and do not run before ``start``.
+        # The basic parts. They call higher layers only through callbacks, which never run before ``start``.
         self.env = env = Environment(config, clock, entropy, signer, Faults(config.fault_points))
         self.storage = storage = Storage(journal, store, Fence(), DamageSigns(), DirtySet(config.join_packs), asyncio.Event())
         self._disk = disk = Disk(config, journal, store)

@@ -293,8 +293,8 @@ async def _run(runtime: Runtime, front: Callable[[], Awaitable[bool]], metrics: 
 
 
 async def _learn_access(runtime: Runtime) -> None:
-    """Waits briefly for the access records if the other nodes are up, so that the port opens only once this node can authorize
-    requests. A load balancer may not have noticed a quick restart."""
+    """If the other nodes are up, waits briefly for the access records, so that the port opens only when requests can be
+    authorized. After a quick restart, a load balancer may send requests immediately."""
     give_up_at = asyncio.get_running_loop().time() + LEARN_ACCESS_S
     while runtime.status.ready("write") and asyncio.get_running_loop().time() < give_up_at:
         if await runtime.service.access.try_refresh():

@@ -12,7 +12,7 @@ class Repairer(Protocol):
     """Rewrites refs, indexes and packs. It is available as ``ObjectStore.repairer``."""
 
     async def repair_refs(self, register: Register) -> None:
-        """Does what ``materialise`` does, and restores the configuration."""
+        """Rewrites the refs and HEAD like ``materialise``, and also restores git's configuration file."""
         ...
 
     async def repair_index(self, name: str) -> None:

@@ -33,7 +33,7 @@ async def already_on_disk() -> None:
 
 
 class Quarantine(Protocol):
-    """The objects of one push, which git has received, indexed and checked, but which are not visible yet. Any files that
+    """The objects of one push. They have been received, indexed and checked by git, but are not visible yet. Any files that
     remain at the end of ``async with`` are removed in the background."""
 
     packs: tuple[PackRef, ...]
@@ -65,8 +65,8 @@ class Quarantine(Protocol):
         ...
 
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
-        """Replaces the packs with one pack of all objects reachable from ``tips`` but not from ``refs``, or with no pack if
-        there are none (K3). Objects that the client left out are copied from the repository. It also works after ``promote``.
+        """Replaces the packs with one pack of the objects reachable from ``tips`` but not from ``refs``, if any (K3). Objects
+        omitted by the client are copied from the repository. This method also works after ``promote``.
 
         Raises:
             PackRefused: an object is missing.
@@ -74,7 +74,7 @@ class Quarantine(Protocol):
         ...
 
     async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
-        """Returns the large file that each LFS pointer in the packs refers to (L4). Call it only before ``promote``. If
+        """Maps each LFS pointer in the packs to its large file (L4). Call this method only before ``promote``. If
         ``with_git`` is false, a pack that is too large to be read in memory is skipped."""
         ...
 
@@ -83,7 +83,7 @@ class Quarantine(Protocol):
         ...
 
     async def promote(self) -> None:
-        """Durably moves the packs that are not inline to the stage, which leaves the quarantine empty."""
+        """Durably moves all non-inline packs to the staging area. The quarantine is empty afterwards."""
         ...
 
     async def discard(self) -> None:
@@ -98,7 +98,7 @@ class Quarantine(Protocol):
 
 
 class ObjectStore(Protocol):
-    """Stores bare Git repositories, quarantines, and the stage, which has the packs of unapplied changes, keyed by checksum."""
+    """Stores bare Git repositories, quarantines, and the staging area, where unapplied changes' packs are keyed by checksum."""
 
     @property
     def repacker(self) -> Repacker | None:
@@ -139,11 +139,11 @@ class ObjectStore(Protocol):
         object_format: ObjectFormat = ObjectFormat.SHA1,
         inline_bytes_max: int = TINY_PACK_BYTES_MAX,
     ) -> Quarantine:
-        """Runs git to index and check the pack of a push. ``head`` is the whole pack, or the start of a pack whose
-        ``rest`` streams in with bounded memory. An exception from ``rest`` is passed on. With ``urgent``, the remaining disk
-        space may be used up. If this node makes the pack from a stored repository, ``source_bytes`` is that repository's size,
-        and the limits on the size and the CPU time of a client's push do not apply. The result is inline if the completed pack
-        and its index have at most ``inline_bytes_max`` bytes.
+        """Runs git to index and check the pack of a push. ``head`` is the start of the pack, or all of it. The remainder is
+        streamed from ``rest`` in bounded memory, and exceptions from ``rest`` propagate. With ``urgent``, all free disk space
+        may be used. If this node builds the pack from a stored repository, ``source_bytes`` is that repository's size, and the
+        size and CPU limits for client pushes do not apply. The result is inline if the completed pack and its index total at
+        most ``inline_bytes_max`` bytes.
 
         Raises:
             PackRefused: in git's own words; nothing is left behind.
@@ -171,8 +171,8 @@ class ObjectStore(Protocol):
         ...
 
     def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
-        """Runs ``stage_inline`` on ``along`` and then ``missing``, without waiting. Returns all packs of ``change`` if they are
-        in memory now, or ``None`` if the caller must take the slow path. Raises like ``stage_inline``."""
+        """A non-blocking ``stage_inline(along)`` followed by ``missing(change)``. Returns all packs of ``change`` if they are
+        in memory now, or ``None`` if the caller must take the slow path. Raises the same errors as ``stage_inline``."""
         ...
 
     async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
@@ -198,7 +198,7 @@ class ObjectStore(Protocol):
         ...
 
     async def clear(self, register: Register) -> None:
-        """Removes all unlisted packs, since a deleted repository with the same name (ignoring case) may have left them."""
+        """Removes packs not in ``register``: they may be left from a deleted repository with the same name (ignoring case)."""
         ...
 
     async def write_small_packs(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
@@ -210,21 +210,21 @@ class ObjectStore(Protocol):
         ...
 
     async def materialise(self, register: Register) -> None:
-        """Makes refs and HEAD on disk match ``register``, whatever their state. Discards all changes up to that version."""
+        """Resets the refs and HEAD on disk to match ``register``. Discards staged changes up to the register's version."""
         ...
 
     async def sync(self, name: str) -> str:
-        """Fsyncs everything that was applied to the repository, including a deletion. Returns git's message if git could not
-        read all packs for the multi-pack index. After an error, apply and materialise the changes again before the next call:
-        both steps write new files, which can then be synced."""
+        """Fsyncs all changes applied to the repository, including a deletion. Returns git's message if git could not read all
+        packs for the multi-pack index. After an error, call ``apply`` and ``materialise`` again before retrying: they write
+        new files, which can then be synced."""
         ...
 
     async def close(self) -> None:
-        """End downloads, processes and threads. Work that a thread has begun is finished."""
+        """Stops all downloads, processes and threads. Work already running in a thread is allowed to finish."""
         ...
 
     def spool(self) -> "Spool":
-        """Returns temporary storage for bytes that several readers need. It is created with the first byte."""
+        """Returns temporary storage for data shared by several readers. The storage is allocated on the first write."""
         ...
 
     def used_share(self) -> float:
@@ -238,7 +238,7 @@ class ObjectStore(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A range of a file that is still in the page cache, and is sent from there without being read into this process."""
+    """A byte range of a file in the page cache. The range is sent directly, without being read into this process."""
 
     file: IO[bytes]
     """The open file. If the reader loses its slot, the file is closed and the response is truncated."""

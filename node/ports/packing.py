@@ -18,7 +18,7 @@ class NextPiece:
     """The next step in sending a large history to another repository."""
 
     commit: Oid | None
-    """The commit to send with its history, or ``None`` if all that is left can be sent at once."""
+    """The commit to send with its history, or ``None`` if the remaining history can be sent in one piece."""
     held: set[Oid]
     """Commits that the other repository already has, for example from an interrupted transfer."""
     left_bytes: int
@@ -32,13 +32,13 @@ class Repacker(Protocol):
         ...
 
     async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
-        """Checks that the staged pack yields the expected index, and holds exactly the objects of the replaced packs (K2)."""
+        """Checks that the staged pack yields the expected index, and has exactly the same objects as ``replaced`` (K2)."""
         ...
 
     async def sweep(
         self, name: str, packs: Sequence[PackRef], roots: Collection[Oid], without: Collection[PackRef] = ()
     ) -> PackRef:
-        """Like ``join``, but keeps only the objects that are reachable from ``roots`` and in none of the packs ``without``."""
+        """Like ``join``, but omits objects that are unreachable from ``roots`` or already stored in the ``without`` packs."""
         ...
 
     async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
@@ -46,22 +46,22 @@ class Repacker(Protocol):
         ...
 
     async def check_piece(self, name: str, piece: PackRef, beside: Sequence[PackRef], roots: Collection[Oid]) -> None:
-        """Like ``check_swept``, but the packs ``beside`` may supply the reachable objects that the staged pack lacks (K3)."""
+        """Like ``check_swept``, but a reachable object may be in one of the ``beside`` packs instead of the staged one (K3)."""
         ...
 
     async def is_reusable(self, name: str, pack: PackRef, stored: Sequence[PackRef], roots: Collection[Oid]) -> bool:
-        """Whether every object of this listed pack is reachable from ``roots`` and in none of the packs ``stored``."""
+        """Whether all objects in ``pack`` are reachable from ``roots``, and none of them is also in the ``stored`` packs."""
         ...
 
     async def next_piece(
         self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid], bytes_max: int
     ) -> NextPiece:
-        """Finds the next piece of the history between ``known`` and ``tips`` that ``target`` lacks. A piece exceeds
-        ``bytes_max`` only if its single commit does. This method does not wait for other jobs."""
+        """Finds the next piece of history between ``known`` and ``tips`` to send to ``target``. A piece exceeds ``bytes_max``
+        only if it consists of one oversized commit. This method does not wait for other jobs."""
         ...
 
     async def pointed_to(self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]) -> set[Digest]:
-        """Returns the large files that any blob in these packs points to (L5). The packs' checksums are verified first."""
+        """Returns the large files referenced by LFS pointers in these packs (L5). The packs' checksums are verified first."""
         ...
 
     async def named_in(self, name: str, packs: Sequence[PackRef]) -> set[Digest]:
@@ -69,7 +69,7 @@ class Repacker(Protocol):
         ...
 
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
-        """Returns the size in bytes that the objects reachable from ``roots`` occupy in the repository's packs."""
+        """Returns the total packed size, in bytes, of the objects reachable from ``roots``."""
         ...
 
     async def in_bitmap(self, name: str) -> AbstractSet[str]:
@@ -108,9 +108,9 @@ class ObsoletePacks(Protocol):
     async def remove(
         self, on_disk: Register, hide: AbstractSet[str], delete: AbstractSet[str], needed: Callable[[], Collection[str] | None]
     ) -> tuple[int, int]:
-        """Hides the packs that ``leave_out`` dropped, and deletes hidden packs. Returns the number of packs and bytes deleted.
-        A pack is kept if a change after ``on_disk`` uses it, or if a final call to ``needed`` names it. If ``needed`` returns
-        ``None``, all packs are kept."""
+        """Hides the packs dropped by ``leave_out``, and deletes hidden packs. Returns the number of packs and bytes deleted.
+        A pack is kept if a change newer than ``on_disk`` uses it, or if it is in the result of a last-moment ``needed()`` call.
+        If that call returns ``None``, all packs are kept."""
         ...
 
     async def drop_torn(self, name: str, listed: Collection[str]) -> None:

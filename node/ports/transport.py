@@ -13,7 +13,7 @@ class TaggedMessage:
     """One message with its ID. An envelope contains one or more messages."""
 
     id: str
-    """A request's id is unique for its sender. A reply has the id of the request that it answers."""
+    """For a request, an ID that is unique per sender. For a reply, the ID of the request being answered."""
     message: Message
 
 
@@ -25,7 +25,7 @@ class Mailbox(Protocol):
         ...
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
-        """Reports that messages to this peer, sent ``after_s`` ago, did not arrive."""
+        """Reports that the messages sent to this peer ``after_s`` seconds ago did not arrive."""
         ...
 
 
@@ -58,8 +58,8 @@ class Transport(Protocol):
         ...
 
     async def renew_copies(self, *, empty: bool) -> None:
-        """Renews the message copies that the broker keeps for inspection (K3). With ``empty``, all copies are removed, and the
-        broker stops copying each node's messages until that node calls this method.
+        """Renews the copies of messages stored on the broker for inspection (K3). With ``empty``, all copies are removed, and
+        copying resumes for each node only when that node calls this method.
 
         Raises:
             PeerUnreachable: the copies were not renewed.
@@ -80,7 +80,7 @@ class Respondent(Protocol):
     """Answers peers' requests over direct HTTP."""
 
     async def on_question(self, sender: NodeId, message: DirectRequest, /) -> DirectReply:
-        """Answers any request except a download. Any state that the reply reports is durable before the method returns."""
+        """Answers any request except a download. All state reported in the reply is durable before this method returns."""
         ...
 
     async def on_download(self, sender: NodeId, message: AnyDownload, /) -> AsyncIterator[bytes] | None:
@@ -131,7 +131,7 @@ class DirectAnswer:
 
 
 class DirectEndpoint(Protocol):
-    """The server side of direct HTTP. ``api/replicate.py`` calls it from the front end's single port."""
+    """The server side of direct HTTP. ``api/replicate.py`` passes it the requests that arrive on the node's single port."""
 
     async def serve(self, kind: str, body: bytes) -> DirectAnswer:
         """``kind`` is the last part of the path. Never raises; a bad envelope is refused and counted."""

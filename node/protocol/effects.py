@@ -57,8 +57,8 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """Reply to a peer's request. The runtime signs a yes vote. For a promise, it adds whether this node has the accepted
-    change's objects (``staged``), and that change's small packs."""
+    """Reply to a peer's request. The runtime signs a yes vote. To a promise, it attaches the accepted change's small packs,
+    and the ``staged`` flag, which says whether this node stores that change's objects."""
 
     request: int
     message: TransportReply
@@ -88,7 +88,7 @@ class CatchUp:
     version: int
     holders: tuple[NodeId, ...]
     known_committed: Position | None = None
-    """A position that a verified message reported as committed. Like a base (V2), it proves that all earlier changes are
+    """A position reported as committed in a verified message. Like a base (V2), it proves that all earlier changes are
     committed, even if the last change's certificate was lost when its coordinator failed (``catch_up.steps``)."""
 
 
@@ -119,7 +119,7 @@ class Aborted:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """Answer the client that submitted ``submitted``. If the outcome is ``unknown``, the final outcome may follow later."""
+    """Answer the client waiting for the request ``submitted``. After ``unknown``, the final outcome may follow later."""
 
     submitted: TxnId
     outcome: Outcome
@@ -127,7 +127,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class HandOff:
-    """Submit the try ``txn`` of a request to ``owner``, for the round ``in_round``. Then feed ``events.Returned`` (C9)."""
+    """Send attempt ``txn`` of a request to the node that owns round ``in_round``. The result is ``events.Returned`` (C9)."""
 
     owner: NodeId
     in_round: int
@@ -137,8 +137,8 @@ class HandOff:
 
 @dataclass(frozen=True, slots=True)
 class RoundsEnded:
-    """The answer to ``events.EndRounds``. No request that was handed off before this node claimed ``in_round`` can commit
-    after ``version`` (C12)."""
+    """The result of ``events.EndRounds``. Requests handed off before this node claimed round ``in_round`` can no longer commit
+    at any version after ``version`` (C12)."""
 
     in_round: int
     version: int
@@ -158,8 +158,8 @@ class Wake:
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """Report a problem to the operator. ``set_aside`` marks a problem that must never happen. In that case the replica is set
-    aside, and the runtime receives ``KeepAside`` instead of this effect."""
+    """Report a problem to the operator. If ``set_aside`` is true, an invariant was violated. The replica is then set aside,
+    and the runtime receives ``KeepAside`` instead of this effect."""
 
     reason: str
     set_aside: bool = False

@@ -31,7 +31,7 @@ class Received:
     sender: NodeId
     message: TransportReply
     known: Incarnations = ()
-    """The newest incarnations that this node has granted or learned, including those in this reply's envelope (R4)."""
+    """The newest node incarnations known to this node, including those listed in this reply's envelope (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ class Written:
 
 @dataclass(frozen=True, slots=True)
 class Decided:
-    """A change that this node has accepted is decided. It takes effect now, and its commit is written later (J1)."""
+    """Reports that this node's accepted change is decided. The change takes effect now; its commit is written later (J1)."""
 
     change: Change
     certificate: Certificate | None
@@ -90,20 +90,20 @@ class Submitted:
     """The expected version of the last deletion; the request is rejected if the actual version differs. Without this check, a
     creation would inherit the deleted repository's settings, and a push would link to that repository's objects."""
     judged_head: RefName | None = None
-    """The default branch when branch protection was checked. If the default has changed, updates to the new one are refused."""
+    """The default branch at the time of the branch protection check. Updates to a newer default branch are refused."""
     listed: int | None = None
     """The version of the repository list when the request was checked. The request is rejected if a label is newer (N5)."""
     tries: int = 1
-    """The number of the request's next try, which is above 1 if another node has already proposed it (C6)."""
+    """The number of the request's next attempt. It exceeds 1 if another node has already proposed the request (C6)."""
     may_hand_off: bool = False
     """Whether this node may hand the request to the owner of the round (C9)."""
     in_round: int | None = None
-    """If another voter has handed the request to this node, the only round in which it may be proposed (C10)."""
+    """The only round in which this request may be proposed. Set only if another voter handed it to this node (C10)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Returned:
-    """The answer to a hand-off of the try ``txn``. The outcome is ``None`` if the owner's coordinator gave none."""
+    """The owner's reply to the hand-off of attempt ``txn``. ``outcome`` is ``None`` if its coordinator reported no outcome."""
 
     txn: TxnId
     outcome: Outcome | None
@@ -122,13 +122,13 @@ class SettleNow:
     """A majority was queried and no node knows the outcome, so the coordinator must settle the doubt (R1)."""
 
     version: int | None = None
-    """The committed version on top of which a read found an undecided change (R5), or ``None`` for this node's own doubt."""
+    """The base version of the undecided change found by a read (R5), or ``None`` if the change in doubt is this node's own."""
 
 
 @dataclass(frozen=True, slots=True)
 class EndRounds:
-    """A client asks about a handed request, so the coordinator must end every round that exists now, even its own (C12).
-    The coordinator ignores this event if it does not vote, or is still working on an earlier one."""
+    """Asks the coordinator to end all existing rounds, even its own, because a client is looking up a handed-off request (C12).
+    The event is ignored if this node is not a voter, or is still handling a previous ``EndRounds``."""
 
 
 @dataclass(frozen=True, slots=True)

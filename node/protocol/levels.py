@@ -37,7 +37,7 @@ class Levels:
             raise ValueError("invalid levels: must satisfy active <= sending <= prepared <= supported")
 
     def accepts(self, level: int) -> bool:
-        """Whether this node accepts messages in an envelope of that level. Heartbeats are exempt: they spread the level."""
+        """Whether this node accepts messages of this envelope level. Heartbeats are exempt, because they announce upgrades."""
         return self.active <= level <= self.prepared
 
     def received(self, level: int) -> "Levels":

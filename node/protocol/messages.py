@@ -36,14 +36,14 @@ INLINE_PACK_BYTES_MAX, INLINE_LEVEL = 512 * 1024, 3
 in the journal (O1). Voters download a larger pack. Only the node that receives a push applies the limit."""
 
 TINY_PACK_BYTES_MAX = 64 * 1024
-"""The limit for small packs at lower levels. At every level, tiny packs are handled in bulk: pages of history include them, one
-job verifies many of them, and every repack takes them all."""
+"""The size limit for small packs before cluster level 3. At every level, packs this tiny are handled in bulk: they are included
+in history pages, verified in batches, and merged by every repack."""
 
 INLINE_TOTAL_BYTES_MAX = 1024 * 1024
 """The maximum total size of the packs in one message. A batch that would exceed it is split."""
 
 Seen = tuple[tuple[NodeId, JournalEpoch], ...]
-"""For each of these nodes, the newest epoch that the sender has seen."""
+"""Pairs of a node and its newest epoch known to the sender."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -227,11 +227,11 @@ class Stage:
     version: int = 0
     """A version of the repository at which the replaced packs are still listed."""
     marked: int = 0
-    """For a sweep, the version of the mark. The new pack contains only the objects that the mark retains (K3)."""
+    """For a sweep, the version of the mark that started it. The new pack contains only the objects to be retained (K3)."""
     parent: str = ""
-    """For a fork, the source repository of the packs. The receiver links the packs that it already has in that repository."""
+    """For a fork, the parent repository. The receiver links to any packs already in its own copy of the parent."""
     part: Literal["piece", "rest"] | Unset = UNSET
-    """For a sweep in pieces, from level 3 on: the pack has some retained objects, or all that are not stored yet (K3)."""
+    """For a sweep in pieces (level 3): whether the pack has some of the retained objects, or all the remaining ones (K3)."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -254,7 +254,7 @@ class StageFile:
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """Data that the sender lacks and could not fetch from any node. The receiver can complete its copy without this data."""
+    """Data missing on the sender and unavailable from any node. The receiver's copy counts as complete without this data."""
 
     versions: tuple[int, int] = (0, 0)
     """A range of skipped history."""
@@ -373,8 +373,8 @@ class SummaryPage:
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """A heartbeat, which asks whether the receiver is alive and whether its history has grown. To detect a rollback, it also
-    carries the sender's journal epoch, and the receiver's newest epoch as seen by the sender (R4)."""
+    """A heartbeat, which asks whether the receiver is alive and whether its history has grown. To detect rollbacks, it also
+    carries the sender's journal epoch and the receiver's last known epoch (R4)."""
 
     life: JournalEpoch | None = None
     seen: JournalEpoch | None = None
@@ -389,7 +389,7 @@ class Ping:
     nodes: bytes = b""
     """The node list itself, unless the receiver is known to have it."""
     unreached: tuple[NodeId, ...] | Unset = UNSET
-    """Peers that the sender cannot reach at startup. Before replying, the receiver asks them for the sender's epoch (R4)."""
+    """Peers unreachable from the starting sender. Before replying, the receiver asks them for the sender's epoch (R4)."""
     about: NodeId | Unset = UNSET
     """The starting node on whose behalf the sender is asking."""
     since: int | Unset = UNSET
@@ -410,7 +410,7 @@ class Pong:
     life: JournalEpoch | None = None
     """The answering node's journal epoch."""
     seen: JournalEpoch | None = None
-    """The newest epoch of the asking node that the answering node has seen."""
+    """The asking node's newest epoch, as known to the answering node."""
     member_record: MemberRecord | None = None
     """The membership state of the answering node's journal (``epochs.py``)."""
     root: str = ""
@@ -445,9 +445,9 @@ class Pong:
     changes: SummaryPage | Unset = UNSET
     """The summaries after ``Ping.since``, if there are any and they could be read immediately."""
     voucher: bytes | Unset = UNSET
-    """Proof that the asking node is a member. The asking node presents it later if the answering node has forgotten it (I6)."""
+    """Proof that the asking node is a member. The asking node saves it in case the answering node forgets that fact (I6)."""
     access: tuple[int, float] | Unset = UNSET
-    """A version of ``gitquorum/access``, and the seconds since the start of a majority read that found no later version."""
+    """The latest version of ``gitquorum/access`` confirmed by a majority read, and the seconds since that read began."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -511,7 +511,7 @@ class AcceptorPage:
     life: JournalEpoch | None = None
     """The answering node's journal epoch."""
     seen: Seen = ()
-    """For each other node, the newest epoch that the answering node has seen. The asking node must remember these epochs, and
+    """The newest epoch of each other node, as known to the answering node. The asking node must remember these epochs, and
     must not restore from a node that answers with an older epoch."""
     unrestored: tuple[RepoId, ...] | Unset = UNSET
     """Repositories that the answering node has not restored yet. The asking node must not restore them from this page (P6)."""
@@ -547,9 +547,9 @@ class Status:
     set_aside: str = ""
     """Why this replica neither votes nor serves reads. If set, the reply is for display only, and does not count (R3)."""
     in_force: VoterSet | Unset = UNSET
-    """After a handover, the voter set whose digest is ``voters``. A lagging node learns from it which nodes to query (P1)."""
+    """The current voter set (``voters`` is its digest), sent after a handover. It tells a lagging node whom to query (P1)."""
     old_version: int | Unset = UNSET
-    """If the voter has not restored this repository yet, the version that it found on its rolled-back disk (P6)."""
+    """The version found on the voter's rolled-back disk. Set only until the voter has restored this repository (P6)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -596,7 +596,7 @@ class HistoryPage:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotWanted:
-    """Asks for the receiver's current value, if newer than version ``since`` (K9). Requests for later pages set ``version``."""
+    """Asks for a snapshot newer than version ``since`` (K9). Requests for later pages also set the ``version`` field."""
 
     repository: RepoId
     since: int
@@ -725,7 +725,7 @@ class DownloadFile:
 
 @dataclass(frozen=True, slots=True)
 class Uploads:
-    """Asks which of the bucket's files with this two-digit name prefix are listed in the receiver's journal."""
+    """Asks the receiver which large files in the bucket its journal lists under this two-digit name prefix."""
 
     prefix: str
 
@@ -737,12 +737,12 @@ class UploadPage:
     named: tuple[str, ...]
     nodes_version: int | Unset = UNSET
     generation: str | Unset = UNSET
-    """This value changes when the node restarts, or stops listing a file with this prefix."""
+    """A value that changes whenever the node restarts or removes a file with this prefix from its journal."""
 
 
 @dataclass(frozen=True, slots=True)
 class HookMarks:
-    """Asks for the webhook delivery marks that changed since the previous reply, which supplied ``run`` and ``since``."""
+    """Asks for the webhook delivery marks changed since the last reply. ``run`` and ``since`` are copied from that reply."""
 
     run: str = ""
     since: int = 0
@@ -756,7 +756,7 @@ class HookMark:
     hook: str
     repository: RepoId
     taken: int
-    """The highest version in any event that the webhook's receiver has accepted, or 0 if it has accepted none."""
+    """The highest repository version successfully delivered to the webhook's receiver, or 0 if nothing was delivered."""
     seen: int
     """No event remains to be delivered for this version or any earlier one."""
 
@@ -766,7 +766,7 @@ class HookMark:
 
 @dataclass(frozen=True, slots=True)
 class HookPause:
-    """A pause that a webhook's receiver requested with ``Retry-After`` or status 410. A newer pause replaces an older one."""
+    """A pause requested by a webhook's receiver through ``Retry-After`` or status 410. A newer pause replaces an older one."""
 
     hook: str
     at_ms: int = 0
@@ -784,12 +784,12 @@ class HookMarkPage:
     marks: tuple[HookMark, ...]
     more: bool
     hooks: str
-    """A digest of the hooks whose marks the answering node has loaded."""
+    """A digest of the set of hooks for which the answering node has loaded delivery marks."""
     troubles: tuple[tuple[str, str], ...] = ()
     """Pairs of (hook, why its deliveries fail on the answering node), for display only."""
     pauses: tuple[HookPause, ...] = ()
     waiting: tuple[tuple[str, RepoId, float], ...] | Unset = UNSET
-    """The (hook, repository, seconds) of the oldest events queued on the answering node, for display only."""
+    """The oldest events queued on the answering node, as (hook, repository, age in seconds). For display only."""
 
 
 AnyDownload = Download | DownloadFile

@@ -1,4 +1,4 @@
-"""One node's progress in moving its repositories to the nodes that the node list assigns them to."""
+"""One node's progress in moving its repositories to their assigned nodes."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -21,9 +21,9 @@ class Progress:
     incoming: Mapping[NodeId, int] = field(default_factory=dict)
     """How many copies each node will receive. Reports can be summed, since only the first live voter counts a move."""
     under_replicated: int = 0
-    """How many repositories have too few live voters, or await a restore here. Only the first live voter counts the former."""
+    """How many repositories await a restore here, or have too few live voters (counted only by their first live voter)."""
     without_quorum: int = 0
-    """The number of repositories that this node votes on, but for which it cannot reach a quorum."""
+    """The number of repositories for which this node is a voter and cannot reach a quorum."""
     read_replicas: int = 0
     """The number of existing repositories that this node stores without voting on them."""
     problem: str = ""

@@ -1,4 +1,4 @@
-"""What a node's heartbeats report about the outposts that it reconciles with their homes."""
+"""The status of outpost reconciliation, as reported in a node's heartbeats."""
 
 from dataclasses import dataclass
 
@@ -19,7 +19,7 @@ class OutpostReport:
     unsent: int = 0
     """The number of refs whose current value has not reached home."""
     oldest_ms: int = 0
-    """When the outpost accepted the oldest push that has not reached home yet, or 0 if there is no such push."""
+    """When the outpost accepted its oldest unsent push, or 0 if all pushes have reached home."""
     conflicts: int = 0
     problem: str = ""
     """Why the last attempt to reconcile failed."""

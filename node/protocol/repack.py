@@ -1,6 +1,6 @@
 """Chooses the packs to repack into one (K1). Safety does not depend on the choice, because a quorum verifies the result (K2).
 
-All tiny packs are chosen, as is any pack less than twice as large as all smaller packs combined. Each byte is thus rewritten
+A pack is chosen if it is tiny, or less than twice the combined size of all smaller packs. Each byte is thus rewritten
 only a few times. Repacking shrinks pushed packs to a tenth of their size, so choosing by size alone would rewrite a whole
 history too early. A pack is therefore also skipped if it has ``OBJECTS_FACTOR`` times as many objects as all smaller packs.
 """
@@ -15,9 +15,9 @@ from node.protocol.model.object_format import ObjectFormat
 FACTOR = 2
 OBJECTS_FACTOR = 4
 CROWDED_PACKS = REPLACED_MAX // 2
-"""With this many packs, a repack is due whatever their sizes. A mark, a fork and a snapshot need at most twice as many."""
+"""The pack count that forces a repack, whatever the sizes. Marks, forks and snapshots are limited to twice this count."""
 PIECE_BYTES = 512 * 1024**2
-"""A larger sweep or backlog of an outpost is stored in pieces of about this size. An interruption loses at most one piece."""
+"""The approximate size of each piece when a large sweep or outpost backlog is split. An interruption loses at most one."""
 
 _INDEX_HEAD_BYTES = 1032
 _ENTRY_BYTES = 8
@@ -70,7 +70,7 @@ def in_groups(packs: Iterable[PackRef]) -> list[list[PackRef]]:
 
 
 def is_empty(pack: PackRef) -> bool:
-    """Whether the pack has only a header of 12 bytes and a checksum, which is also the hexadecimal part of its name."""
+    """Whether the pack has no objects, only the 12-byte header and the checksum. The checksum is also in the pack's name."""
     return pack.size_bytes == 12 + len(pack.name.removeprefix("pack-")) // 2
 
 

@@ -51,7 +51,7 @@ class Machine(Protocol):
 
 
 class Replica:
-    """Routes events to a voter and a coordinator. ``register`` is the committed value. ``aside`` is why it is set aside."""
+    """Routes events to a voter and a coordinator. ``register`` is the committed value, and ``aside`` any set-aside reason."""
 
     def __init__(
         self,
@@ -109,7 +109,7 @@ class Replica:
         return out
 
     def can_handle(self, event: Requested | Submitted) -> bool:
-        """Whether the half that this event is meant for can still handle events."""
+        """Whether the event's recipient, the voter or the coordinator, is still able to handle events."""
         return not self._halves[isinstance(event, Submitted)].broken
 
     def _decided(self, decided: Decided, now: float) -> None:

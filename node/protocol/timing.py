@@ -18,9 +18,9 @@ class Timing:
     turn_s: float = 0.3
     """The extra time given to a rival that has claimed a round but not yet proposed a change (C7). 0 disables this pause."""
     busy_s: float = 1.0
-    """How long a node hands its requests to the owner of the round, after they have met another node's change (C9)."""
+    """How long a node keeps handing its requests to the round's owner after contending with another node's change (C9)."""
     recall_s: float = 0.3
-    """How long the owner may propose nothing before the requests that were handed to it are recalled (C11)."""
+    """Handed-off requests are recalled if the round's owner proposes nothing for this long (C11)."""
     doubt_jitter_s: float = 0.4
     """The maximum jitter before a node settles a doubt, so that nodes do not preempt each other (R1)."""
     backoff_s: float = 0.03
@@ -29,7 +29,7 @@ class Timing:
     resend_s: float = 0.5
     """The interval between resends of a message that must be delivered."""
     grace_s: float = 0.1
-    """How long the reply to the client is delayed after a decision, so that the reply can include the remaining live votes."""
+    """How long the reply to the client is delayed after a decision, to collect the votes of the remaining live voters."""
     ready_s: float = 0.5
     """How long a handover may delay other requests while the new voters catch up (P3)."""
     updates_in_time: int = 2_500

@@ -1,14 +1,14 @@
 """Recovers a repository that has lost a majority of its voters, from this node's copy.
 
-No quorum could sign a handover, so the old ID is abandoned. Voters that return know nothing of its replacement.
-What is kept depends on the repository's state:
+No quorum could sign a handover, so the old ID is abandoned. Old voters that come back do not know the new ID.
+The repository's state determines which data is kept:
 
     live, trash             The copy continues under a new ID (``successor.py``), with the same name, state and outposts.
     outpost                 Its unsent pushes become conflict refs at home (``outposts/salvage.py``). If this node cannot
                             write them there, the copy continues as a repository of its own.
     any other, or no copy   Nothing is kept.
 
-A repository whose history is lost on all nodes can be recovered in the same way, even though it has a majority.
+The same procedure recovers a repository that still has a majority but has lost its history on all nodes.
 
 The last step is a single write to the list of repositories. No label can be written (N5). The new ID is derived from the copy's
 position, so a repeated request resumes the work. The old copies stay on their disks.
@@ -152,7 +152,7 @@ class RecoveryService:
         return repository, listing
 
     def _check_drained(self, stored: Stored) -> None:
-        """Refuses the recovery if an unresponsive voter is not drained. That voter may have the last copy and be restarting."""
+        """Refuses the recovery if an unresponsive voter is not drained: it may just be restarting, and have the last copy."""
         silent = self._cluster.peers.heartbeats.unanswering.intersection(stored.voters)
         if active := ", ".join(sorted(node for node in silent if self._cluster.nodes.state(node) == "active")):
             raise RecoveryRefused(f"no copy is reachable: start {active}, or run 'gitquorum node drain' for each first")
@@ -215,7 +215,7 @@ class RecoveryService:
         return await self._finish(job, job.report, lambda lists: edits.abandoned(lists, [job.stored.id]))
 
     async def _continue(self, job: _Job, made: RepoId | None) -> RecoveryReport:
-        """Continues the repository under a new ID. ``made`` is that ID if an earlier recovery has already created the copy."""
+        """Continues the repository under a new ID. If an earlier recovery already created the new copy, ``made`` is its ID."""
         stored, old_id = job.stored, job.stored.id
         if dead := self._survey.undrained(stored):
             raise RecoveryRefused(
@@ -267,7 +267,7 @@ class RecoveryService:
         return None
 
     async def _finish(self, job: _Job, report: RecoveryReport, edit: Callable[[Lists], Tags]) -> RecoveryReport:
-        """Updates the repository list if the operator has accepted the loss, and abandons the copies made by other attempts."""
+        """Updates the repository list if the operator has accepted the loss. Copies from other attempts are abandoned."""
         if not job.accept_loss:
             return report
         old_id = job.stored.id

@@ -50,9 +50,9 @@ class Stored:
     """The ID of the home repository. Like ``region``, it is set only for an outpost."""
     region: str = ""
     rolled_back: NodeId | None = None
-    """The rolled-back voter with the newest copy, if that copy is newer than all usable ones. It should rejoin first."""
+    """A rolled-back voter that should rejoin first, because its copy is the newest and is ahead of all usable copies."""
     commands: tuple[str, ...] = ()
-    """The recovery commands, in order, if there is no majority. They discard any data that only unreachable nodes have."""
+    """The recovery commands to run, in order, if there is no majority. Data stored only on unreachable nodes is discarded."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,7 +41,7 @@ class Successors:
         self._writer = writer
 
     async def make(self, actor: str, old_id: RepoId, new_id: RepoId, source: Register, missing: Collection[LargeFile]) -> None:
-        """Copies ``source``, without the large files that are ``missing``. An outpost's copy is placed like its home."""
+        """Copies ``source``, except for the ``missing`` large files. An outpost's copy uses its home repository's placement."""
         catalog = self._catalog
         like = catalog.lists.home_id(old_id)
         me, region = self._env.config.me, catalog.home_of(like)
@@ -65,7 +65,7 @@ class Successors:
         return len((await self._locator.find(new_id)).voters.nodes) >= len(self._catalog.wanted(new_id))
 
     async def _fill(self, actor: str, old: Register, new_id: RepoId, missing: Collection[LargeFile]) -> None:
-        """Copies everything except outposts' refs. The missing receipt ref tells an outpost that its home was recovered."""
+        """Copies everything except the outpost refs. An outpost learns of the recovery by finding its receipt ref missing."""
 
         async def submit(kind: ChangeKind, **parts: Any) -> None:
             txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()

@@ -1,7 +1,7 @@
-"""Finds the repositories that have no majority, and the copies that are left of them.
+"""Finds the repositories that have lost their majority, and their remaining copies.
 
 The survey uses this node's list of repositories and the other nodes' answers, so it needs no majority itself. Each page is
-screened with a few batched queries. Every node is queried only about the repositories that fail the screening.
+screened with a few batched queries. Only the repositories that fail this screening are then looked up on every node.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ EXAMINED_MAX = 512
 
 
 class Survey:
-    """Finds the repositories without a majority, and the copies that are left of them."""
+    """Finds the repositories without a majority, and their remaining copies."""
 
     def __init__(self, config: Config, storage: Storage, cluster: ClusterView, registry: Registry) -> None:
         self._config, self._storage, self._cluster = config, storage, cluster
@@ -76,7 +76,7 @@ class Survey:
     # ------------------------------------------------------------ screening
 
     async def _screen(self, repositories: Sequence[RepoId], voter: NodeId | None) -> list[RepoId]:
-        """Filters out the repositories whose voter set a majority confirms, but keeps those that have ``voter`` as a voter."""
+        """Returns the repositories to examine: those without a confirmed majority, and those with ``voter`` as a voter."""
         found = await self._cluster.locator.find_all(repositories)
         asked = defaultdict[NodeId, list[RepoId]](list)
         for repository, location in found.items():
@@ -150,7 +150,7 @@ class Survey:
         return statuses
 
     def successors(self, repository: RepoId) -> list[RepoId]:
-        """The complete copies that unfinished recoveries have made of this repository."""
+        """The complete copies of this repository created by unfinished recoveries."""
         catalog = self._catalog
         listings = ((each, catalog.get(each)) for each in catalog.ids(successor_prefix(repository), EXAMINED_MAX))
         return [key for key, each in listings if each and (each.state, each.follows) == ("recovering", repository)]
@@ -172,7 +172,7 @@ class Survey:
         return None if found.has_majority else found
 
     def undrained(self, stored: Stored) -> list[NodeId]:
-        """The unresponsive nodes on which placement would put the repository's new copies."""
+        """The unresponsive nodes that would be assigned new copies of the repository."""
         wanted = self._catalog.wanted(stored.home_id or stored.id)
         return sorted(self._cluster.peers.heartbeats.unanswering.intersection(wanted))
 
@@ -206,7 +206,7 @@ def recover_command(stored: Stored) -> str:
 
 
 def _copies(statuses: Mapping[NodeId, Status]) -> tuple[StoredCopy, ...]:
-    """Lists the copies, newest first. A node that deleted its copy reports a committed version (P7), but no applied one."""
+    """Lists the copies, newest first. After deleting its copy, a node reports a committed version (P7) but no applied one."""
     found = (
         StoredCopy(node, each.committed.version, each.committed.digest, each.applied, each.set_aside)
         for node, each in statuses.items()

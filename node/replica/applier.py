@@ -1,15 +1,15 @@
 """Writes committed changes to the repository on disk, in order. A change is *applied*, *written out*, then *synced* (V6).
 
     applied      reads see its refs, from memory. This happens at once
-    written out  its files exist. Writing is delayed by a second to batch many changes, or less if git needs the files (F2)
+    written out  its files exist. Writes are batched for one second, or less if git needs the files (F2)
     synced       its files are durable. Until then the journal keeps its small packs (F3)
 
 The journal is authoritative, and the repository on disk follows it. Only objects may be written before their commit is in the
 journal (F1). As long as a change cannot be written, reads see the value on disk, which git can serve.
 
-A *gap* is the part of history that was committed before this object was created and may not be on stable storage: its objects
-were missing during replay, its replica was reloaded halfway, or its last sync failed. A snapshot also opens a gap (K9). The gap
-is closed first, by writing new files and downloading packs if necessary. Until it is closed, no later change counts as applied.
+A *gap* is history that was committed before this object was created, but may not be on stable storage. A gap opens if objects
+were missing during replay, the replica was reloaded mid-write, the last sync failed, or a snapshot arrives (K9). The gap is
+closed first, by writing new files and downloading packs if necessary. Until it is closed, no later change counts as applied.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ SYNC_DELAY_S, SYNC_PAUSE_S_MAX = 1.0, 60.0
 APPLY_TRIES = 5
 APPLY_PAUSE_S, APPLY_PAUSE_S_MAX = 0.2, 5.0
 """The pause before a failed write is retried. It doubles each time. After ``APPLY_TRIES`` disk errors, the replica is set
-aside. Retries are unlimited if the disk is full, or if no reachable node has a pack that this node lost."""
+aside. Retries are unlimited if the disk is full, or if a lost pack is unavailable from every reachable node."""
 
 
 Writing = asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
@@ -78,9 +78,9 @@ class Applier:
 
     def __init__(self, storage: Storage, alarms: Alarms, replica: Owner, loaded: Loaded, packs: Packs, tasks: Tasks) -> None:
         self.register = self.disk_register = loaded.register
-        """The value that reads see, and the value of the repository on disk."""
+        """The value visible to reads, and the value written to disk."""
         self.applied = self._disk_version = loaded.synced
-        """The versions of ``register`` and ``disk_register``. During a gap, these numbers lag behind the two registers."""
+        """The versions of ``register`` and ``disk_register``. While there is a gap, they are lower than the registers' own."""
         self._gap = loaded.synced < loaded.register.position.version and not loaded.aside
         """Whether part of the loaded value may not be on stable storage. A replica that is set aside is repaired instead."""
         self.deleted_at_version = 0
@@ -92,7 +92,7 @@ class Applier:
         self._replica = replica
         self._set_aside = bool(loaded.aside)
         self._waiting: deque[tuple[Change, Register]] = deque()
-        """Changes that are not written out yet, each with the value after it."""
+        """Changes that are not written out yet, each paired with its resulting register value."""
         self._skipped: list[Change] = []
         """The changes that were waiting when a gap opened. Their packs stay staged until the gap is closed."""
         self._wanted = 0
@@ -100,7 +100,7 @@ class Applier:
         self._objects = 0
         """The version up to which the packs of waiting changes are already written out."""
         self._pending_commits: deque[tuple[int, Writing]] = deque()
-        """The version and pending journal write of each change that took effect before its commit was written (J1)."""
+        """A (version, pending journal write) pair for each change that took effect before its commit was written (J1)."""
         self._changed: asyncio.Event | None = None
         self._disk = asyncio.Lock()
         """Held while the repository on disk is changed, or compared with ``disk_register``."""
@@ -127,7 +127,7 @@ class Applier:
         return self._synced
 
     def packs_needed(self) -> set[str] | None:
-        """Return the packs of the value on disk and of the waiting changes, or ``None`` while there is a gap (K4)."""
+        """Return the packs needed by the on-disk value and the waiting changes, or ``None`` while there is a gap (K4)."""
         waiting = (pack.name for change, _ in self._waiting for pack in change.packs)
         return None if self._gap else {*self.disk_register.packs, *waiting}
 
@@ -136,8 +136,8 @@ class Applier:
         self._pending_commits.append((version, commit))
 
     def add(self, change: Change, after: Register) -> None:
-        """Queue a committed change that leads to ``after``. Calls must be in order. Writes are delayed for batching, except for
-        history from another node, deletions, and changes that take up much space (a large pack or many refs)."""
+        """Queue a committed change and its result, ``after``. Calls must be in order. Writes are delayed for batching, except
+        for history from another node, deletions, and large changes (a large pack or many refs)."""
         self._waiting.append((change, after))
         version = after.position.version
         accepted_here = self._pending_commits and self._pending_commits[-1][0] == version
@@ -312,7 +312,7 @@ class Applier:
         return run
 
     def _gone(self, after: Register) -> bool:
-        """Whether a later deletion removed the packs that lead to this value."""
+        """Whether a later deletion removed the packs of the value ``after``."""
         return after.position.version <= self.deleted_at_version
 
     async def _refused(self, error: Exception, tries: int) -> bool:
@@ -336,7 +336,7 @@ class Applier:
         return False
 
     def _report_denied(self, error: PermissionDenied) -> None:
-        """Reports an alarm, which the next sync clears. A repair can chmod the node's own files; others need an operator."""
+        """Reports an alarm until the next sync. A repair can chmod files owned by the node; other files need an operator."""
         self._denied = str(error)
         self._alarms.record(self._repository, self._denied)
         self._storage.damage_signs.add(self.disk_register, f"a change cannot be applied: {error}")
@@ -419,7 +419,7 @@ class Applier:
             if self._waiting:
                 await self.write_out(self._waiting[-1][1].position.version, SYNC_DELAY_S)
             if self._storage.journal.failed:
-                return  # nothing can be recorded any more; the next start replays the journal
+                return  # the journal accepts no more writes; the next start replays it
             if self._disk_version == self._synced and not self._rewrite_first:
                 return  # the next change that is written out schedules another sync
             try:

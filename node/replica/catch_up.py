@@ -188,8 +188,8 @@ class CatchingUp:
             log.info("catch-up moves to another peer", repository=replica.register.repository, error=str(error))
 
     async def _majority_agrees(self) -> bool:
-        """Whether a majority has the same history as this node. If so, one peer's differing history does not set this replica
-        aside. A peer's history can differ if its disk comes back after an operator has accepted the loss of that disk."""
+        """Whether a majority has the same history as this node. If so, a single diverging peer is no reason to set this replica
+        aside. A peer can diverge if its old disk reappears after an operator accepted the loss of that disk."""
         here, peers = self._replica.register, self._cluster.peers
         asked = peers.others.intersection(here.voters.nodes)
         digests = await asyncio.gather(*(digest_at(peers, node, here.repository, here.position.version) for node in asked))
@@ -305,8 +305,8 @@ def _proved(signer: Signer, here: Register, page: HistoryPage, known_committed: 
 async def _staged(
     packs: Packs, proved: Sequence[Step], deleted_at_version: int, holders: tuple[NodeId, ...], lossy: bool
 ) -> AsyncGenerator[Learned, None]:
-    """Yields changes only after their packs are staged. If a change's packs are unavailable, yields only the changes before it,
-    or raises ``CatchUpFailed`` if there are none."""
+    """Yields changes after staging their packs. Stops at the first change with unavailable packs, and raises
+    ``CatchUpFailed`` if nothing was yielded before it."""
     found = False
     for some in _batches(proved):
         problems = await _stage_all(packs, some, deleted_at_version, holders, lossy)
@@ -344,7 +344,7 @@ async def _stage_all(
 
 
 def _batches(proved: Sequence[Step]) -> Iterator[Sequence[Step]]:
-    """Groups of consecutive steps whose packs together are not much larger than ``LEARN_BYTES_MAX``."""
+    """Splits the steps into consecutive groups, each with at most about ``LEARN_BYTES_MAX`` of packs."""
     some: list[Step] = []
     size = 0
     for step in proved:

@@ -49,7 +49,7 @@ class Commits:
         self._answers = answers
         self._tasks = tasks
         self.certified: Position | None = None
-        """The position of the last commit that had a certificate. It lets duplicates be checked without reading history."""
+        """The position of the last certified commit, cached to check duplicate commits without reading history."""
 
     def apply(self, effect: Apply) -> None:
         me, change, certificate = self._env.config.me, effect.change, effect.certificate
@@ -90,7 +90,7 @@ class Commits:
         try:
             entries = await self._storage.journal.history(self._host.repository, version - 1, 1)
         except HistorySkipped:
-            return  # backfill checks this version when it fetches it (K10)
+            return  # backfill will check this version after fetching it (K10)
         if not entries:
             return
         if entries[0].change.position != certificate.position:

@@ -50,7 +50,7 @@ def may_hand_off(storage: Storage, repository: RepoId, submitted: Submitted) -> 
 
 
 async def hand_off(config: Config, store: ObjectStore, peers: Peers, register: Register, effect: HandOff) -> Delegated:
-    """Send the request to the owner of the round. The reply has no outcome if the owner's coordinator gave none."""
+    """Send the request to the owner of the round. The reply lacks an outcome if the owner's coordinator reported none."""
     message = replace(_message(store, register, effect.submitted), in_round=effect.in_round)
     try:
         return await peers.request(effect.owner, message, timeout_s=2 * config.prepare_timeout_s + config.abort_timeout_s)
@@ -61,7 +61,7 @@ async def hand_off(config: Config, store: ObjectStore, peers: Peers, register: R
 async def delegate(
     config: Config, store: ObjectStore, cluster: ClusterView, register: Register, submitted: Submitted, refusal: Outcome
 ) -> Outcome:
-    """Pass the request to a voter. ``refusal`` is the local coordinator's outcome. Its transaction ID is still unused."""
+    """Pass the request to a voter. ``refusal`` is the local coordinator's outcome, whose transaction ID was never proposed."""
     repository = register.repository
     message = _message(store, register, replace(submitted, tries=int(refusal.txn.partition(".")[2] or 1)))
     voters, problems = register.voters, dict[NodeId, str]()

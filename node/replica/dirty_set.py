@@ -8,7 +8,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 
 MOVES_MAX = 4096
-"""The maximum number of entries, each kept for a second. Repositories that do not fit wait for their next change or scrub."""
+"""The queue limit; each entry stays for a second. If it is full, a repository waits until its next change or scrub."""
 
 
 @dataclass(slots=True)
@@ -29,7 +29,7 @@ class DirtyEntry:
     mine: bool = False
     """Whether this node coordinated the last change, and therefore owns the current round."""
     filled: bool | None = None
-    """Whether this node decided the change that raised the pack count to ``packs_full``. ``None`` if the count is lower."""
+    """Whether this node coordinated the change that filled the pack list (``packs_full``), or ``None`` if it is not full."""
 
 
 class DirtySet:
@@ -48,7 +48,7 @@ class DirtySet:
         if kind is not ChangeKind.UPDATE:
             if kind is None or kind in REPLACING:
                 move.replaced, move.filled = True, None
-            move.checked |= kind is ChangeKind.HANDOVER  # a new voter continues a sweep
+            move.checked |= kind is ChangeKind.HANDOVER  # a new voter must resume any unfinished sweep
             if kind is ChangeKind.MARK:
                 move.marked = mine
             move.swept |= kind is ChangeKind.SWEEP or (kind is None and register.marked > 0)

@@ -109,7 +109,7 @@ class ReplicaHost:
         self.readers = 0
         """The number of reads in progress that wait for this object."""
         self.confirmation = Confirmation()
-        """The confirmation on which bounded reads rely."""
+        """When a majority last confirmed this copy. Bounded reads use it to compute staleness."""
         self.rounds_ended: RoundsEnded | None = None
         """The latest result of ``end_rounds``."""
         self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
@@ -162,7 +162,7 @@ class ReplicaHost:
 
     @property
     def votes(self) -> bool:
-        """Whether this node is in the latest voter set that it knows of."""
+        """Whether this node belongs to the latest known voter set."""
         return self.voter.abstains is None
 
     @property
@@ -179,7 +179,7 @@ class ReplicaHost:
         return bool(self._answers or self.readers or self._messaging.owed or self.in_doubt or self.lags)
 
     def departed_after(self, version: int) -> bool:
-        """Whether this node has deleted its copy of ``version``. A peer that offers that version has missed a handover (P7)."""
+        """Whether this node has deleted its copy of ``version``. If so, a peer offering that version missed a handover (P7)."""
         departure, copying = self._departure, self.repository in self._activity.transfers.incoming
         return departure is not None and version <= departure.committed.version and not (self.has_copy or copying)
 
@@ -251,7 +251,7 @@ class ReplicaHost:
 
         Raises:
             NotAMember: this object is already closed, so nothing was submitted.
-            Busy: another node has passed the same request to this one, and it is still waiting.
+            Busy: another node already forwarded the same request to this node, and that request is still pending.
         """
         if self._closed:  # a closed machine gets no events, so the request would wait forever
             raise NotAMember(str(self.aside))
@@ -280,7 +280,7 @@ class ReplicaHost:
         self._keep_aside(aside)
 
     def alarm(self, reason: str, *, set_aside: bool) -> None:
-        """Reports a violated invariant. If ``set_aside`` is true, also sets the replica aside, which no repair can undo."""
+        """Reports a violated invariant. With ``set_aside``, the replica is also set aside, and a repair cannot restore it."""
         if set_aside:
             self.set_aside_durably(SetAside(Cause.HISTORY, reason))
         else:
@@ -309,11 +309,11 @@ class ReplicaHost:
         self.feed(Enrolled(node, incarnation))
 
     def settle(self, version: int) -> None:
-        """Settles a change that a read found in doubt. ``version`` is the change's committed base version (R5)."""
+        """Settles an undecided change found by a read. ``version`` is the change's committed base version (R5)."""
         self.feed(SettleNow(version))
 
     def end_rounds(self) -> None:
-        """Asks the coordinator to end all rounds, so that history determines the outcome of every handed request (C12)."""
+        """Asks the coordinator to end all rounds, so that history shows the final outcome of each handed-off request (C12)."""
         self.feed(EndRounds())
 
     def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
@@ -355,7 +355,7 @@ class ReplicaHost:
         return self._applier.synced
 
     def packs_needed(self) -> set[str] | None:
-        """Returns the packs that committed, waiting or accepted changes still need, or ``None`` if that is unknown (K4)."""
+        """Returns the packs still needed by committed, waiting or accepted changes, or ``None`` if they are unknown (K4)."""
         if (needed := self._applier.packs_needed()) is None:
             return None
         accepted = self.voter.record.in_doubt
@@ -392,7 +392,7 @@ class ReplicaHost:
 
     async def close(self, reason: str = STOPPING) -> None:
         """End every task and timer. Waiting peers are refused, and waiting clients receive the outcome ``unknown``."""
-        self._closed = SetAside(Cause.CLOSED, reason)  # a read that still holds this object must not be answered from it
+        self._closed = SetAside(Cause.CLOSED, reason)  # reads that still reference this object must be refused
         if self._timer is not None:
             self._timer.cancel()
         self._messaging.refuse_all(reason)
@@ -501,8 +501,8 @@ class ReplicaHost:
             self._answers.answer(txn, outcome)
 
     async def _hand_off(self, effect: HandOff) -> None:
-        """Passes a request to the owner of the round (C9). A rejection is reported only once this node has the version that
-        caused it, so that the caller's next attempt starts from there."""
+        """Passes a request to the owner of the round (C9). Before reporting a rejection, waits briefly to apply the owner's
+        version, so that the caller's next attempt is based on current refs."""
         reply = await hand_off(self._env.config, self._storage.store, self._cluster.peers, self.register, effect)
         if reply.version and reply.outcome and reply.outcome.kind is OutcomeKind.REJECTED:
             await self.wait_applied(reply.version, self._env.config.timing.recall_s)

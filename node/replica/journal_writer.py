@@ -99,9 +99,9 @@ class JournalWriter:
         self._applier.unwritten(op.change.position.version, writing)
 
     async def learn(self, proved: Sequence[Step]) -> None:
-        """Commit proven changes whose objects are staged, in order (R2). The journal performs writes in call order, and writes
-        that are queued together share one fsync. If a commit arrived in the meantime, the journal refuses the write whose base
-        is now out of date, and all writes after it."""
+        """Commit proven changes in order (R2). Their objects must be staged. The journal performs writes in call order, and
+        writes queued together share one fsync. If another commit arrives in the meantime, the journal refuses the first write
+        with an outdated base and all later writes."""
         store = self._storage.store
         writes = []
         for step in proved:
@@ -139,7 +139,7 @@ class JournalWriter:
             self._write_with(op, None, store.inline(change.packs))
 
     async def _accept_files(self, op: Op, change: Change) -> None:
-        """Accept an upload. Its files cannot be deleted between being checked and being listed in the journal (L1)."""
+        """Accept an upload. Its files are protected from deletion from the check until the journal lists them (L1)."""
         files = self._storage.store.files
         with ExitStack() as stack:
             stack.enter_context(files.kept(change.files))
@@ -194,7 +194,7 @@ class JournalWriter:
         self._host.feed(Written(op, WriteVerdict.REFUSED, self._host.voter.record))
 
     def _written_later(self, position: Position, writing: Writing) -> None:
-        """Set the replica aside if the write failed, as memory is ahead of the journal (J2). A failed journal ends voting."""
+        """If the write failed, set the replica aside: memory is ahead of the journal (J2). A journal failure stops voting."""
         self.pending -= 1
         if problem := unwritten(writing):
             log.error("journal refused a write", repository=self._host.repository, op="CommitOp", error=problem)

@@ -1,8 +1,8 @@
 """Completes, signs and sends the messages between one replica and the other voters.
 
-The machine fills in only what it decides. This module adds small packs to a prepare, records in a promise whether this node has
-the accepted change's objects, adds timings to a vote, and signs votes and decisions. Messages are sent through
-``peers/outbox.py``.
+The state machine fills in only the fields that it decides. This module adds small packs to prepares and timings to votes, and
+signs votes and decisions. In a promise, it records whether this node has the accepted change's objects. Messages are sent
+through ``peers/outbox.py``.
 
 A peer's request is kept here until it is answered. The machine refers to it by a local number.
 """

@@ -40,7 +40,7 @@ class Environment:
 
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """This node's stored data, the state that controls whether it may be served, and the repositories due for maintenance."""
+    """This node's stored data, the state that permits or forbids serving it, and the repositories due for maintenance."""
 
     journal: Journal
     store: ObjectStore

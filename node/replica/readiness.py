@@ -50,7 +50,7 @@ async def shortfall(storage: Storage, copy: Copy, version: int, lost: Lost) -> s
 
 
 async def lost_here(storage: Storage, activity: NodeActivity, register: Register) -> Lost:
-    """Return the data that this node lacks and could not fetch. A move can then proceed without that data."""
+    """Return the data that is missing on this node and could not be fetched. A move can proceed without that data."""
     repository = register.repository
     skipped = await storage.journal.skipped(repository) if repository in activity.transfers.unfilled else range(0)
     files = await storage.store.files.lacking([file for file in activity.files.lost if file.sha256 in register.files])
@@ -72,7 +72,7 @@ async def check_readiness(
     effect: CheckReadiness,
     feed: Callable[[Ready], None],
 ) -> None:
-    """Query the new voters, and feed a ``Ready`` event for each one that has everything up to the base (P3)."""
+    """Query the new voters, and feed a ``Ready`` event for each voter that has caught up to the base (P3)."""
     question = CheckCopy(copy.register.repository, effect.base, lost=await lost_here(storage, activity, copy.register))
 
     async def query(node: NodeId) -> None:

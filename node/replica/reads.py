@@ -8,8 +8,8 @@ later query is equally valid. If the doubt persists, the voters settle it themse
 A bounded read serves the applied value, if a linearizable read confirmed the copy recently enough
 (``protocol/reads/staleness.py``).
 
-A local read serves the applied value at once. If the client names a version that it has already seen, every kind of read waits
-for it, for a limited time. The wait ends if a majority lacks that version, as every majority knows all acknowledged versions.
+A local read serves the applied value at once. If the client passes a minimum version, every kind of read waits a limited time
+for it. The wait ends early if a majority lacks that version, because every majority knows all acknowledged versions.
 
 A replica that is set aside serves no reads, because its data may be wrong rather than merely stale.
 """
@@ -53,7 +53,7 @@ class Reader:
         """How long a read waits for the coordinator to resolve a change in doubt."""
 
     async def linearizable(self, replica: ReplicaHost, at_least: int = 0) -> Register:
-        """Return the applied value, once it has reached ``at_least`` and includes all changes acknowledged before this call.
+        """Return the applied value once it includes version ``at_least`` and all changes acknowledged before this call.
 
         Raises:
             ReadUnavailable: no majority answered, the version cannot be reached in time, or this replica is set aside.
@@ -170,7 +170,7 @@ class _Linearizable(_Read):
             except VotersChanged as changed:
                 await self._follow(changed)
                 continue
-            refuse_if_set_aside(replica)  # it may have been closed meanwhile, if this node is rejoining
+            refuse_if_set_aside(replica)  # a rejoin may have closed the replica meanwhile
             wall = barrier(answers.values())
             if self._beyond(wall):
                 raise self._unknown(wall)

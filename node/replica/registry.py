@@ -41,7 +41,7 @@ class Registry:
         self._tasks = Tasks()
         self._replayed = False
         self._provisional: set[RepoId] = set()
-        """Replicas loaded at version 0 before the repository list was complete. Their first voters may still change (N2)."""
+        """Replicas loaded at version 0 before the repository list was complete. Their initial voters may yet change (N2)."""
 
     async def get(self, repository: RepoId) -> ReplicaHost:
         """Return the repository's replica, loading it if needed. Concurrent callers share one object. Loading copies no data.
@@ -98,7 +98,7 @@ class Registry:
         self._tasks.spawn(self._name_set_aside())
 
     async def _name_set_aside(self) -> None:
-        """Report the alarms that were raised before the restart to /health. Damaged repositories are left to the scrub."""
+        """Make /health show the alarms raised before the restart. Damaged repositories are left to the scrub."""
         for repository in await self._journal.integrity.aside():
             with suppress(StorageError):
                 aside = (await self._journal.load(repository, self._members)).aside
@@ -144,7 +144,7 @@ class Registry:
         return await asyncio.shield(self._load_by(repository, work))
 
     async def drop(self, repository: RepoId, moved: Moved) -> bool:
-        """Delete this node's copy, unless it has seen a later voter set than ``moved`` (P7, P13). Raises like ``get``."""
+        """Delete this node's copy unless its voter set is newer than ``moved.voters`` (P7, P13). Raises like ``get``."""
         old = self._replicas.get(repository)
         if old is None or old.voters != moved.voters or self._env.config.me in moved.voters.nodes:
             return False
@@ -226,7 +226,7 @@ class Registry:
         return replica
 
     async def _without_copy(self, loaded: Loaded) -> Loaded:
-        """Read the initial voters from the repository list (N2). If a crash left a dropped copy's folder behind, delete it."""
+        """Read the initial voters from the repository list (N2). Delete any folder left by a crash while dropping the copy."""
         repository, catalog, store = loaded.register.repository, self._cluster.catalog, self._storage.store
         if loaded.departure:
             for name in await store.cleanup.namesakes(repository):

@@ -7,8 +7,8 @@ after a power cut.
 Only repositories that are unsynced or in doubt can have had writes in progress, so startup examines only those. The scrub
 examines the rest (``maintenance/repair/leftovers.py``). However, a node that has lost its journal examines every folder.
 
-Startup continues even if a change's objects are nowhere on this disk. This happens if the node crashed while fetching history
-from before a deletion, whose objects it does not need. The repository stays unapplied, and serves no linearizable read, until
+Startup continues even if a change's objects are nowhere on this disk. This happens after a crash while fetching history from
+before a deletion, since those objects are not downloaded. The repository stays unapplied and serves no linearizable reads until
 its packs are downloaded, or until the node learns of a deletion that makes them unnecessary (``applier.py``).
 
 A damaged journal row, or a folder in place of a file, does not prevent startup either. The scrub repairs the damage once the
@@ -54,7 +54,7 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
 
 
 def orphaned(name: str, register: Register) -> bool:
-    """Whether the folder ``name`` is unused: its repository never existed, is deleted, or has a name that differs in case."""
+    """Whether the folder ``name`` is unused: its repository never existed, was deleted, or is now spelled in another case."""
     return not register.exists or register.name != name
 
 
@@ -69,7 +69,7 @@ async def _aside_if_damaged(journal: Journal, repository: RepoId) -> AsyncIterat
     except JournalDamaged as error:
         log.error("not replayed, the journal is damaged", repository=repository, error=str(error))
         await set_aside(journal, repository, error)
-    except PermissionDenied as error:  # the scrub returns the replica to service once it is writable
+    except PermissionDenied as error:  # the scrub returns the replica to service once its files are writable
         log.error("not replayed, permission denied", repository=repository, error=str(error))
         await set_aside(journal, repository, error)
     except WrongKind as error:
@@ -78,7 +78,7 @@ async def _aside_if_damaged(journal: Journal, repository: RepoId) -> AsyncIterat
 
 
 async def _rewrite_early_packs(config: Config, journal: Journal, store: ObjectStore, repository: RepoId) -> None:
-    """Rewrite torn packs of the change in doubt. If it was decided, its packs may have been written out but not synced (F4)."""
+    """Rewrite torn packs of the change in doubt. If the change was decided, they may have been written but not synced (F4)."""
     loaded = await journal.load(repository, config.voters)
     if (change := loaded.record.in_doubt) is not None and loaded.register.exists:
         small = [(pack, inline) for pack in change.packs if (inline := await journal.inline_pack(pack)) is not None]
@@ -105,8 +105,8 @@ async def _sweep_one(store: ObjectStore, loaded: Loaded) -> Counter[str]:
 
 
 async def _sweep_all(config: Config, journal: Journal, store: ObjectStore) -> Counter[str]:
-    """Clean up all folders after a journal loss. Unknown folders are moved aside rather than deleted, because they may be the
-    last copy if an operator accepts the loss (R4)."""
+    """Clean up all folders after a journal loss. Unknown folders are moved aside rather than deleted, because one of them may
+    be a repository's last copy, which is needed if an operator accepts the loss (R4)."""
     swept = Counter[str]()
     async with aclosing(store.cleanup.folders()) as names:
         async for name in names:

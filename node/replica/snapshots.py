@@ -1,6 +1,6 @@
 """Fetches a snapshot and its objects from a peer. Used when history would cost more to fetch, or needs deleted packs (K9).
 
-Packs may be replaced meanwhile. The next attempt then gets the newer list, and reuses the packs that are already staged.
+Packs may be replaced during the fetch. The next attempt then fetches the new pack list, and reuses any packs already staged.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ from node.replica.transfer.packs import Packs
 
 PAGE_TIMEOUT_S = 5.0
 PAGES_MAX = 4000
-"""Allows 20 million refs, which the list of repositories may reach."""
+"""Enough pages for 20 million refs, because the repository list can grow that large."""
 
 log = structlog.get_logger()
 
@@ -89,7 +89,7 @@ async def snapshot_pages(peers: Peers, here: Register, holder: NodeId) -> AsyncG
 async def _received(
     journal: Journal, peers: Peers, here: Register, holder: NodeId
 ) -> tuple[list[SnapshotPage], IncomingList | None]:
-    """Fetches all pages. The tags of a long list of repositories are taken out of the pages, and written to disk (N7)."""
+    """Fetches all pages. For a long repository list, the tags are moved from the pages to disk to save memory (N7)."""
     pages: list[SnapshotPage] = []
     incoming, refs, stripped = None, 0, 0
     async with aclosing(snapshot_pages(peers, here, holder)) as arriving:

@@ -83,8 +83,8 @@ class WaitingClients:
                 answer.set_result(outcome)
 
     def _with_base(self, submitted: TxnId, outcome: Outcome) -> Outcome:
-        """Add the last try's ID and base, from which any node can determine the outcome (``settling.py``). No request is
-        proposed after an ``unknown`` outcome. If the request was never proposed, any base shows that it was aborted."""
+        """Add the last attempt's ID and base, so that any node can determine the outcome (``settling.py``). A request is never
+        proposed after an ``unknown`` outcome. If it was never proposed at all, a lookup with any base reports "aborted"."""
         if (last_try := self._transactions.last_try(submitted)) is None:
             return outcome
         (txn, version), applied = last_try, self._applier.register

@@ -53,7 +53,7 @@ class AcceptorRecord:
 
     @property
     def in_doubt(self) -> Change | None:
-        """The change that this node has accepted but does not yet know the outcome of, if any."""
+        """The change accepted by this node whose outcome is still unknown, if any."""
         if self.accepted is None or self.accepted.base != self.committed:
             return None
         return self.accepted.change
@@ -126,7 +126,7 @@ class AcceptOp:
 
 @dataclass(frozen=True, slots=True)
 class CommitOp:
-    """Advances ``committed`` by one to the decided ``change`` (C4, V3, R2). Never changes ``promised`` or ``accepted``."""
+    """Commits the decided ``change`` as the next version (C4, V3, R2). The ``promised`` and ``accepted`` fields stay as is."""
 
     repository: RepoId
     change: Change
@@ -144,7 +144,7 @@ class CommitOp:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotOp:
-    """Advances ``committed`` to the decided ``change``, which yields ``register`` (K9). Keeps ``promised`` and ``accepted``."""
+    """Skips ahead to the decided ``change``, whose result is ``register`` (K9). Only the committed position changes."""
 
     repository: RepoId
     change: Change
@@ -158,7 +158,7 @@ class SnapshotOp:
 
 @dataclass(frozen=True, slots=True)
 class RejoinOp:
-    """Adopts a majority's record once the repository's history is restored (R4). No ballot is lowered, and no vote is sent."""
+    """Adopts the record reported by a majority, after history is restored (R4). No ballot is lowered, and no vote is sent."""
 
     repository: RepoId
     promised: Ballot

@@ -48,7 +48,7 @@ class Pending:
     """Whether the client was already told ``unknown``. If so, the final outcome is recorded but not sent."""
     rejections: tuple[tuple[RefName, str], ...] = ()
     handed_to: int = 0
-    """The last round to whose owner this node has handed the request."""
+    """The most recent round in which this node handed the request to the round's owner."""
 
     @property
     def handed_in(self) -> bool:
@@ -101,7 +101,7 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
         change_bytes += UPDATE_BYTES * len(asked.request.lfs.adds) if asked.request.lfs else 0
         inline_bytes += asked.inline_bytes
         full = len(requests) >= REQUESTS_PER_CHANGE_MAX or change_bytes > CHANGE_BYTES_MAX
-        # Of two first pushes in different object formats, the later one waits for the next change, and is refused there.
+        # If two first pushes use different object formats, the later push is deferred to the next change and refused then.
         rivals = register.takes_any_format and register.refuses_packs([p for r in (*requests, asked.request) for p in r.packs])
         if requests and (full or inline_bytes > INLINE_TOTAL_BYTES_MAX or asked.kind is not kind or rivals):
             batch.left += queue[n:]
@@ -148,7 +148,7 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
 
 
 def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Request | None:
-    """Returns the part of a push that the draft accepts. If the push is rejected, adds it to ``batch.rejected`` instead."""
+    """Returns the part of a push accepted by the draft. A fully rejected push is added to ``batch.rejected`` instead."""
     asked = pending.submitted
     if not register.exists:
         batch.rejected.append((pending, "repository does not exist"))

@@ -84,7 +84,7 @@ class Clients:
 
     @property
     def shared(self) -> bool:
-        """Whether an undecided request may be handed off, or was handed to this node (C9)."""
+        """Whether any undecided request is eligible for a hand-off, or was handed to this node by another voter (C9)."""
         pendings = chain(self._queue, self.doubt.pendings if self.doubt else ())
         return any(each.submitted.may_hand_off or each.handed_in for each in pendings)
 
@@ -127,12 +127,12 @@ class Clients:
         self._queue.insert(0, pending)
 
     def take(self, wanted: Callable[[Pending], bool]) -> list[Pending]:
-        """Removes these requests from the queue, and returns them."""
+        """Removes and returns the queued requests that satisfy ``wanted``."""
         taken, self._queue = _split(self._queue, wanted)
         return taken
 
     def retry(self, pending: Pending) -> list[Answer]:
-        """Queues the next try of a request that has come back from a hand-off."""
+        """Queues a retry of a request that was handed off but not committed."""
         return self.add(pending) + self.fail_fast()
 
     def next_batch(self, register: Register, now: float) -> tuple[Batch, list[Answer]]:
@@ -183,7 +183,7 @@ class Clients:
         return []
 
     def _skipped(self, doubt: Doubt) -> list[Answer]:
-        """Answers ``unknown``, as a snapshot skipped the deciding version (K9). A later "no change" cannot settle the doubt."""
+        """Answers ``unknown`` because a snapshot skipped the deciding version (K9). Even "no change" cannot settle this now."""
         self.doubt = None
         reason = f"this node has skipped version {doubt.change.position.version}, which determines the outcome"
         return [self._answer(OutcomeKind.UNKNOWN, each, doubt.proposal, reason) for each in doubt.pendings if not each.answered]
@@ -252,7 +252,7 @@ class Clients:
         return [self.refuse(pending, why_queued()) for pending in late]
 
     def _admit_doubt(self, now: float) -> list[Answer]:
-        """Answers ``unknown`` to clients whose change is still in doubt after the deadline for aborting it has also passed."""
+        """Answers ``unknown`` to waiting clients if their change is still in doubt when the abort deadline has passed."""
         answers: list[Answer] = []
         if self.doubt is not None:
             for pending in self.doubt.pendings:
@@ -260,7 +260,7 @@ class Clients:
                     pending.answered = True
                     reason = self.doubt.reason or shortfall(self.doubt.proposal, self._reach)
                     answers.append(self._answer(OutcomeKind.UNKNOWN, pending, self.doubt.proposal, reason))
-            # The sender of a hand-off settles an unknown outcome by itself, so it gets no second answer.
+            # The node that handed off a request resolves an unknown outcome itself, so it needs no second answer.
             self.doubt.pendings = [each for each in self.doubt.pendings if not (each.answered and each.handed_in)]
         return answers
 

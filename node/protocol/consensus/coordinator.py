@@ -1,6 +1,6 @@
 """The coordinator drives one repository's changes to a decision on this node (C1–C12, P1–P3, and the settling part of R1).
 
-One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a change that a claim found,
+One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a change found by its claim,
 or "no change" to abort or settle. ``coordinator_states.py`` has the transition table; only ``_move`` writes ``state``.
 
 Client requests wait in ``clients.py``, which tracks the change in doubt and decides the outcome reported to each client.
@@ -104,7 +104,7 @@ class Coordinator:
         self._readiness: Readiness | None = None
         self._settling = False
         self._ending: int | None = None
-        """While this node ends all rounds for a lookup, the last round that it had claimed when the lookup arrived (C12)."""
+        """The last round claimed before a transaction lookup asked to end all rounds. Set only while they are ending (C12)."""
         self._ballot = record.promised
         """The highest attempt so far in this node's round, or the last promised ballot."""
         self._seen_round = record.promised.round
@@ -166,7 +166,7 @@ class Coordinator:
 
     @property
     def last_round(self) -> int:
-        """A round that is at least as high as all that this node has claimed, and lower than all that it will claim."""
+        """An upper bound on this node's past rounds. All its future claims use higher rounds."""
         return self._ballot.round
 
     def __repr__(self) -> str:
@@ -192,8 +192,8 @@ class Coordinator:
         self._out += clients.fail_fast()
 
     def _admit(self, pending: Pending, in_round: int) -> bool:
-        """Whether a request that was handed to this node may enter the queue. If not, answers it (C10). The answer is
-        ``aborted`` only if this process is certain that this node has not acted on a duplicate of the message."""
+        """Whether a request handed to this node may enter the queue. If not, this method answers the request (C10). The answer
+        is ``aborted`` only if this node has certainly not acted on a duplicate of the message."""
         intake = self._intake
         if intake is None or not intake.first_round <= in_round <= self._ballot.round or pending.txn in intake.taken:
             reason = "this node may have received the request before"
@@ -206,10 +206,10 @@ class Coordinator:
         return False
 
     def _work(self, now: float) -> None:
-        """If there is work, proposes it in the round that this node owns. If this node owns no round, hands the work to the
-        owner, or claims a round."""
+        """Proposes pending work in this node's round. If another node owns the round, hands the work to that node or claims a
+        new round."""
         if self.state is State.OWNING and self._ending == self.last_round:
-            self._pause(now)  # a request that was handed to this round may still arrive
+            self._pause(now)  # another voter's hand-off for this round may still be in transit
         if self.state is State.OWNING and self._ending is not None:
             self._issue(ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now)
         if self.state is State.OWNING and self._hand_offs.recalling:
@@ -234,8 +234,8 @@ class Coordinator:
             self._resume_at = now + self._timing.resend_s
 
     def _hand_off(self, now: float) -> None:
-        """Hands the queued requests to the owner of the round (C9). A promise alone does not show that the claim has succeeded,
-        or on which version. Until this node has accepted a proposal of that round, it only gives the owner time."""
+        """Hands the queued requests to the owner of the round (C9), but only after accepting a proposal from that round. A
+        promise alone shows neither that the claim succeeded nor on which version, so until then this node just pauses."""
         owner = self.record.promised
         if owner.node not in self._reach.peers or owner.set_number != self.register.voters.number:
             return
@@ -245,8 +245,8 @@ class Coordinator:
             self._pause(now)
 
     def _claim(self, now: float) -> None:
-        """Start a claim. First this node promises itself a round above any that it has promised (C2, V1). It skips one round
-        per claim that it has lost, so when two nodes claim at once, the node that has lost more often wins (C7)."""
+        """Start a claim by promising a new highest round locally (C2, V1). One round is skipped for each claim lost so far,
+        so when two nodes claim at once, the node that has lost more often wins (C7)."""
         if self.state is State.IDLE or self.state is State.WAITING:
             self._move(Trigger.WORK)
         self._seen_round = max(self._seen_round, self.register.voters.first_round)  # each voter set has its own rounds (P11)
@@ -326,7 +326,7 @@ class Coordinator:
             self._examine(now)
 
     def _examine(self, now: float) -> None:
-        """Finish the highest accepted change, if any. If not, settle a doubt with "no change", or just own the round (C3)."""
+        """Finish the highest accepted change, if any. Otherwise propose "no change" if there is a doubt to settle (C3)."""
         here = self.register.position
         top = self._promises.top(here)
         if top is not None and top.change is not None:
@@ -457,7 +457,7 @@ class Coordinator:
             holders = tuple(dict.fromkeys((*moved.voters.others(self.me), sender)))
             self._out.append(CatchUp(moved.committed.version, holders, known_committed=moved.committed))
         elif refused.promised.set_number > self.register.voters.number:
-            self._note(f"{sender} has promised for a later set")  # never outbid a later set; a resend gets ``moved`` (P11)
+            self._note(f"{sender} has promised for a later set")  # never outbid a newer voter set; a resend gets "moved" (P11)
         elif refused.promised > self._ballot and not refused.promised.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, refused.promised.round)
             self._pause(now)
@@ -571,7 +571,7 @@ class Coordinator:
             else:
                 self._pause(now)
         elif self.state is State.OWNING:
-            self._pause(now)  # another node got a change decided, so it owns a higher round
+            self._pause(now)  # another node decided a change, so that node owns a higher round
         self._out += self._clients.on_committed(event, counted, now)
         if event.register.voters != before:
             self._on_other_voters(now)
@@ -622,9 +622,9 @@ class Coordinator:
             self._resend(proposal, now)
 
     def _resend(self, proposal: Proposal, now: float) -> None:
-        """Resends the message to peers that have not voted. An abort, or a change found by a claim, is never abandoned while
-        this node owns the round, so peers that voted no (over unreachable objects, for example) are asked again. For a new
-        change, a no vote is final."""
+        """Resends the message to peers that have not voted. A no vote on a new change is final. However, an abort or a change
+        found by a claim is never abandoned while this node owns the round. In those cases, peers that voted no (because of
+        unreachable objects, for example) are asked again."""
         if now >= proposal.resend_at:
             if now >= proposal.deadline_at:
                 proposal.deadline_at = now + self._timing.of(proposal.change).prepare_s
@@ -683,9 +683,9 @@ class Coordinator:
         return self._resume_at + timing.turn_s + extra_s
 
     def _turn_is_over(self) -> bool:
-        """Whether this node has accepted a change that the owner of the highest round proposed for clients (C7). A new
-        claim would then finish that change instead of undoing it. If the quorum is larger than a majority, the vote may take
-        longer than a claim, so the turn lasts until the change is decided."""
+        """Whether this node has accepted a client change from the owner of the highest round (C7). A new claim would then
+        finish that change instead of undoing it. If the quorum is larger than a majority, the vote may take longer than a
+        claim, so the owner's turn lasts until the change is decided."""
         accepted, promised = self.record.accepted, self.record.promised
         if self._reach.quorum > self.register.voters.majority and self.record.in_doubt is not None:
             return False

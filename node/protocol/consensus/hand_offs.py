@@ -1,7 +1,7 @@
 """Hand-offs: at a busy repository, a voter passes its requests to the owner of the round instead of taking turns (C9–C11).
 
-``HandOffs`` is the sender's side, and ``Intake`` the owner's. A request is proposed by one node at a time. It comes back to the
-sender only if the owner reports that it will never commit there, or if the sender has recalled it by ending the owner's round.
+``HandOffs`` runs on the sender, and ``Intake`` on the owner. Only one node at a time may propose a request. The sender takes a
+request back only if the owner reports that it will never commit the request, or after ending the owner's round (a *recall*).
 """
 
 from dataclasses import dataclass, field, replace
@@ -18,7 +18,7 @@ from node.protocol.model.ids import Ballot, NodeId, TxnId
 from node.protocol.timing import Timing
 
 INTAKE_MAX = 2048
-"""The number of requests that an owner remembers. It returns further ones, so that another node claims the next round."""
+"""How many handed-off requests a round's owner tracks. It refuses any more, so that another node claims the next round."""
 
 
 @dataclass(slots=True)
@@ -31,13 +31,13 @@ class Intake:
 
 @dataclass(slots=True)
 class Handed:
-    """A request that ``owner`` may propose."""
+    """A request handed to the node ``owner``, which may now propose it."""
 
     pending: Pending
     owner: NodeId
     recall_at: float
     recall_by: float
-    """The latest time to which the owner's progress can postpone ``recall_at``."""
+    """The upper limit for ``recall_at``, which is postponed whenever the owner makes progress."""
     recalled: bool = False
     committed: Outcome | None = None
     """The outcome according to history. The owner's answer is preferred, because it also has the votes and the reasons."""
@@ -63,11 +63,11 @@ class HandOffs:
 
     @property
     def recalling(self) -> bool:
-        """Whether a request waits for this node to end the owner's round."""
+        """Whether any request is being recalled, which requires this node to end the owner's round."""
         return any(each.recalled for each in self._handed)
 
     def send(self, owner: Ballot, now: float) -> list[HandOff]:
-        """Hands the queued requests to the owner of this ballot's round, unless that round has already returned them (C9)."""
+        """Hands the queued requests to the owner of this ballot's round. No request is handed to the same round twice (C9)."""
         if self.recalling or len(self._handed) >= QUEUE_MAX:
             return []
         taken = self._clients.take(lambda each: each.submitted.may_hand_off and each.handed_to < owner.round and not each.alone)
@@ -83,7 +83,7 @@ class HandOffs:
                 each.recall_at = min(now + self._timing.recall_s, each.recall_by)
 
     def on_returned(self, event: Returned) -> list[Answer]:
-        """Handles the owner's answer. Without a certain outcome for this very try, the request must be recalled."""
+        """Handles the owner's answer. The request is recalled unless the answer has a final outcome for the current attempt."""
         handed = next((each for each in self._handed if each.pending.txn == event.txn), None)
         if handed is None:
             return []
@@ -97,7 +97,7 @@ class HandOffs:
         return self._clients.retry(pending.again(alone=any(vote.vote == "refused" for vote in outcome.votes)))
 
     def on_committed(self, event: Committed, now: float) -> None:
-        """Looks for the requests in a committed change."""
+        """Records the outcome of each handed-off request that is part of the committed change."""
         if self._handed:
             self.on_progress(now)
             self._clients.grant_time([each.pending for each in self._handed], now)
@@ -115,7 +115,7 @@ class HandOffs:
         ]
 
     def on_round_ended(self) -> list[Answer]:
-        """Takes the requests back, because no change of an earlier round can commit any more (C11)."""
+        """Takes back the handed-off requests, because changes from earlier rounds can no longer commit (C11)."""
         handed, self._handed, answers = self._handed, [], list[Answer]()
         for each in handed:
             if each.committed or each.pending.answered:
@@ -148,7 +148,7 @@ class HandOffs:
         return handed.pending.submitted.deadline_at + self._timing.abort_s
 
     def _answer(self, handed: Handed, kind: OutcomeKind, reason: str) -> Answer:
-        """Returns the answer for a request that history is known to contain, or else an answer of this kind."""
+        """Returns the committed outcome if the request was found in history. Otherwise returns an outcome of ``kind``."""
         pending, reach = handed.pending, self._reach
         told = refusal(kind, pending, f"it was handed to {handed.owner}, and {reason}", reach.voters, reach.quorum)
         return Answer(pending.submitted.request.txn, handed.committed or replace(told, sent=True))

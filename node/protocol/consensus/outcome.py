@@ -43,9 +43,9 @@ class VoterReport:
 
 
 HANDED = 10**15
-"""The base of a handed request is this number plus the sender's version at the hand-off, because the request may commit at any
-later version (C12). The mark is part of the number, so a client cannot drop the mark without changing the base. The sum is
-exact in JSON, and has the 16 digits that ``tx show`` accepts."""
+"""Added to the sender's version to form the base of a handed-off request. It flags that the request may commit at any later
+version (C12). The flag is part of the number, so a client cannot drop it without changing the base. The sum is exact in JSON,
+and fits the 16-digit limit of ``tx show``."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
 """One ballot's proposal and its tally, and the reports that clients get about it.
 
-Votes for a ``Proposal`` count as long as its ballot is the highest that this node has issued (C4). ``clients.py`` keeps the
+Votes for a ``Proposal`` count only until this node issues a higher ballot (C4). ``clients.py`` keeps the
 proposal longer, to report the votes.
 """
 

@@ -85,7 +85,7 @@ class Voter:
         An abort abandons only changes at lower ballots (V4), because a pending write may still accept a higher ballot."""
         self._suspected: frozenset[NodeId] = frozenset()
         self._held: dict[tuple[int, NodeId], float] = {}
-        """When each round's held claim is released. The time is set on first arrival, so duplicates wait too (C7)."""
+        """The release time of each round's delayed claim. It is set on first arrival, and also applies to duplicates (C7)."""
         self._accepted_at = now
         self._settle_at = self._next_settle(now)
         self._out: list[Effect] = []
@@ -279,7 +279,7 @@ class Voter:
             self._diverged(session, f"{session.sender} uses ballot {held.ballot} for two values")
 
     def _grow(self, session: VoterSession, base: Position) -> None:
-        """Catch up to a later base. If the accepted change leads to that base, that change has been committed (V2)."""
+        """Catch up to a later base. If this node's accepted change leads to that base, treat the change as committed (V2)."""
         own = self.record.in_doubt
         if own is not None and own.base == self.register.position and own.position == base:
             session.move(VoterTrigger.INFER)
@@ -438,7 +438,7 @@ class Voter:
         del self._sessions[session.request]
 
     def _promise(self, session: VoterSession, ballot: Ballot, record: AcceptorRecord) -> None:
-        """Send the promise. It names the claim's voter set, even if a handover was committed during the write (P1)."""
+        """Send the promise. It refers to the claim's voter set, even if a handover was committed during the write (P1)."""
         self._answer(
             session,
             Promise(
@@ -492,7 +492,7 @@ class Voter:
 
 
 def _committed_by(message: TransportRequest) -> Position:
-    """Return the position that a request proves to be committed."""
+    """Return the position proven committed by this request."""
     match message:
         case Claim():
             return message.committed or ORIGIN

@@ -158,7 +158,7 @@ class Request:
     marked: int = 0
     """The value of ``Register.marked`` when the request's objects were checked (K3)."""
     keeps_from: int = 0
-    """For a mark, the oldest version to preserve. Objects that were reachable at this version or later are kept."""
+    """For a mark, the oldest version to preserve. The sweep keeps all objects reachable at this or any later version."""
     dropped: int = 0
     """The value of ``Register.dropped`` when the request's LFS pointers were checked (L5)."""
     lfs: LfsUpdate | None = None
@@ -167,9 +167,9 @@ class Request:
     handover: Handover | Unset = UNSET
     label: Label | Unset = UNSET
     access_version: int | Unset = UNSET
-    """The version of the access records in which to look up ``actor``. From level 3 on, it is set for outpost pushes (H6)."""
+    """The version of the access records to use when looking up ``actor``. Set for outpost pushes, from level 3 on (H6)."""
     object_format: ObjectFormat | Unset = UNSET
-    """The format that the creator of a repository chose. Only a creation sets it, from level 3 on."""
+    """The object format chosen by the repository's creator. Set only in a creation request, from level 3 on."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -194,7 +194,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """The packs that a node needs to reach ``position``. A ``Change`` has the same three attributes."""
+    """The packs required to reach ``position``. A ``Change`` has the same three attributes."""
 
     repository: RepoId
     position: Position
@@ -262,8 +262,8 @@ class Change(_Remembered):
 
     @property
     def chosen_format(self) -> ObjectFormat | None:
-        """The format that this change gives to a repository that has none. SHA-1 packs choose no format, so that the values
-        of SHA-1 repositories stay the same as in earlier releases."""
+        """The object format that this change sets, if the repository has none yet. SHA-1 packs leave the format unset, so that
+        SHA-1 repositories have the same register values as in earlier releases."""
         if self.packs and self.packs[0].object_format is not ObjectFormat.SHA1:
             return self.packs[0].object_format
         return self.requests[0].object_format or None

@@ -59,7 +59,7 @@ class Abstention(Enum):
 
 def abstention(me: NodeId, voters: VoterSet, departed: int) -> Abstention | None:
     """Return why this node must abstain, or ``None``. If the node dropped or lost its record, ``departed`` is the number of a
-    voter set that excluded the node. The node must not vote in earlier sets, because it has forgotten its promises (P7)."""
+    voter set without this node. The node must not vote in earlier sets, because it has forgotten its promises (P7)."""
     if me not in voters.nodes:
         return Abstention.NO_VOTER
     return Abstention.SUPERSEDED if voters.number < departed else None

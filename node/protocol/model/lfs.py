@@ -25,7 +25,7 @@ class LargeFile:
     sha256: Digest
     size_bytes: int
     upload: str = ""
-    """The ID of the upload that stored the file in the bucket, if any. Voters need no copy of a file that is in the bucket."""
+    """The ID of the upload, if it stored the file in the bucket. Voters need no local copy of a file in the bucket."""
 
     def __post_init__(self) -> None:
         check_digest(self.sha256)
@@ -99,7 +99,7 @@ class LfsUpdate:
     adds: tuple[LargeFile, ...] = ()
     drops: tuple[Digest, ...] = ()
     searched: int = 0
-    """The version at which the search found no pointer to any file in ``drops`` (L5)."""
+    """The version that was searched for LFS pointers. It had no pointer to any file in ``drops`` (L5)."""
     locks: Lock | None = None
     unlocks: Lock | None = None
 

@@ -26,7 +26,7 @@ REFUSED_NAMESPACES = {
     **dict.fromkeys(("pull", "merge-requests", "changes", "for"), "it belongs to another server's code review"),
     **dict.fromkeys(("home", "conflicts"), "it is reserved for gitquorum"),
 }
-"""Maps each refused ``refs/NAME/`` (ignoring case) to the reason. Never add an entry: stored changes are validated too (U1)."""
+"""Maps each forbidden ``refs/NAME/`` (ignoring case) to the reason. Never add one: it would invalidate stored changes (U1)."""
 
 HIDDEN_PREFIX, CONFLICTS_PREFIX = NODE_PREFIXES = "refs/home/", "refs/conflicts/"
 """From cluster level 2 on, nodes write refs with these prefixes for outposts (``outpost_refs.py``)."""
@@ -35,7 +35,7 @@ REF_NAME_LENGTH_MAX = 1024
 _HIDDEN_LENGTH_MAX = REF_NAME_LENGTH_MAX + 16
 
 RESTORE_KEY_PREFIX = "restore-"
-"""The prefix of the idempotency key when ``gitquorum restore`` creates a repository. Formerly valid names are then allowed."""
+"""Starts the idempotency key when ``gitquorum restore`` creates a repository. Such a creation may use a legacy name."""
 
 _SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")

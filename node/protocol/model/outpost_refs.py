@@ -1,9 +1,9 @@
-"""The refs that only nodes write, for outposts. This state is stored in refs so that it changes atomically with the branches,
-and so that a sweep keeps its objects (K3).
+"""The refs that nodes write for outposts; clients cannot write them. Storing this state in refs makes it change atomically with
+the branches, and protects its objects from sweeps (K3).
 
-    refs/home/3/heads/main                      at the outpost: the last value of refs/heads/main that home knew of
-    refs/home/receipts/1a2b3c4d                 at both ends: what home last accepted from that outpost
-    refs/conflicts/eu/heads/main/1a2b3c4d5e     at home, and so at every outpost: a value that lost a conflict
+    refs/home/3/heads/main                      at the outpost: the last value of refs/heads/main known to home
+    refs/home/receipts/1a2b3c4d                 at both ends: home's receipt for the last update from that outpost
+    refs/conflicts/eu/heads/main/1a2b3c4d5e     at home, and so at every outpost: the losing value of a conflict
 
 The number is the depth of the ref. It prevents a directory/file conflict between the entries for ``a`` and ``a/b`` while one
 ref replaces the other. Clients never see ``refs/home/``.
@@ -51,14 +51,14 @@ def conflict_ref(region: str, ref: str, oid: Oid) -> RefName:
 
 
 def conflict_refs(region: str, ref: str, oid: Oid) -> Iterator[RefName]:
-    """Yields ref names for a value that lost a conflict, best first. The last name is never too long, and never clashes."""
+    """Yields candidate ref names for a conflict's losing value, best first. The last name is never too long or in conflict."""
     if len((name := conflict_ref(region, ref, oid)).encode()) <= REF_NAME_LENGTH_MAX:
         yield name
     yield RefName(f"{CONFLICTS_PREFIX}{region}/{_UNNAMED}/{oid}")
 
 
 def conflict_of(name: str) -> tuple[str, RefName | None]:
-    """Returns the region of a conflict ref, and the original ref's name if the conflict ref's name includes it."""
+    """Returns a conflict ref's region and original ref name. The name is ``None`` if the conflict ref does not encode it."""
     region, _, rest = name.removeprefix(CONFLICTS_PREFIX).partition("/")
     ref = rest.rpartition("/")[0]
     return region, None if ref.partition("/")[0] == _UNNAMED else RefName(f"refs/{ref}")

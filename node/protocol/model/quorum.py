@@ -84,8 +84,8 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
     def quorum(self, rule: str = "majority") -> int:
         """Yes votes that a change needs under ``rule``: ``majority``, ``all`` or a number of voters.
 
-        The setting is validated against the number of members. A repository may have a different number of voters, so a numeric
-        rule is clamped to between a majority of its voters and all of them.
+        The setting is validated against the cluster size, but a repository may have a different number of voters. A number is
+        therefore clamped: it is at least a majority of the repository's voters, and at most all of them.
         """
         if rule.isdecimal():
             return min(max(int(rule), self.majority), len(self.nodes))

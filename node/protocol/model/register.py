@@ -1,7 +1,7 @@
 """The register's value (refs, HEAD, packs, large files, locks, "deleted"), and pure functions of it.
 
 ``refuses`` returns why a change is impossible, and ``applied`` returns the value after a change. Both depend only on the value,
-so all voters at one base give the same answer. A change that a claim finds passes these checks on every voter or on none.
+so all voters at one base give the same answer. A change found by a claim is thus valid on all voters or on none.
 """
 
 from collections.abc import Iterable, Sequence
@@ -64,7 +64,7 @@ class Register:
     labeled: int = 0
     """The ``Label.version`` of the last label. It survives a deletion (N5)."""
     chosen_format: ObjectFormat | None = None
-    """The object format that the creation named, or that the first pack had if that was not SHA-1."""
+    """The object format specified at creation. If none was, the format of the first pack, unless that was SHA-1."""
 
     @property
     def object_format(self) -> ObjectFormat:
@@ -72,7 +72,7 @@ class Register:
 
     @property
     def takes_any_format(self) -> bool:
-        """Whether the first push is still to decide the object format."""
+        """Whether the object format is still undecided, so that the first push will determine it."""
         return self.chosen_format is None and not (self.packs.count or self.refs.count)
 
     @property
@@ -214,8 +214,8 @@ class Register:
         return None
 
     def refuses_format(self, request: Request) -> str | None:
-        """Returns why a push has the wrong object format, or ``None``. A lagging node may have checked the push against a
-        repository whose format was still open."""
+        """Returns why a push has the wrong object format, or ``None``. A lagging node may have checked the push before
+        learning that the repository's format was decided."""
         if request.packs:
             return self.refuses_packs(request.packs)
         pushed = next((update.object_format for update in request.updates if not update.deletes), self.object_format)
@@ -254,7 +254,7 @@ class Register:
 
 
 def other_format(own: ObjectFormat, pushed: ObjectFormat) -> str:
-    """Returns the refusal of a push in another object format than the repository's."""
+    """Returns the error message for a push in the wrong object format."""
     return (
         f"the repository has the object format {own.value}, and this push has {pushed.value}; "
         f"push to a new repository instead: gitquorum repo create --object-format {pushed.value} OWNER/NAME"

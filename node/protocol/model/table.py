@@ -19,7 +19,7 @@ MODULUS = 2**512
 
 
 class Unreadable(Exception):
-    """A table that is not held in memory could not read an entry. The storage is at fault, not the program."""
+    """An entry of an on-disk table could not be read. This is a storage failure, not a bug."""
 
 
 class Table(Mapping[Key, Value]):
@@ -100,5 +100,5 @@ class Table(Mapping[Key, Value]):
 
 
 def entry_hash(key: str, value: object) -> int:
-    """Returns an entry's share of ``Table.sum``."""
+    """Returns the hash that one entry contributes to ``Table.sum``."""
     return int.from_bytes(blake2b(f"{key} {value}".encode(errors="surrogateescape")).digest())

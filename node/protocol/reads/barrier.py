@@ -22,8 +22,8 @@ class Barrier:
     doubtful: bool
 
     def holds(self, asked: VoterSet, applied: VoterSet) -> bool:
-        """Whether the read may be served from a value whose voter set is ``applied``. If the change in doubt was a handover,
-        the new voters may have acknowledged later changes, so the read must query them (P4)."""
+        """Whether the read may be served, given that the applied value has the voter set ``applied``. If the change in doubt
+        was a handover, the new voters may have acknowledged later changes, so the read must query them (P4)."""
         return not self.doubtful or applied.number == asked.number
 
 
@@ -33,8 +33,8 @@ def moved(asked: VoterSet, answer: Status) -> Moved | None:
 
 
 def fresh(answers: Mapping[NodeId, Status], known: Incarnations) -> dict[NodeId, Status]:
-    """Returns the answers that are not from an outdated incarnation (R4). ``known`` are the newest incarnations that this node
-    has granted or learned of, including from the envelopes of these answers."""
+    """Filters out answers from outdated incarnations (R4). ``known`` lists the newest incarnations known to this node,
+    including those in the envelopes of these answers."""
     if not known:
         return dict(answers)
     dropped = older(((node, answer.incarnation) for node, answer in answers.items()), known)

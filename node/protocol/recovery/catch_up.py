@@ -40,8 +40,8 @@ def steps(
     known_committed: Collection[Position] = (),
 ) -> list[Step]:
     """Return the proven prefix of ``page``. The digest chain proves all changes up to a certified change, or up to a position
-    that a verified claim, prepare, vote or status reported as committed (``known_committed``). These positions are needed if
-    the certificate was lost with the coordinator, and a voter knows of the commit only by inference (V2).
+    in ``known_committed``. Those positions come from verified claims, prepares, votes and statuses. They are needed if the
+    certificate was lost with the coordinator, and a voter knows of the commit only by inference (V2).
 
     Raises:
         HistoryRefused: if the chain does not start at ``here``, or a certificate is flawed.
@@ -82,7 +82,7 @@ def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, 
 
 
 def leading_to(repository: RepoId, last: Position, entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
-    """Returns ``entries`` if they are a chain that ends at the committed ``last`` (K10). Raises ``HistoryRefused``."""
+    """Returns ``entries`` if they form a chain ending at the committed position ``last`` (K10). Raises ``HistoryRefused``."""
     if not entries:
         raise HistoryRefused(f"the peer does not have version {last.version}")
     for entry in reversed(entries):

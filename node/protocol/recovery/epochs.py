@@ -1,8 +1,8 @@
 """Journal epochs, which detect lost writes, and a journal's membership state: new, member or rejoining (R4).
 
-A ``JournalEpoch`` describes a journal's progress, so that a peer can compare it with what it has seen before. A journal cannot
-detect by itself that its disk was lost, restored from an old copy or cloned. With every ping, two nodes therefore exchange
-their own epochs, and the newest epoch that each has seen from the other. ``behind`` compares them.
+A ``JournalEpoch`` describes a journal's progress, so that a peer can compare it with earlier reports. A journal cannot detect
+by itself that its disk was lost, restored from an old copy or cloned. In every ping, each node therefore sends its own epoch
+and the other node's last known epoch. ``JournalEpoch.behind`` compares two epochs.
 
 A new journal does not count until its cluster is founded (``founding.py``). If the cluster was founded without this journal,
 the node must have lost an earlier journal, so it rejoins (``rejoin.py``).
@@ -38,7 +38,7 @@ class JournalEpoch:
     incarnation are ignored. Only peers set this flag, never the node itself."""
 
     def behind(self, seen: "JournalEpoch") -> str:
-        """Return why this epoch is older than ``seen``, a previously seen epoch of the same node, or "" if it is not."""
+        """Return why this epoch is older than the same node's previously seen epoch, or "" if it is not older."""
         if seen.incarnation != self.incarnation:
             newer = seen.incarnation > self.incarnation
             return f"incarnation {seen.incarnation} of it is known, this one is {self.incarnation}" if newer else ""
@@ -95,7 +95,7 @@ def merge_epochs(known: JournalEpoch | None, heard: JournalEpoch) -> tuple[bool,
 
 
 def together(*epochs: JournalEpoch) -> JournalEpoch:
-    """Merge the epochs that several nodes have seen from one node. They are merged oldest first, so no contradiction is missed.
+    """Merge one node's epochs as reported by several peers. They are merged oldest first, so no contradiction is missed.
 
     Two processes with the same start count are also a contradiction, because no node can tell which one is later.
     """
@@ -111,7 +111,7 @@ def _both(known: JournalEpoch, heard: JournalEpoch) -> JournalEpoch:
 
 
 def outdated(answered: Mapping[NodeId, JournalEpoch], seen: Iterable[tuple[NodeId, JournalEpoch]]) -> frozenset[NodeId]:
-    """Return the nodes whose answers carry an older epoch than other nodes have already ``seen``."""
+    """Return the nodes that answered with an older epoch than the one recorded for them in ``seen``."""
     known = {node: [epoch] for node, epoch in answered.items()}
     for node, epoch in seen:
         if node in known:

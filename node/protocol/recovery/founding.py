@@ -37,7 +37,7 @@ def cluster_id(founders: Founders) -> str:
 
 
 def has_been_member(epoch: JournalEpoch, record: MemberRecord) -> bool:
-    """Whether this journal's node may have voted, in which case its peers must remember the journal's epoch (I4).
+    """Whether the node may have voted with this journal. If so, its peers must remember the journal's epoch (I4).
 
     An empty journal proves nothing about its node's real disk, which may still be mounted later.
     """

@@ -3,12 +3,12 @@
 A node that rejoins after losing its journal takes a new incarnation, which a majority stores before the node answers anything.
 Every promise, vote and read answer carries its sender's incarnation, and its envelope carries the sender's table of
 incarnations. **An answer does not count if a newer incarnation of its sender is known to this node, or to the sender of any
-other answer in the same tally.** Otherwise a vote from before the loss could be counted after the voter, now with an empty
-journal, had told a majority that it never cast that vote (crash-consistent quorums: Michael et al., "Recovering Shared Objects
-Without Stable Storage", DISC 2017).
+other answer in the same tally.** Otherwise a voter could lose its journal and tell a majority that it never voted, and its old
+vote could still be counted afterwards (crash-consistent quorums: Michael et al., "Recovering Shared Objects Without Stable
+Storage", DISC 2017).
 
 A table never becomes wrong, because a stored incarnation was granted to only one process. Any tables can therefore be merged,
-and the merged table excludes at least the answers that each original table excludes.
+and an answer excluded by any original table is also excluded by the merged table.
 """
 
 from collections.abc import Iterable

@@ -20,9 +20,9 @@ The contract with its host (``node/membership/rejoin.py``, or a simulated node):
 After a crash at any point, the mark still exists, and the host creates a new machine from the stored value of ``tried``. If the
 disk is wiped, even that number is lost, but the members remember it.
 
-A member is asked for records only if it stored this attempt's incarnation *before* it answered. Its answer does not count if
-another such member knows a newer incarnation (``incarnations.py``) or a newer epoch (``epochs.py``) of the answering member.
-A newer epoch means that the member's disk was rolled back, and that the member has not noticed yet.
+A member is asked for records only if it stored this attempt's incarnation *before* it answered. A member's answer is ignored if
+another queried member knows a newer incarnation (``incarnations.py``) or epoch (``epochs.py``) for it. A newer epoch means that
+the answering member's disk was rolled back, and that the member has not noticed yet.
 """
 
 from collections.abc import Iterable, Mapping
@@ -106,14 +106,14 @@ class Restore:
     committed: Position
     """The highest committed position."""
     holders: tuple[NodeId, ...]
-    """The nodes to download from: first those at ``committed``, then those with the ``accepted`` record, then all others."""
+    """The nodes to download from, in order: nodes at the committed position, nodes with the accepted record, all others."""
 
 
 @dataclass(frozen=True, slots=True)
 class Clear:
     incarnation: int
     incarnations: Incarnations
-    """The other nodes' incarnations, as reported by the sources. This node may have granted some before it lost its data."""
+    """The other nodes' incarnations, as reported by the sources. Before losing its data, this node may have granted some."""
     by_repository: bool = False
     """If set, nothing is restored yet, and the host must first fence each listed repository (``rejoin_repository.py``)."""
 
@@ -150,7 +150,7 @@ class Rejoin:
         self._wanted: frozenset[NodeId] = frozenset()
         """Voters whose answers are needed to reach a majority for some repository. The next attempt waits for them."""
         self._answered: set[NodeId] = set()
-        """Members that answered (ASKING) or stored the incarnation (ENROLLING). Later steps query only those that stored it."""
+        """Members that answered (ASKING) or stored the incarnation (ENROLLING). Only the latter are queried in later steps."""
         self._pages: dict[NodeId, AcceptorPage] = {}
         self._held: dict[NodeId, dict[RepoId, HeldRecord]] = {}
         self._cursor: dict[NodeId, str] = {}
@@ -239,7 +239,7 @@ class Rejoin:
             self._again(f"{sender} knows incarnation {message.newest} already", now)
 
     def _enough(self) -> bool:
-        """Whether a majority of the members has answered, excluding this node. With ``sources``, all others must answer."""
+        """Whether a majority has answered, not counting this node. If ``sources`` is set, every other member must answer."""
         if self._sources is not None:
             return self._answered >= set(self._others)
         return len(self._answered) >= self._members.majority and self._answered >= self._wanted
@@ -335,7 +335,7 @@ class Rejoin:
         return combined(repository, held)
 
     def _uncovered(self, restores: Iterable[Restore]) -> frozenset[NodeId]:
-        """Return the voters that are missing from the sources, for all repositories whose sources are not a majority."""
+        """Return the voters that have not sent their records, for each repository that still lacks a majority of records."""
         if self._sources is not None:
             return frozenset()
         sources = set(self._held)
@@ -426,9 +426,9 @@ def combined(repository: RepoId, held: Mapping[NodeId, HeldRecord]) -> Restore:
     """Combine the sources' records of one repository.
 
     History comes only from replicas that are not set aside. The committed position of a set-aside replica may be wrong, and
-    must not keep this node from rejoining. Even so, no decided change is missed: the quorum that accepted it includes at least
-    one source, which reports that change or a later one as accepted, even if it is set aside. An accepted record is ignored if
-    no source can provide its base (``RejoinOp``).
+    must not keep this node from rejoining. Even so, no decided change is missed, because its quorum includes at least one
+    source. Even if that source is set aside, it reports the change (or a later one) as accepted. An accepted record is ignored
+    if no source can provide its base (``RejoinOp``).
     """
     giving = {node: record for node, record in held.items() if not record.set_aside} or held
     committed = max((record.committed for record in giving.values()), key=lambda position: position.version)
@@ -453,6 +453,6 @@ def superseded_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId
 
 
 def rolled_back_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId]:
-    """Return the sources whose disks were rolled back, judging by the epochs that the other sources have seen."""
+    """Return the sources with rolled-back disks, detected from the epochs reported by the other sources."""
     answered = {node: page.life for node, page in pages.items() if page.life is not None}
     return outdated(answered, (each for page in pages.values() for each in page.seen))

@@ -1,4 +1,4 @@
-"""Decides when a node that lost its journal has recovered enough of one repository's state to serve it again (P14).
+"""Decides when a node has recovered enough of a repository to serve it again after a journal loss (P14).
 
 The sources are a majority of the current voters, not counting this node. Each source stored the new incarnation before it
 answered, and its own record is intact (P6). Like a read (P4), the node waits while a handover is in doubt. Every later voter
@@ -65,8 +65,8 @@ def _overtaken(found: Restore) -> bool:
 
 
 def _taken_over(voters: VoterSet, sources: set[NodeId], held: Mapping[NodeId, HeldRecord]) -> bool:
-    """Whether a majority of ``voters`` has committed the handover that made them voters (P8). A replica that is set aside
-    counts too: it may stay set aside, so waiting for it would not help."""
+    """Whether a majority of ``voters`` has committed the handover to this voter set (P8). A set-aside replica counts too,
+    because it may never return to service."""
     having = sum(held[node].voters.number >= voters.number for node in sources if node in held)
     return not voters.number or having >= voters.majority
 

@@ -78,7 +78,7 @@ def proved(
     table: Callable[[dict[RefName, Ref]], RefTable] = RefTable,
 ) -> Snapshot:
     """Assemble and verify a snapshot. As in ``catch_up.steps``, a known committed position can replace a certificate.
-    ``table`` builds the table of refs, and adds any refs that the caller has taken out of the pages.
+    The ``table`` callback builds the ref table, including any refs removed from the pages by the caller.
 
     Raises:
         HistoryRefused: the snapshot cannot be verified.

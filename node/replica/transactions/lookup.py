@@ -1,7 +1,7 @@
 """Looks up a transaction on this node and on all live peers (``GET /transactions/{id}``, ``tx show``).
 
-Committed transactions are in every node's history. Other transactions are recorded by the node that received the request. A
-transaction that this node has no record of is reported as unknown, never as "aborted" (C6).
+Committed transactions are in every node's history. Other transactions are recorded by the node that received the request. If
+there is no record, the transaction is reported as unknown, never as "aborted" (C6).
 """
 
 import asyncio
@@ -52,7 +52,7 @@ class Records:
         """Return the most complete record, preferring one with a final outcome. The node that received the request has the best
         record, with all votes and phases. If that record is unavailable, one is built from history.
 
-        Looking up a hidden record must take the same steps as looking up a missing one, so ``shown`` must not query peers."""
+        Hidden and missing records must be indistinguishable by their lookup steps, so ``shown`` must not query peers."""
         own = await self._own(txn)
         if own is not None and own.phases_ms and certain(own) and await shown(own):
             return own
@@ -71,7 +71,7 @@ class Records:
         return best
 
     async def follows(self, record: TransactionRecord, deleted_at: int) -> bool:
-        """Whether the transaction came after the deletion at version ``deleted_at``, or is that deletion."""
+        """Whether the transaction is the deletion at version ``deleted_at``, or came after it."""
         if not deleted_at:
             return True
         if record.position is None:  # no version, so compare times: the record may belong to a deleted repository

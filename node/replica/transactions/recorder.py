@@ -39,10 +39,10 @@ class _Running:
     times: BallotTimes | None = None
     """The times of the last ballot that included the transaction."""
     last_try: tuple[TxnId, int] | None = None
-    """The transaction's ID in its last ballot or hand-off, and the version for its ``Base``."""
+    """The transaction ID used in the last ballot or hand-off, and that attempt's ``Base`` version."""
     delegated: bool = False
     handed_off: bool = False
-    """Whether the current try is with the owner of the round, which may propose it on any version (C9)."""
+    """Whether the current attempt was handed to the round's owner, which may propose it on any base version (C9)."""
     handed_in: bool = False
     """Whether another voter has handed the request to this node. That voter records and counts the transaction."""
 
@@ -73,7 +73,7 @@ class Transactions:
         return recent or any(each.record.kind not in _MAINTENANCE for each in self._running.values())
 
     def running(self, txn: TxnId) -> TransactionRecord | None:
-        """Return the record so far. A request that was handed to this node has none, because its client may have an answer."""
+        """Return the record so far. Requests handed to this node are omitted, since the sender may have answered the client."""
         running = self._running.get(txn)
         return replace(running.record, phases_ms=dict(running.watch.phases_ms)) if running and not running.handed_in else None
 
@@ -95,14 +95,14 @@ class Transactions:
             running.delegated, running.times = True, None
 
     def handed_off(self, txn: TxnId, version: int) -> None:
-        """Record that this try is being sent to the owner of the round, while this node is at ``version`` (C9)."""
+        """Record that this attempt is being sent to the round's owner. ``version`` is this node's current version (C9)."""
         self._report.hand_offs += 1
         if (running := self._running.get(first_try(txn))) is not None:
             running.handed_off, running.times, running.last_try = True, None, (txn, HANDED + version)
             running.watch.enter("prepare", self._clock.now())
 
     def with_vote_times(self, txn: TxnId, outcome: Outcome) -> Outcome:
-        """Add the times of the votes to the outcome of a request that was handed to this node, for the sender's record."""
+        """Add the vote timings to the outcome of a request handed to this node, so that the sender can record them."""
         running = self._running.get(txn)
         return replace(outcome, votes=with_times(outcome.votes, running.times.heard)) if running and running.times else outcome
 
@@ -146,13 +146,13 @@ class Transactions:
         if self._running:
             for request in requests:
                 if (running := self._running.get(first_try(request.txn))) is not None:
-                    if running.handed_off:  # the owner has decided, but the record must have the usual phases
+                    if running.handed_off:  # the round's owner decided, but the record still needs the usual phases
                         running.watch.enter("decide", self._clock.now())
                     running.watch.enter("answer", self._clock.now())
 
     def last_try(self, submitted: TxnId) -> tuple[TxnId, int | None] | None:
-        """Return the ID and base version of the last proposal or hand-off; earlier tries are definitely aborted (C6). The
-        version is ``None`` if the request was never sent. Return ``None`` if it is not running, or was delegated (P15)."""
+        """Return the ID and base version of the last proposal or hand-off; earlier attempts are aborted (C6). The version is
+        ``None`` if nothing was sent. The result is ``None`` if the transaction is not running or was delegated (P15)."""
         running = self._running.get(submitted)
         return (running.last_try or (submitted, None)) if running and not running.delegated else None
 
@@ -183,7 +183,7 @@ class Transactions:
     # ------------------------------------------------------------ afterwards
 
     async def end_again(self, submitted: TxnId, outcome: Outcome) -> None:
-        """Record the settled outcome of a transaction whose client was told that the outcome was ``unknown``."""
+        """Record the final outcome of a transaction after its client was told ``unknown``."""
         if (record := await self._journal.transaction(submitted)) is not None:
             self._end(record, record.phases_ms, {v.node: v for v in record.votes if v.after_ms is not None}, outcome)
 
@@ -213,7 +213,7 @@ class Transactions:
         return told
 
     async def settle(self, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None = None) -> None:
-        """Record an outcome, taken from history or from a settled doubt, for transactions whose clients have stopped waiting.
+        """Record the outcome of transactions with no waiting client. The outcome comes from history or from a settled doubt.
 
         A definite abort is also recorded for other nodes' transactions, because history does not contain it, and the node that
         received the request may be gone or may never learn of the abort.

@@ -40,7 +40,7 @@ class Report:
         self.votes: Counter[tuple[str, str]] = Counter()
         self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         self.joins = self.sweeps = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0
-        """Totals since startup. Except for ``packs_deleted``, they count all changes applied here, whichever node made them."""
+        """Totals since startup. All but ``packs_deleted`` cover every change applied here, including other nodes' changes."""
         self.history_bytes_saved = 0
         self._packing: list[str] = []
         self._debug = debug

@@ -1,14 +1,14 @@
 """Determines a transaction's outcome from its base alone, on any node and without any record of it (C6).
 
-A client whose outcome was ``unknown`` has the ID of the last try, and the base on which that try was proposed. The request is
-never retried, so the change after that base either contains the ID (committed) or does not (aborted).
+A client with an ``unknown`` outcome has the ID and the base of its last attempt. The request is never retried, so it was
+committed if the change after that base contains the ID, and aborted otherwise.
 
 If the base is still the last version, history proves nothing yet, because the change may survive on one voter (C3). This node's
 coordinator then proposes "no change" on that base. Such a proposal keeps the version, so an earlier "no change" proves nothing:
 the transaction may have been proposed after it. A "no change" counts only if this node proposed it after the query arrived. By
 then a majority had promised the transaction's round, so a blocking set can accept the "no change" only at a higher ballot.
 
-A handed request may commit at any later version, for as long as the owner's round lasts. Its base is marked with ``HANDED``.
+A handed-off request may commit at any later version while the owner's round lasts. Its base is marked with ``HANDED``.
 This node ends all rounds, and then looks for the ID in the index of its history (C12).
 """
 
@@ -31,7 +31,7 @@ from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.transactions.recorder import first_try
 
 SETTLE_EVERY_S = 0.5
-"""The minimum interval between "no change" proposals that queries trigger for one repository. Each costs an fsync per voter."""
+"""The minimum interval between a repository's "no change" proposals triggered by lookups. Each costs an fsync per voter."""
 REPOSITORIES_MAX = 4096
 PAUSE_S = 0.1
 """The pause between two queries of the voters."""
@@ -47,7 +47,7 @@ class Fate:
 
 
 class Settling:
-    """Answers the queries about transaction outcomes that reach this node."""
+    """Answers this node's incoming queries about transaction outcomes."""
 
     def __init__(self, env: Environment, journal: Journal, cluster: ClusterView) -> None:
         self._env, self._journal, self._majority = env, journal, cluster.majority
@@ -106,7 +106,7 @@ class Settling:
                 raise ReadUnavailable("it does not vote on the repository; ask again, or ask another node")
             self._throttled(replica, replica.end_rounds)
             await asyncio.sleep(PAUSE_S)
-        # The index is read last, so it covers all the history that these two queries have found.
+        # The index is read last, so that it includes all history found by the two journal queries below.
         written = await self._journal.history(replica.repository, ended.version - 1, 1)
         skipped = await self._journal.skipped(replica.repository)
         if committed := await self._from_index(replica, txn):
@@ -116,7 +116,7 @@ class Settling:
         return Fate(OutcomeKind.ABORTED, f"no change was accepted on version {ended.version} by a blocking set in a new round")
 
     async def _from_index(self, replica: ReplicaHost, txn: TxnId) -> Fate | None:
-        """Return the outcome ``committed`` if history contains any try of ``txn``."""
+        """Return a ``committed`` outcome if any attempt of the transaction is in history."""
         found = await self._journal.find(first_try(txn), retries=True)
         refuse_if_set_aside(replica)  # its history may be damaged
         if found is None or found[0] != replica.repository:
@@ -124,13 +124,13 @@ class Settling:
         return Fate(OutcomeKind.COMMITTED, "found in history", found[1].change.position)
 
     def _blocked(self, voters: VoterSet, answers: Mapping[NodeId, Status], base: int, above: Ballot) -> Ballot | None:
-        """Return a ballot higher than ``above`` at which a blocking set accepted this node's "no change" on ``base``."""
+        """Return the ballot at which a blocking set accepted this node's "no change" on ``base``, if it exceeds ``above``."""
         me = self._env.config.me
         own = answers.get(me)
         if own is None or own.accepted_change or own.accepted_base.version != base:
             return None
         ballot = own.accepted_ballot
-        alike = sum(status.accepted_ballot == ballot for status in answers.values())  # a ballot has one value
+        alike = sum(status.accepted_ballot == ballot for status in answers.values())  # equal ballots imply equal values
         return ballot if ballot.node == me and ballot > above and alike >= voters.blocking else None
 
     def _throttled(self, replica: ReplicaHost, propose: Callable[[], None]) -> None:

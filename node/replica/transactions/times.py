@@ -41,7 +41,7 @@ class BallotTimes:
     watches: list[Stopwatch]
     """The stopwatches of the change's requests."""
     asked_at: float
-    """When the prepare was first sent to the peers. Until then, this is the start time of the local write."""
+    """When the prepare was first sent to the peers. Before it is sent, the time when the local write began."""
     open: bool = True
     """Whether votes still count, because the change has been neither decided nor abandoned."""
     heard: dict[NodeId, VoterReport] = field(default_factory=dict)
@@ -75,8 +75,7 @@ class BallotTimes:
 
 
 def with_times(counted: Iterable[VoterReport], heard: Mapping[NodeId, VoterReport]) -> tuple[VoterReport, ...]:
-    """Add each vote's times to the coordinator's reports. Late votes are included, because users want to see them although
-    the coordinator ignores them."""
+    """Add vote timings to the coordinator's reports. The coordinator ignores late votes, but users want to see them too."""
     reports = []
     for report in counted:
         timed = heard.get(report.node)

@@ -23,8 +23,8 @@ STRAGGLERS_S = 0.25
 CHECKED_BYTES_PER_S = 25e6
 """How fast a peer with a slow disk checks and syncs a pack after downloading it. The stall timeout allows for this work."""
 REPACK_S, REPACK_BYTES_PER_S = 300.0, 1e5
-"""The extra time for checking a replacement pack (K2). The git process that checks it gets only spare CPU time, and a timeout
-would waste all its work."""
+"""The extra time for checking a replacement pack (K2). The check runs at the lowest CPU priority, and a timeout would waste
+all its work."""
 
 
 @dataclass(slots=True, eq=False)

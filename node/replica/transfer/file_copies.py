@@ -22,9 +22,9 @@ from node.protocol.model.lfs import LargeFile
 from node.replica.transfer.moves import Transfers
 
 VOTE_S = 0.5
-"""How long a vote waits for a file. A voter that still lacks it votes no, and is asked again if its vote is needed (C3)."""
+"""How long a voter waits for a missing file before voting no. It is asked again if its vote is needed (C3)."""
 STAGED_S = 600.0
-"""How long a copy of an uploaded file is kept while the change that adds the file is not yet committed."""
+"""How long a copy of an uploaded file is kept while the upload is uncommitted."""
 FETCHES_MAX = 16
 WANTED_MAX = 50_000
 WRITE_BYTES, WRITE_S = 1024**2, 0.5
@@ -40,9 +40,9 @@ class FileCopies:
         self.wanted: dict[LargeFile, None] = {}
         """Listed files that may be missing on this node, in the order in which they were requested."""
         self.lost: set[LargeFile] = set()
-        """The wanted files that no node supplied at the last attempt."""
+        """The files in ``wanted`` that could not be fetched from any node at the last attempt."""
         self.came, self.activity = asyncio.Event(), asyncio.Event()
-        """Events that wake the reconciler: ``came`` if a file is wanted or has arrived, ``activity`` on any possible change."""
+        """Both events wake the reconciler. ``came`` is set when a file is wanted or arrives, ``activity`` on any change."""
         self._config = config
         self._peers = peers
         self._store = store
@@ -59,7 +59,7 @@ class FileCopies:
     # ------------------------------------------------------------ for changes
 
     async def follow(self, holder: NodeId, message: StageFile) -> str:
-        """Copy an upload as it arrives, even if the holder stops waiting (L2). Return "" when durable, or an error message."""
+        """Copy an upload as it arrives, even if the holder stops waiting (L2). Return "" once it is durable, or an error."""
         if (task := self._following.get(message.upload)) is None:
             if message.upload not in self._keeping:
                 keeping = self._keeping[message.upload] = self._tasks.spawn(self._keep(message))
@@ -82,7 +82,7 @@ class FileCopies:
             self.came.set()
 
     async def for_vote(self, change: Change, holders: tuple[NodeId, ...] = ()) -> str:
-        """Return "" if the files are durable here (L1). Otherwise fetch them and return an error. Raises ``StorageError``."""
+        """Briefly wait for missing files. Return "" if all are durable here (L1), or an error. Raises ``StorageError``."""
         if lacking := await self._store.lacking(change.files, durably=True):
             self._rely_on_uploads(change)
             coming = [
@@ -102,7 +102,7 @@ class FileCopies:
         self.want(change.files)
 
     def _rely_on_uploads(self, change: Change) -> None:
-        """Let fetches reuse this change's upload transfers, whose source is complete and valid. Other uploads may be slow."""
+        """Let fetches share this change's running transfers, as those uploads are complete and valid. Others may be slow."""
         for request in change.requests:
             task = self._following.get(_upload_of(request))
             if task is not None and request.lfs and (file := request.lfs.adds[0]) not in self._fetches:
@@ -166,7 +166,7 @@ class FileCopies:
         return sorted(self._peers.others - self._peers.silent)
 
     async def _download(self, arriving: IncomingFile, holder: NodeId, question: DownloadFile) -> None:
-        """Download from one holder. A slow client can stall an upload, so only heartbeats show whether the holder is down."""
+        """Download from one holder. A stall may be caused by a slow client, so heartbeats decide whether the holder is down."""
         stall_s = self._config.stage_stall_timeout_s
         stall_s += self._config.body_timeout_s + stall_s if question.upload else 0
         pieces = self._peers.download(holder, question, stall_s=stall_s)

@@ -15,7 +15,7 @@ from node.replica.transactions.recorder import Transactions
 
 REMEMBERED_MAX = 16_384
 PAUSE_S_MIN = 0.01
-"""The shortest pause. Shorter delays are added up until they reach it, because timers are imprecise."""
+"""The minimum sleep time. Timers are imprecise, so shorter delays accumulate until they total this much."""
 
 
 @dataclass(slots=True)
@@ -35,7 +35,7 @@ class Transfers:
         self.needed_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
         """When each copy last took part in a handover. A copy is not deleted right after a handover."""
         self.unfilled = BoundedDict[RepoId, None](REMEMBERED_MAX)
-        """Repositories with skipped history that no node could supply at the last attempt."""
+        """Repositories whose skipped history could not be fetched from any node at the last attempt."""
         self.progress = Progress()
         self.followed_regions: frozenset[str] = frozenset()
         """The home regions of this node's read replicas."""

@@ -32,15 +32,15 @@ class Packs:
         repository: RepoId,
         voters: Callable[[], Iterable[NodeId]] | None = None,
     ) -> None:
-        """``voters`` are asked for any pack that none of the named holders has. By default, all nodes are asked."""
+        """A pack unavailable from its listed holders is requested from ``voters``, which defaults to all nodes."""
         self._voters = voters or (lambda: cluster.nodes.others)
         self._config, self._storage, self._cluster, self._transfers = config, storage, cluster, transfers
         self._repository = repository
         self._swept = 0
-        """The version of the latest mark whose packs are known to have been removed from the folder."""
+        """The version of the latest mark whose swept packs are known to be gone from the folder."""
 
     async def is_swept(self, on_disk: Register, committed: Callable[[], Register]) -> bool:
-        """Whether a new git process can no longer see any object that a sweep removes (K3). Raises ``StorageError``."""
+        """Whether all swept objects are now invisible to new git processes (K3). Raises ``StorageError``."""
         marked, obsolete_packs = on_disk.marked, self._storage.store.obsolete_packs
         if marked not in (0, self._swept) and obsolete_packs is not None and not on_disk.marked_packs:
             shown = (await obsolete_packs.survey(on_disk.name)).shown
@@ -95,7 +95,7 @@ class Packs:
         return f"{missing[0].name} was staged and is gone" if missing else ""
 
     def _parent(self, change: Change | Needs) -> str:
-        """The repository whose packs a fork may share. For a snapshot, it is looked up in the list of repositories."""
+        """The parent repository that a fork may share packs with. For a snapshot, it is looked up in the repository list."""
         if isinstance(change, Change):
             return change.requests[0].parent
         family = self._cluster.catalog.placement_id(self._repository)

@@ -111,7 +111,7 @@ class Relays:
                 await relay.until(lambda: len(relay.staged) == len(relay.sent))
 
     async def _enough(self, relay: _Relay, holds: Callable[[NodeId], bool]) -> None:
-        """Wait until ``holds`` is true for enough peers. Raises ``NoQuorum``."""
+        """Wait until the predicate ``holds`` is true for enough peers. Raises ``NoQuorum``."""
         stall_s = self._config.stage_stall_timeout_s + SYNC_BYTES / CHECKED_BYTES_PER_S
         needed = relay.quorum - relay.own
         try:
@@ -144,7 +144,7 @@ class Relays:
 
 
 async def _following(relay: _Relay, peer: NodeId, at: int) -> AsyncGenerator[bytes, None]:
-    """Stream an upload from offset ``at``. If the upload fails, the stream is truncated, which the peer detects by its size."""
+    """Stream an upload from offset ``at``. If the upload fails, the stream ends early, and the peer notices the wrong size."""
     while at < relay.file.size_bytes:
         await relay.until(lambda: relay.broken or relay.arriving.size_bytes > at)  # noqa: B023
         if relay.broken or not (piece := await relay.arriving.read(at)):

@@ -1,10 +1,10 @@
 """How old this node's copy of the access rights is, and whether it may still be used to authorize requests.
 
-A region that must keep working while it is cut off needs a long ``access_max_age_s``. Machines may sleep or restart within that
-time, so a long age is measured with two clocks (B2), and is stored on disk.
+A region that must keep working during a partition needs a long ``access_max_age_s``. Machines may sleep or restart within that
+time, so with a long limit the age is measured with two clocks (B2), and is stored on disk.
 
-In a large cluster, a node may take over a peer's confirmation together with its age (B6). That spares the voters of the access
-records a query from every node.
+In a large cluster, a node may adopt a peer's confirmation together with its age (B6). The voters of the access records are then
+not queried by every node.
 """
 
 from node.config import LONG_ACCESS_AGE_S
@@ -44,12 +44,12 @@ class AccessAge:
 
     @property
     def shared(self) -> tuple[int, float] | Unset:
-        """The value of ``Pong.access``. A long age may rest on a stamp from before a restart, so it is not passed on."""
+        """The value for ``Pong.access``. It is unset if the age limit is long, as the confirmation may predate a restart."""
         age_s = self._confirmation.within(self._max_s, self._clock.instant())
         return UNSET if self._long or age_s is None else (self._version, age_s)
 
     def adopt(self, version: int, age_s: float, asked_at: Instant) -> None:
-        """Takes over a peer's confirmation of a version that this node has loaded. The age counts from before the ping (B1)."""
+        """Adopts a peer's confirmation of an already loaded version. The age is counted back from the ping's send time (B1)."""
         if not self._long:
             self._record(Instant(asked_at.boot_s - age_s, asked_at.wall_s - age_s), version)
 

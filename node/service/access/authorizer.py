@@ -58,7 +58,7 @@ FOLLOW_SHARE = 0.4
 """A majority is queried again after this fraction of ``access_max_age_s``, in case this node has missed a change. If the query
 fails, there is still time to retry."""
 VOTER_SHARE, NON_VOTER_SHARE = 0.3, 0.6
-"""The same fractions in a large cluster. The difference gives the voters' confirmations time to spread (B6)."""
+"""Replace ``FOLLOW_SHARE`` in a large cluster. Non-voters wait longer, so the voters' confirmations reach them first (B6)."""
 
 NOW_S = 0.05
 
@@ -179,8 +179,8 @@ class Access:
         """Resolves a requested name to the repository's current name, with its ID as ``key``. Every entry point must call this
         first, because the services treat an unresolved name as an ID. It checks no rights: pass the result to ``require``.
 
-        A name in use rarely needs a majority query, because a label detects changes to it (N5). An unused name may just have
-        been taken. Only a caller with read access to the name triggers the query, so the delay reveals nothing.
+        A name in use rarely needs a majority query, because labels record renames (N5). An unused name needs one, as it may
+        just have been taken. Only a caller with read access to the name triggers the query, so the delay reveals nothing.
         """
         catalog = self._catalog
         if not catalog.loaded:
@@ -198,8 +198,8 @@ class Access:
         return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
 
     def _may_be_recovered(self, repository: RepoId) -> bool:
-        """Whether the repository may have been recovered: the list has a majority, but the repository has none and its lost
-        voters were drained. A mere outage must not slow down local reads."""
+        """Whether the repository may have been recovered: it has no majority, its lost voters were drained, and the repository
+        list still has a majority. A mere outage does not qualify, because it must not slow down local reads."""
         silent, listing = self._cluster.peers.silent, self._catalog.get(repository)
         if not silent or listing is None or silent.intersection(self._catalog.wanted(repository)):
             return False
@@ -270,7 +270,7 @@ class Access:
 
     @property
     def age_s(self) -> float:
-        """The time since a majority confirmed the records, or the time since startup if they were never confirmed."""
+        """The time since a majority confirmed the records, or since startup if they were never confirmed."""
         return self._env.clock.now() - (self._started_at if isinf(self._age.confirmed_at) else self._age.confirmed_at)
 
     @property
@@ -290,7 +290,7 @@ class Access:
 
     @property
     def _wall_ms(self) -> int:
-        """The median of the members' clocks. One wrong clock must not cause a refusal, since git then forgets the password."""
+        """The median of the members' clocks. One wrong clock must not reject a login, since git then forgets the password."""
         return self._cluster.peers.heartbeats.wall_ms()
 
     # ------------------------------------------------------------ the records
@@ -335,7 +335,7 @@ class Access:
         return UNSET if self._storage.fence.refusal else self._age.shared
 
     def adopt_confirmation(self, version: int, age_s: float, asked_at: Instant) -> None:
-        """Counts a peer's confirmation as this node's own (B6). Voters query a majority themselves, and so supply the rest."""
+        """Adopts a peer's confirmation (B6). Voters never adopt one: they query a majority, and non-voters reuse the result."""
         replica = self._registry.peek(REGISTER.key)
         usable = replica is not None and not (replica.votes or replica.aside or self._unread or self._storage.fence.refusal)
         if usable and 0 < version <= self._version:
@@ -443,8 +443,8 @@ class Access:
                     self.shared[refs[tag].oid] = tag, blob
 
     def _changes(self, register: Register) -> tuple[Snapshot, set[RefName]]:
-        """Returns the snapshot to start from, and the tags to read into it. The entries of a list on disk are not among them.
-        Raises ``ReadUnavailable`` instead of reading a long list into memory just before it moves to disk."""
+        """Returns the base snapshot and the tags to load into it, excluding the entries of an on-disk repository list.
+        Raises ``ReadUnavailable`` if a long list is about to move to disk, to avoid loading that list into memory."""
         refs, before = register.refs, self.refs.resident if self._on_disk else self.refs
         if self._follower is not None and refs.resident is not refs:
             changed = {tag for tag in refs.resident.keys_changed_since(before) if not tag.startswith(ENTRY_PREFIX)}
@@ -455,7 +455,7 @@ class Access:
         return stored, refs.keys_changed_since(before) | self._unread
 
     async def _updated(self, stored: Snapshot, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
-        """Builds the next snapshot. Unreadable records deny access. Unreadable list entries raise, to prevent name reuse."""
+        """Builds the next snapshot. An unreadable record denies access. A bad list entry raises, to prevent name reuse."""
         if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
             self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
             raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")

@@ -1,4 +1,4 @@
-"""Loads the keys of the issuers that sign company and CI logins, and verifies logins with those keys (``access/logins.py``).
+"""Verifies company and CI logins (``access/logins.py``), and loads their issuers' signing keys.
 
 The node contacts only the issuer URLs in ``node.toml``, and the URLs that those issuers publish. If it lacks the keys, it
 reports that it cannot verify the login instead of refusing it, because git forgets a login that was refused.
@@ -36,7 +36,7 @@ _T = TypeVar("_T")
 
 
 class KeysUnknown(Exception):
-    """The issuer may have a key that this node has not been able to fetch."""
+    """This node could not fetch the issuer's keys, so it cannot tell whether a key exists."""
 
 
 class BadAnswer(Exception):
@@ -72,7 +72,7 @@ class Issuers:
         return await self._by_url[issuer.url][1].metadata()
 
     async def credential(self, secret: str, now_s: int, *, id_token_of: Issuer | None = None) -> Credential:
-        """Verifies a JWT, and returns its credential. An ID token must come from the given issuer, and name its client."""
+        """Verifies a JWT and returns its credential. With ``id_token_of``, the issuer and the client ID must match it."""
         claimed = logins.claimed(secret)
         if claimed is None:
             return Credential(flaw="this is neither a token nor a login: copy all of it")
@@ -159,7 +159,7 @@ def client_session() -> aiohttp.ClientSession:
 async def read_json(
     session: aiohttp.ClientSession, url: str, kind: type[_T], headers: Mapping[str, str] | None = None, form: str | None = None
 ) -> _T:
-    """Sends a GET, or posts ``form``. A refused form is also decoded, because OAuth reports the reason in the body."""
+    """Sends a GET, or a POST of ``form``. An error response to a POST is decoded too, as OAuth puts the reason in the body."""
     if not is_protected(url):
         raise BadAnswer(f"{url} does not begin with https://")
     async with session.request("POST" if form else "GET", url, headers=headers, data=form, allow_redirects=False) as response:

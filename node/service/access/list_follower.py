@@ -1,13 +1,13 @@
-"""Keeps the index of a long list of repositories in step with ``gitquorum/access`` (N7). ``authorizer.py`` drives it.
+"""Keeps the on-disk index of a long repository list in sync with ``gitquorum/access`` (N7). It is called by ``authorizer.py``.
 
-The index file records the position that it reflects. There are three ways to reach a newer register, cheapest first:
+The index file records its position in history. There are three ways to update it to a newer register, cheapest first:
 
-1. While the node runs, the register's refs tell which tags have changed.
-2. After a start, the history between the two positions tells the same.
-3. Otherwise a new file is built from all tags. That is also the migration from a list in memory, and the repair of a damaged
-   file. It changes nothing that is replicated, so a build that a crash interrupts simply begins again.
+1. While the node runs, the changed tags are found by comparing the two registers' refs.
+2. After a restart, they are found in the history between the two positions.
+3. Otherwise a new file is built from all tags. This also migrates an in-memory list, and repairs a damaged file. A build
+   changes no replicated data, so it simply starts over after a crash.
 
-Changes take effect in memory, and are saved a moment later. So a change of the list never waits for the file.
+Changes take effect in memory and are saved a moment later, so they never wait for the file.
 """
 
 import asyncio
@@ -35,18 +35,18 @@ from node.replica.registry import Registry
 
 SAVE_DELAY_S = 1.0
 QUIET_POLL_S, QUIET_WAIT_S = 0.02, 10.0
-"""How the move to disk waits for a moment at which no request uses ``gitquorum/access``. Afterwards it interrupts them."""
+"""The poll interval and timeout while a move to disk waits for ``gitquorum/access`` to be idle. It then interrupts requests."""
 MOVE_PAUSE_S = 60.0
 """The pause after a move to disk has failed. The list stays in memory meanwhile."""
 CHANGES_MAX = 20_000
-"""If more changes or tags than this separate the file from the register, a new file is built, which needs less memory."""
+"""If the file is more than this many changes or tags behind the register, it is rebuilt, because that needs less memory."""
 HISTORY_PAGE = 128
 BUILD_PAGE = 10_000
 BUILD_WAIT_S = 10.0
-"""Requests wait for a build only during its first seconds. Later ones are refused at once, so that clients try another node."""
+"""Requests wait only during this first part of a build. Later requests are refused at once, so clients try another node."""
 BEING_BUILT = "its index is being built; try again, or ask another node"
 DECODED_MAX = 4096
-"""How many decoded blobs are cached. Repositories with the same first voters share one blob until they are renamed."""
+"""How many decoded blobs are cached. Repositories with the same initial voters share one blob until they are renamed."""
 
 Moves = dict[RefName, tuple[Oid | None, Oid | None]]
 """The old and the new object ID of each tag that has changed."""
@@ -56,7 +56,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class Followed:
-    """The list at one version, and the tags that have changed since the previous version, with their blobs."""
+    """One version of the repository list, plus the tags changed since the previous version and their blobs."""
 
     entries: StoredEntries
     index: Index
@@ -64,7 +64,7 @@ class Followed:
 
 
 class _IndexedList:
-    """One index file, and what has not been saved to it yet."""
+    """One index file and its unsaved changes."""
 
     def __init__(self, file: IndexFile) -> None:
         self.file, self.index, self.position = file, Index(file), file.position
@@ -99,7 +99,7 @@ class ListFollower:
     def __init__(
         self, env: Environment, storage: Storage, registry: Registry, folder: IndexFolder, load: Callable[[], Awaitable[None]]
     ) -> None:
-        """``load`` makes the node read the register again, after the list has moved to disk."""
+        """The ``load`` callback reloads the register after the list has moved to disk."""
         self._env, self._storage, self._registry, self._folder, self._load = env, storage, registry, folder, load
         self._moving: asyncio.Task[None] | None = None
         self._move_at = -math.inf
@@ -122,7 +122,7 @@ class ListFollower:
         return self._list is not None and self._list.damaged
 
     async def follow(self, register: Register, *, continuous: bool) -> Followed:
-        """Returns the list of ``register``. ``continuous`` says that the node has not rejoined since the previous call.
+        """Returns the repository list in ``register``. Set ``continuous`` unless the node has rejoined since the last call.
 
         Raises:
             NodeError: the list cannot be read now.
@@ -168,7 +168,7 @@ class ListFollower:
         return True
 
     async def _move(self, register: Register) -> None:
-        """Builds the index while the list in memory still serves requests, and then has the journal load the replica again."""
+        """Builds the index while the in-memory list still serves requests, then reloads the replica from the journal."""
         clock = self._env.clock
         try:
             await self._build_once(register)
@@ -176,7 +176,7 @@ class ListFollower:
             until = clock.now() + QUIET_WAIT_S
             while (replica := await self._registry.get(REGISTER.key)).is_in_use and clock.now() < until:  # noqa: ASYNC110
                 await asyncio.sleep(QUIET_POLL_S)
-            if not replica.aside:  # a repair loads the replica again by itself
+            if not replica.aside:  # a set-aside replica is reloaded by its repair
                 replica = await self._registry.reload(REGISTER.key, "the list of repositories is moving to disk; try again")
             if (refs := replica.register.refs).resident is refs:
                 raise ListUnreadable("it is still in memory")
@@ -196,7 +196,7 @@ class ListFollower:
                 tags = [tag for tag in register.refs.keys_changed_since(before.refs) if key_of(tag)]
                 return {tag: (_oid(before.refs.get(tag)), _oid(register.refs.get(tag))) for tag in tags}
             except ListUnreadable:
-                pass  # a damaged row may have been overwritten since, and history does not depend on it
+                pass  # a damaged row may have been overwritten since; fall back to history, which does not need that row
         try:
             return await self._moves_in_history(known.position, register.position) if known.position else None
         except (HistorySkipped, JournalDamaged):
@@ -245,7 +245,7 @@ class ListFollower:
         return blobs
 
     async def _save(self) -> None:
-        """Saves until nothing is left. After a failure the changes stay in memory, and the next change tries again."""
+        """Saves all pending changes. After a failure they stay in memory, and the next change triggers a retry."""
         while (known := self._list) is not None and known.position != known.file.position and not known.damaged:
             await asyncio.sleep(SAVE_DELAY_S)
             terms, blobs, position = known.index.unsaved.copy(), known.unsaved.copy(), known.position
@@ -282,7 +282,7 @@ class ListFollower:
         return _IndexedList(file)
 
     async def _check_regularly(self) -> None:
-        """Verifies the file as often as the scrub runs. Damage sets ``damaged``."""
+        """Verifies the file once per scrub interval, and sets the ``damaged`` flag if the check fails."""
         while True:
             await asyncio.sleep(self._env.config.scrub_interval_s)
             try:
@@ -293,7 +293,7 @@ class ListFollower:
 
 
 def _next_page(refs: Iterator[tuple[RefName, Ref]]) -> dict[str, Oid] | None:
-    """Returns the entries among the next refs, by key, or ``None`` after the last ref."""
+    """Reads the next page of refs and returns its list entries by key. Returns ``None`` when no refs are left."""
     page = list(islice(refs, BUILD_PAGE))
     return {key: ref.oid for tag, ref in page if (key := key_of(tag))} if page else None
 

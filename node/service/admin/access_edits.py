@@ -48,7 +48,7 @@ from node.service.write.writes import Writes
 TRIES = 20
 """Edits on one node are serialized, so only an edit on another node can cause a retry."""
 WAITING_MAX = 16
-"""How many edits one client may queue on this node. The limit keeps a client from delaying an edit that revokes its access."""
+"""How many edits one client may queue on this node. The limit stops a client from delaying its own revocation."""
 FORGET_S = 2.0
 """How long the reply to a deletion waits for the repository's access record to be removed."""
 
@@ -78,7 +78,7 @@ class TokenRequest:
     refs: tuple[str, ...] | None = None
     """The only refs that the token may write. If ``None``, a rotated token keeps its refs, and a new token is unrestricted."""
     default_lifetime: bool = False
-    """Whether ``days`` is only the default. The default must not extend a token whose lifetime was given in minutes."""
+    """Whether ``days`` is the default value. If so, replacing a token that has a lifetime in minutes is refused."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,10 +202,10 @@ class AccessEdits:
         return outcome
 
     async def _forget(self, by: Credential, name: RepositoryName) -> int:
-        """Remove the settings of a repository that does not exist. The record is read before existence is checked, and only
-        that exact record is removed, so that the slower of two creators cannot remove the faster one's settings.
+        """Remove the settings of a nonexistent repository. The record is read before existence is checked, and only that exact
+        record is removed. If two creations race, the slower one thus cannot remove the new repository's settings.
 
-        Return the version of the last deletion, or 0. A repository that is deleted later may leave a record again."""
+        Return the version of the last deletion, or 0. A later deletion may leave another record behind."""
         for _ in range(TRIES):
             exists, deleted_at = await self._last_deletion(name)
             if exists or not deleted_at:
@@ -239,7 +239,7 @@ class AccessEdits:
 
     async def change(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
         """Authorize and write an edit. Edits of one record are serialized. Only authorized clients may queue edits, and only a
-        few each, so that a client cannot avoid being locked out by keeping a record busy."""
+        few each. Otherwise a client could block its own revocation by keeping the record busy."""
         client = ""
         for name, right in sorted(needed.items()):
             client = client_of((await self._access.require(by, right, self._target(name))).name)

@@ -1,4 +1,4 @@
-"""Who changed which access right, and when: pages of the history of ``gitquorum/access``, with the records themselves."""
+"""The audit log of access rights: pages of the history of ``gitquorum/access``, including the changed records."""
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
@@ -14,7 +14,7 @@ from node.replica.registry import Registry
 from node.service.read.reads import ReadConsistency, Reads
 
 UPDATES_PER_PAGE = 100
-"""A page ends after the change that brings it to this many updates. Each update reads two records of up to 48 KiB."""
+"""A page ends with the first change that reaches this total of ref updates. Each update reads two records of up to 48 KiB."""
 INLINE_BYTES_MAX = 256 * 1024
 """If a page's records are larger than this in total, they are decoded in a thread."""
 

@@ -61,7 +61,7 @@ class HookService:
     async def add(
         self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None, **fields: object
     ) -> NewHook:
-        """Adds a hook. ``update`` describes ``fields``. Raises the errors of ``AccessEdits.edit``, and ``HookExists``."""
+        """Adds a hook. For ``fields``, see ``update``. Raises ``HookExists`` and the errors of ``AccessEdits.edit``."""
         if self._access.open:
             raise RecordRefused('webhooks need access control, which this cluster does not use: set access = "tokens"')
         record, made = hook_name(name), list[Hook]()
@@ -95,8 +95,8 @@ class HookService:
         return await self._edits.change(by, needed | {record: Right.ADMIN}, wished)
 
     def _with_fields(self, hook: Hook, fields: Mapping[str, object]) -> Hook:
-        """Returns the hook with these fields, after encrypting a new secret. A new URL or secret needs a target that this node
-        lists, because a node without ``hook_targets`` has no key to encrypt with."""
+        """Returns the hook with these fields, encrypting any new secret. To change the URL or secret, the URL must be allowed
+        by this node's ``hook_targets``, because a node without that setting has no encryption key."""
         delivery = self._sender.delivery
         if secret := str(fields.get("secret", "")):
             if len(secret.encode()) > SECRET_BYTES_MAX:
@@ -156,7 +156,7 @@ class HookService:
         return record, self._access.snapshot.hooks[record]
 
     def _state(self, name: str, hook: Hook, waiting: Mapping[str, Mapping[RepoId, float]]) -> HookState:
-        """Returns a hook's state, without counting repositories that its creator may not read."""
+        """Returns a hook's state, counting only the repositories readable by the hook's creator."""
         sender, hook_id = self._sender, id_of(name, hook)
         backlog, counted = sender.backlogs.get(hook_id), islice(waiting[hook_id].items(), COUNTED_MAX)
         waited = [waited_s for repository, waited_s in counted if self._may_read(hook, repository)]
