@@ -15,7 +15,7 @@ class Api:
         self.headers = {"Authorization": f"token {token}"} if token else {}
 
     async def __call__(self, method, path, body=None, status=None, **headers):
-        """Sends a request. A relative path is relative to ``WEB``. Unless ``status`` is given, the request must succeed."""
+        """Sends a request. Relative paths are resolved against ``WEB``. Expects success unless ``status`` is given."""
         target = path if path.startswith("/") else f"/api/v3/repos/{WEB}/{path}"
         headers = self.headers | {name.replace("_", "-"): value for name, value in headers.items()}
         answer = await ask(

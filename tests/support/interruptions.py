@@ -36,7 +36,7 @@ def killed_at_each_step(command, *, prepare=lambda step: None, steps_min=2, file
 
 
 def killed_before(step, command, *, files=True):
-    """Runs the command and kills it before ``step``. Returns False if the command finished earlier."""
+    """Runs the command and kills it before ``step``. Returns False if the command finished before reaching that step."""
     with _dying(step, files) as taken:
         try:
             command()

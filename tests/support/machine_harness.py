@@ -1,4 +1,4 @@
-"""A harness for one state machine. It applies writes to an in-memory record, and returns the other effects."""
+"""A harness for one state machine. It applies the machine's writes to an in-memory record, and returns all other effects."""
 
 from dataclasses import replace
 
@@ -74,7 +74,7 @@ class Harness:
         return self.feed(Committed(change, self.register, certificate))
 
     def foreign(self, op: Op) -> list[Effect]:
-        """Performs a write by the local voter, and notifies the coordinator of it."""
+        """Performs a write on behalf of the local voter, and notifies the coordinator."""
         self.record, verdict = op.on(self.record)
         return self.feed(Written(op, verdict, self.record))
 
@@ -85,7 +85,7 @@ class Harness:
     def receive(
         self, message: TransportReply, sender: NodeId = B, now: float | None = None, *, known: Incarnations = ()
     ) -> list[Effect]:
-        """Delivers a reply. ``known`` lists the incarnations that the reply's envelope reports."""
+        """Delivers a reply. ``known`` lists the incarnations reported in the reply's envelope."""
         return self.feed(Received(sender, message, known), now)
 
     def tick(self, now: float) -> list[Effect]:
@@ -101,7 +101,7 @@ def coordinator_harness(record: AcceptorRecord = RECORD, quorum: str = "majority
 
 
 def made(txn: str) -> Change:
-    """Returns the change that the coordinator builds from ``submitted(txn)``. A repository's first branch becomes its HEAD."""
+    """Returns the change proposed for ``submitted(txn)``. A repository's first branch becomes its HEAD."""
     plain = change(txn)
     first = replace(plain, requests=(replace(plain.requests[0], head=RefName(f"refs/heads/{txn}")),))
     return replace(first, value=REGISTER.value_after(first))

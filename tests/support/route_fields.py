@@ -1,4 +1,4 @@
-"""Lets the applications that one process builds share the validators of their routes.
+"""Shares route validators between all FastAPI applications in a process.
 
 FastAPI builds a validator for each parameter and each response of each route, which is most of the cost of ``create_app``.
 A node pays that cost once, but the tests build more than a thousand applications. A validator depends only on the route's
@@ -29,14 +29,14 @@ def _memoized(build: Callable[..., Any]) -> Callable[..., Any]:
     def shared(**arguments: Any) -> Any:
         key = tuple((name, _key_of(value)) for name, value in arguments.items())
         if key not in built:
-            built[key] = build(**arguments), arguments  # keeping the arguments alive keeps their ids unique
+            built[key] = build(**arguments), arguments  # a reference to the arguments prevents reuse of their ids
         return built[key][0]
 
     return shared
 
 
 def _key_of(value: object) -> object:
-    """Compares types and defaults by identity, because equal ones can differ: ``0 == False``, and unions ignore their order."""
+    """Compares types and defaults by identity. Equality is too loose: ``0 == False``, and ``A | B == B | A``."""
     if isinstance(value, set):
         return frozenset(value)
     return value if type(value) is str else id(value)

@@ -52,16 +52,16 @@ VARYING: dict[str, str] = {
 _SEEN_INSTEAD = {
     "object name": r"\b[0-9a-f]{7,64}\b",  # one abbreviated ID in a thousand contains no digit
     "temporary folder": r"/[\w./-]+",
-    "answers in time": "[23]",  # a slow node is not waited for, and two of three are still a quorum
+    "answers in time": "[23]",  # the quorum is two of three, so a slow node may be missing
 }
-"""Looser patterns for values whose form in the actual output may differ from their form in the page."""
+"""Looser patterns for values that may have a different format in the actual output than in the page."""
 
 _VARYING = re.compile("|".join(f"(?P<v{number}>{pattern})" for number, pattern in enumerate(VARYING.values())))
 
 
 _FAILS = re.compile("error:|rejected")
 _QUIET = r"(?!.*Traceback|\s*(?:warning|error):)"
-"""A lookahead that excludes the lines which ``…`` must not match."""
+"""A lookahead that stops ``…`` from matching tracebacks, warnings and errors."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +111,7 @@ class Comparer:
         return _replaced(typed, self.ports)
 
     def check(self, step: Step, ended: Ended) -> None:
-        """Raises an ``AssertionError`` with the command, the expected and the actual output, if they do not match."""
+        """Raises ``AssertionError`` if the output does not match. The error shows the command and both outputs."""
         seen = _lines(_replaced(ended.output, {real: page for page, real in self.ports.items()}))
         words = _lines("\n".join(step.words))
         pattern, names = self._pattern(words)
@@ -161,7 +161,7 @@ def _exits(fails: bool) -> str:
 
 
 def _literal(text: str) -> str:
-    """Escapes the text except for ``…``. Gaps between table columns may have any width, since that depends on the values."""
+    """Escapes the text except for ``…``. Gaps between table columns match any width, because widths depend on the values."""
     parts = [re.escape(part) for part in text.split(ANYTHING)]
     return re.sub(r"(?:\\ ){2,}", " {2,}", ".*?".join(parts))
 

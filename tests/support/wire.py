@@ -1,4 +1,4 @@
-"""Low-level requests that stock git and the REST client cannot make: raw pushes, response headers, and peer envelopes.
+"""Low-level helpers for raw pushes, response headers and peer envelopes, where stock git and the REST client are not enough.
 
 A raw push can contain any commands, and any bytes as its pack, like a push from an old, broken or hostile client. The response
 is parsed as git parses it, into the report-status inside the side band and the ``remote:`` lines. ``push_body`` and
@@ -78,7 +78,7 @@ def push(
     capabilities: str = CAPABILITIES,
     compressed: bool = False,
 ) -> Report:
-    """Sends a raw push and returns its report. Fails on any other response."""
+    """Sends a raw push and returns its report. Fails if the response is not a push report."""
     body = push_body(commands, pack, capabilities)
     headers = {"Content-Type": PUSH_TYPE, "Accept": "application/x-git-receive-pack-result"}
     if compressed:

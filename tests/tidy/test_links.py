@@ -1,4 +1,4 @@
-"""Links within the manual resolve, and so do references from the code to the manual."""
+"""Checks that all links within the manual, and all references from code to the manual, resolve."""
 
 import re
 from functools import cache
@@ -18,7 +18,7 @@ def rendered(page):
 
 
 def anchor_of(heading):
-    """The anchor that GitHub gives a heading."""
+    """Returns GitHub's anchor for a heading."""
     return re.sub(r"<.*?>|[^\w -]", "", heading).strip().lower().replace(" ", "-")
 
 

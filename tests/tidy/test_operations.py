@@ -14,11 +14,11 @@ WRITTEN = {
     "log": ("info", "warning", "error", "exception"),
     "_log": ("warning", "error", "exception"),
 }
-"""The levels that are logged (node/common/logs.py): info and up for structlog, warning and up for the standard library."""
+"""The logged levels (node/common/logs.py): info and above for structlog, warning and above for the standard library."""
 
 
 def rows(part: str) -> Iterator[tuple[list[str], str]]:
-    """For each table row between the markers of ``part``, yields the names in the first column and the text of the second."""
+    """Yields (names in column 1, text of column 2) for each row of the table marked as ``part``."""
     table = PAGES.partition(f"<!-- {part}:")[2].partition(f"<!-- end of {part} -->")[0]
     for line in table.splitlines():
         cells = line.split("|")
@@ -27,7 +27,7 @@ def rows(part: str) -> Iterator[tuple[list[str], str]]:
 
 
 def emitted() -> Iterator[tuple[str, str]]:
-    """Yields the event and level of every line that the code logs."""
+    """Yields the event name and level of every log call in the code."""
     for folder in ("node", "broker", "api"):
         for path in (ROOT / folder).rglob("*.py"):
             for call in ast.walk(ast.parse(path.read_text())):

@@ -1,4 +1,4 @@
-"""docs/rules.md defines exactly the rules that code and tests cite by number."""
+"""Checks that the rules defined in docs/rules.md match the rules cited in code and tests."""
 
 import io
 import re
@@ -17,7 +17,7 @@ def defined() -> set[str]:
 
 @cache
 def cited(folder: str) -> dict[str, str]:
-    """Maps each rule cited in a comment or string to the location of one citation."""
+    """Finds the rules cited in comments and strings, and maps each rule to one place that cites it."""
     found = {}
     for path in sorted((ROOT / folder).rglob("*.py")):
         if not RULE.search(text := path.read_text()):
@@ -30,7 +30,7 @@ def cited(folder: str) -> dict[str, str]:
     return found
 
 
-def test_every_rule_that_is_cited_exists() -> None:
+def test_every_cited_rule_exists() -> None:
     everywhere = cited("node") | cited("broker") | cited("api") | cited("tests")
     assert {rule: where for rule, where in everywhere.items() if rule not in defined()} == {}
 

@@ -1,5 +1,5 @@
-"""A cluster of any size for benchmarks and long runs. It calls the functions behind ``gitquorum up`` and ``start`` directly and
-pushes without running git, so that timings measure only the nodes. Other tests run the command, through ``harness.Cluster``.
+"""A cluster of any size for benchmarks and long runs. To time only the nodes, it calls the code of ``gitquorum up`` and
+``start`` directly, and pushes without running git. Other tests run the real command through ``harness.Cluster``.
 
 The cluster uses a temporary folder and free loopback ports. Leaving the ``with`` block stops every process.
 """
@@ -63,7 +63,7 @@ class Lab:
         answer = request(self.node(number).url, "GET", f"/repos/{repository}")
         assert answer.ok, answer
         history = NodeHistory(self.target(number), repository)
-        wait(history.read, 60, f"node-{number} has its whole history", 0.5)  # after a snapshot, it follows in the background
+        wait(history.read, 60, f"node-{number} has its whole history", 0.5)  # history is backfilled after a snapshot
         return len({each.new for each in pushed if each.fate is Fate.ACKNOWLEDGED} - history.oids)
 
     def local(self, number: int, path: str) -> dict[str, Any]:
@@ -83,7 +83,7 @@ class Lab:
         return at
 
     def start(self, number: int, fault: str = "") -> float:
-        """Starts the node, with a fault point if one is given. Returns the start time without waiting for readiness."""
+        """Starts the node, optionally with a fault point. Returns the start time, and does not wait until the node is ready."""
         before = os.environ.pop("GITQUORUM_FAULT_POINTS", None)
         try:
             if fault:
@@ -104,7 +104,7 @@ class Lab:
         return at
 
     def fired(self, number: int) -> int:
-        """Returns the number of fired faults in this node's log."""
+        """Counts the triggered fault points in this node's log."""
         return self.node(number).log.read_text(errors="replace").count(" fired\n")
 
     def alive(self, number: int) -> bool:

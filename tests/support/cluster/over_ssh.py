@@ -1,4 +1,4 @@
-"""A cluster with access control, whose repositories have SSH URLs. ``bin/ssh`` in its folder uses the admin's key."""
+"""A cluster with access control and SSH URLs. The ``bin/ssh`` wrapper in the cluster's folder uses the admin's key."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -33,7 +33,7 @@ class SshCluster(Cluster):
         return f"ssh://git@127.0.0.1:{self.ssh_port(node)}/{name}.git" if name else super().url(node)
 
     def create(self, node: int = 1, label: str = "r") -> str:
-        """Creates a repository without protected refs, as on an open cluster."""
+        """Creates a repository with no protected refs, to match a cluster without access control."""
         name = super().create(node, label)
         patch = {name: {"protect": {pattern: {"force": ["write"]} for pattern in ("HEAD", "refs/tags/*")}}}
         wait(lambda: request(self.url(node), "PATCH", "/access", body=patch).status == 200, PATIENCE_S, "its rules are set")

@@ -1,4 +1,4 @@
-"""Accounts on a real cluster, and histories that they push with stock git. Used by tests, screenshots and benchmarks."""
+"""Creates accounts on a real cluster, and pushes histories with stock git. Used by tests, screenshots and benchmarks."""
 
 import random
 from collections.abc import Mapping
@@ -38,7 +38,7 @@ class Person:
         return cls(cluster, name, token)
 
     def cookie(self) -> str:
-        """Signs in; returns the value of the cookie."""
+        """Signs in, and returns the value of the session cookie."""
         url = self.cluster.node(1).url
         connection = HTTPConnection(url.removeprefix("http://"), timeout=30)
         try:
@@ -55,7 +55,7 @@ class Person:
 
 
 class History:
-    """Builds commits for ``git fast-import``. They are numbered from 1."""
+    """Builds commits for ``git fast-import``. The commits are numbered from 1."""
 
     def __init__(self) -> None:
         self._script: list[bytes] = []

@@ -16,14 +16,14 @@ TIMEOUT_S = 120
 
 @dataclass(frozen=True, slots=True)
 class Remote:
-    """A repository on a server. Each operation is two requests on a new connection, and raises unless it succeeds."""
+    """A repository on a server. Each operation sends two requests on a new connection, and raises an error on failure."""
 
     url: str
     headers: Mapping[str, str]
 
     @property
     def git_options(self) -> list[str]:
-        """Returns the options that make stock git send the same headers, including the token, with its first request."""
+        """Returns git options that add this client's headers, including the token, to git's first request."""
         return [word for name, value in self.headers.items() for word in ("-c", f"http.extraHeader={name}: {value}")]
 
     def push(self, refs: Sequence[str], old: str, new: str, pack: bytes) -> None:

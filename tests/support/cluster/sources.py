@@ -43,7 +43,7 @@ class SourceRefused(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A way to obtain brokers."""
+    """A provider of RabbitMQ brokers for tests."""
 
     kind: str
     """One of ``url``, ``docker`` and ``local``."""
@@ -65,7 +65,7 @@ class Sources:
     """The sources that this test run uses."""
 
     first: Source | None
-    """The preferred source, which every test uses if it can."""
+    """The preferred source, which tests use whenever possible."""
     own: Source | None
     """The source for tests that kill the broker."""
     passed_over: tuple[str, ...]
@@ -98,7 +98,7 @@ def sources() -> Sources:
 
 
 def find(environ: Mapping[str, str]) -> Sources:
-    """Tries each source in order, until it finds one whose broker may be killed.
+    """Tries the sources in order, and stops at the first one that allows tests to kill the broker.
 
     Raises:
         SourceRefused: the given URL cannot be used.

@@ -1,4 +1,4 @@
-"""Runs stock git so that it can be timed."""
+"""Runs stock git for timing measurements."""
 
 import subprocess
 import sys
@@ -12,7 +12,7 @@ TIMEOUT_S = 60
 
 
 def git(home: Path, folder: Path, *arguments: str) -> None:
-    """Runs git without user configuration. Its error output is shown only if it fails."""
+    """Runs git without user configuration. Shows git's stderr only on failure."""
     run(["git", *arguments], git_environment(home), subprocess.DEVNULL, folder)
 
 

@@ -1,4 +1,4 @@
-"""Small clusters of bare transports for the contract tests. They use a real RabbitMQ or real HTTP on loopback."""
+"""Small clusters of transports without nodes, for the contract tests. They use a real RabbitMQ or real HTTP on loopback."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -28,7 +28,7 @@ from tests.support.waiting import until
 
 RINGS = keyrings(*MEMBERS)
 PATIENCE_S = 60.0
-"""The timeout for events that must eventually happen, however busy the machine is."""
+"""The timeout for expected events. It is long enough for a very busy machine."""
 
 Handler = Callable[[NodeId, TransportRequest], TransportReply | None]
 """Answers a request, or leaves it unanswered."""
@@ -39,7 +39,7 @@ def codec(node: NodeId, cluster: str = "test", epoch: JournalEpoch | None = None
 
 
 def yes(sender: NodeId, message: TransportRequest) -> TransportReply:
-    """Refuses every request. The reply repeats the request's round, so that the sender can match the two."""
+    """Refuses every request. The reply includes the request's round, so that the sender can match it to the request."""
     return refused(message.ballot.round if hasattr(message, "ballot") else 0)
 
 
@@ -65,7 +65,7 @@ class MessagingNode:
         self.unexpected: list[TaggedMessage] = []
         """Replies that match no pending request."""
         self.lost: list[tuple[NodeId, str]] = []
-        """The receiver and the reason of each delivery failure that the transport reported."""
+        """One (receiver, reason) pair for each delivery failure reported by the transport."""
         self._handler = handler
         self._replies: dict[str, asyncio.Future[TransportReply]] = {}
         self._numbers = count(1)
@@ -248,8 +248,8 @@ async def amqp_cluster(broker: Broker, queue_type: QueueType = "classic") -> Asy
 
 
 async def seen(broker: Broker, queue: str, enough: Callable[[list[dict[str, Any]]], bool]) -> list[dict[str, Any]]:
-    """Polls a queue until its messages satisfy ``enough``, and returns them. Copies, dead letters and requeued messages appear
-    shortly after the broker has delivered the original."""
+    """Polls a queue until ``enough(messages)`` is true, and returns the messages. Copies, dead letters and requeued messages
+    appear shortly after the broker has delivered the original."""
     loop = asyncio.get_running_loop()
     end = loop.time() + PATIENCE_S
     while not enough(found := await asyncio.to_thread(broker.look, queue)):

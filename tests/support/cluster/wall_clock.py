@@ -1,4 +1,4 @@
-"""Locates the source of an ``LD_PRELOAD`` library that gives a process its own wall clock, and a compiler for it."""
+"""Locates a C compiler and the source of an ``LD_PRELOAD`` library. The library gives a process its own wall clock."""
 
 import shutil
 from pathlib import Path

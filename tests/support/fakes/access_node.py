@@ -66,7 +66,7 @@ class AccessNode(Server):
         return {"access": "tokens", "name": name, "account": held.holder if held else "", "cluster_admin": bool(secret)}
 
     def _page(self, query: Mapping[str, list[str]]) -> dict[str, Any]:
-        """Returns a page of only two records, so that every client has to paginate."""
+        """Returns at most two records per page, to force every client to paginate."""
         names = sorted(name for name in self.snapshot.records if name > query.get("cursor", [""])[0])
         return {"records": {name: self.record(name) for name in names[:2]}, "next": names[1] if len(names) > 2 else None}
 

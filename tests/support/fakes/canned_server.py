@@ -21,7 +21,7 @@ Answer = tuple[int, Any, dict[str, str]]
 
 @dataclass
 class Server:
-    """Holds the responses, keyed by "METHOD path", and the requests received."""
+    """Stores the canned responses, keyed by "METHOD path", and records the received requests."""
 
     url: str = ""
     answers: dict[str, Answer] = field(default_factory=dict)

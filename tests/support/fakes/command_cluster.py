@@ -41,7 +41,7 @@ def base_port(count: int = 3) -> int:
 
 
 def fake_home(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
-    """Yields a cluster folder whose nodes are fakes. All processes started from it are killed at the end."""
+    """Yields the folder of a cluster of fake nodes. Kills all of the cluster's processes afterwards."""
     monkeypatch.setattr(processes, "node_command", fake_command)
     home = Home(folder / "state")
     yield home

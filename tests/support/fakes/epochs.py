@@ -13,7 +13,7 @@ from node.protocol.recovery.founding import merge_founders
 from node.protocol.recovery.incarnations import FIRST, Incarnations, merged
 
 Rows = Callable[[], Iterable[tuple[RepoId, AcceptorRecord, VoterSet | None, bool]]]
-"""Lists the repositories by key, each with its record, its voters (``None`` if never created) and whether it is set aside."""
+"""Lists a tuple for each repository, in key order: (key, record, voters or ``None`` if never created, set-aside flag)."""
 
 
 class MemoryEpochs:
@@ -85,7 +85,7 @@ class MemoryEpochs:
         known = self._enrolled.get(node, (FIRST, ""))
         if incarnation > known[0]:
             known = self._enrolled[node] = (incarnation, epoch)
-            self.count()  # count the grant like a vote, so that peers detect a rollback that undoes it
+            self.count()  # a grant counts as a write, so that peers can detect a rollback of the grant
         return Enrolment(incarnation > FIRST and known == (incarnation, epoch), known[0])
 
     async def forget(self, repository: RepoId) -> None:

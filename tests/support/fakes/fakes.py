@@ -109,30 +109,30 @@ class SeededEntropy:
 
     @property
     def next_txn(self) -> TxnId:
-        """The ID that the next call of ``txn_id`` will return."""
+        """Returns the next ``txn_id`` value without consuming it."""
         return TxnId(f"{self._prefix}-{self._count + 1}")
 
 
 # ---------------------------------------------------------------- the network
 
 Rule = Callable[[NodeId, NodeId, Message], float | None]
-"""(sender, receiver, message) → seconds until it arrives, or ``None`` if it is lost. Replies are messages too."""
+"""Takes (sender, receiver, message), and returns the delay in seconds, or ``None`` to drop it. Also applies to replies."""
 
 
 @dataclass(slots=True)
 class _RunningNode:
-    """One node that is running."""
+    """A running node."""
 
     transport: "FakeTransport | None" = None
     direct: DirectHandler | None = None
     download: DownloadHandler | None = None
     origins: Origins | None = None
     senders: Container[NodeId] | None = None
-    """The nodes whose public keys this node knows. ``None`` means all nodes."""
+    """The senders with a public key known to this node. ``None`` means all nodes."""
     voucher: Callable[[bytes], Awaitable[bytes | None]] | None = None
 
     def refuses(self, sender: NodeId, origin: Origin | None, message: Message) -> bool:
-        """Applies the same checks to the sender as ``broker.codec``."""
+        """Checks the sender in the same way as ``broker.codec``."""
         if self.senders is not None and sender not in self.senders:
             return True
         checked = origin and self.origins and not isinstance(message, Ping | Pong)
@@ -145,9 +145,9 @@ class Network:
     def __init__(self) -> None:
         self.rule: Rule = lambda sender, to, message: LATENCY_S
         self.down: set[NodeId] = set()
-        """Nodes without a process: connections to them are refused."""
+        """The nodes that are not running. Connections to them are refused."""
         self.cut: set[frozenset[NodeId]] = set()
-        """Pairs of nodes between which all messages are lost."""
+        """The pairs of nodes that cannot reach each other."""
         self.brokerless: frozenset[NodeId] = frozenset()
         self.sent: Counter[tuple[NodeId, str]] = Counter()
         self.log: list[tuple[NodeId, NodeId, Message]] = []
@@ -161,7 +161,7 @@ class Network:
                 place.transport.changed.set()
 
     def attach(self, node: NodeId, direct: DirectHandler, download: DownloadHandler, origins: Origins | None = None) -> None:
-        """Registers a node's handlers. ``origins`` supplies the node's journal epoch. If omitted, every answer is accepted."""
+        """Registers a node's handlers. ``origins`` supplies its journal epoch; the default accepts all answers."""
         place = self.places.setdefault(node, _RunningNode())
         place.direct, place.download, place.origins = direct, download, origins
 
@@ -333,7 +333,7 @@ def pack_of(content: bytes) -> tuple[PackRef, InlinePack]:
 
 @dataclass(slots=True)
 class FakeRepository:
-    """The state of a repository as stock git would see it."""
+    """The state of a repository as seen by stock git."""
 
     head: RefName
     refs: dict[RefName, Oid] = field(default_factory=dict)
@@ -355,7 +355,7 @@ class FakeQuarantine:
         return tuple(updates), {}
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
-        """Treats an object as a descendant of all objects with lower IDs. ``old`` exists only if a ref points to it."""
+        """Treats an object as a descendant of all objects with lower IDs. Object ``old`` exists only if a ref points to it."""
         self._store.check("descends")
         repository = self._store.repositories.get(self._name)
         return old <= new if repository and old in repository.refs.values() else None
@@ -370,7 +370,7 @@ class FakeQuarantine:
         self._store.check("complete")
 
     async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
-        """Returns the LFS pointers. A fake pack contains a pointer only if its whole content is that pointer."""
+        """Returns the LFS pointers. A fake pack counts only if it consists of a single pointer and nothing else."""
         named = ((pack, file_named_by(inline.pack)) for pack, inline in self._pairs)
         return {Oid(pack.sha256[:40]): file for pack, file in named if file}
 
@@ -425,9 +425,9 @@ class FakeObjects:
         self.small: dict[str, InlinePack] = {}
         self.held: dict[str, set[str]] = {}
         self.failures: dict[str, Exception] = {}
-        """Method name → the exception that it raises."""
+        """Maps a method name to the exception to raise from that method."""
         self.suspicions: dict[str, Suspicion] = {}
-        """Repository → the files that another program changed on this disk."""
+        """Maps each repository to the files that were changed on disk by another program."""
         self.free = 1 << 40
         self.streams_open = 0
         self.files = MemoryFiles()
@@ -455,7 +455,7 @@ class FakeObjects:
         object_format: ObjectFormat = ObjectFormat.SHA1,
         inline_bytes_max: int = TINY_PACK_BYTES_MAX,
     ) -> FakeQuarantine:
-        """Treats only tiny packs as small at every level, so that tests reach the path for large packs with little data."""
+        """Applies the tiny-pack size limit at every cluster level, so that tests need little data to exercise large packs."""
         await write_out()
         self.check("receive")
         content = head if rest is None else head + b"".join([chunk async for chunk in rest])

@@ -1,4 +1,4 @@
-"""Webhook receivers for tests, one in memory and one on a real port, and fakes of the other ports that hooks use."""
+"""Two webhook receivers for tests (in memory and on a real port), and fakes of the other interfaces used by webhooks."""
 
 import asyncio
 import json
@@ -40,7 +40,7 @@ class Posted:
 
 
 class FakeReceiver:
-    """Stands in for all receivers of a simulated cluster. ``status`` chooses the response to each request."""
+    """Stands in for all receivers of a simulated cluster. The ``status`` callback chooses each response."""
 
     def __init__(self) -> None:
         self.status: Callable[[Posted], int] = lambda posted: 200
@@ -115,7 +115,7 @@ class FakeHooks:
 
 
 class HttpReceiver:
-    """A receiver on a loopback port. ``answer`` returns (status, headers) for a request, and may block."""
+    """A receiver on a loopback port. The ``answer`` callback returns (status, headers) for a request, and may block."""
 
     def __init__(self, answer: Callable[[Posted], tuple[int, Mapping[str, str]]] = lambda posted: (200, {})) -> None:
         self.answer = answer

@@ -1,4 +1,4 @@
-"""Implements ``ports.JournalIntegrity`` in memory. It reports only the damage that a test adds to ``MemoryJournal.damaged``."""
+"""Implements ``ports.JournalIntegrity`` in memory. It reports only the damage listed in ``MemoryJournal.damaged``."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -16,7 +16,7 @@ from tests.support.fakes.rows import Row
 
 
 class Damageable(Protocol):
-    """The parts of ``MemoryJournal`` that a check reads and a repair changes."""
+    """The parts of ``MemoryJournal`` needed for checks and repairs."""
 
     _rows: dict[RepoId, Row]
 
@@ -37,7 +37,7 @@ class MemoryIntegrity:
         self.repaired: list[DamagedPart] = []
         self.untouched = False
         self.torn = ""
-        """The corruption message that SQLite reports for the file. Rewriting the file clears the message."""
+        """The simulated SQLite corruption message for the file. Rewriting the file clears the message."""
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
         return [repository for repository in sorted(self._journal._rows) if repository > after][:limit]

@@ -1,4 +1,4 @@
-"""A fake OpenID Connect issuer on loopback. It signs any claims, and can return invalid responses."""
+"""A fake OpenID Connect issuer on loopback. It signs arbitrary claims, and can return invalid responses."""
 
 import json
 import secrets
@@ -24,24 +24,24 @@ def jwk(key: Any, key_id: str, **more: Any) -> dict[str, Any]:
 
 
 class FakeIssuer:
-    """Serves ``keys``, or the override ``answer`` if one is set. ``asked`` counts the requests for the keys."""
+    """Serves ``keys``, unless ``answer`` overrides the response. The ``asked`` field counts the key requests."""
 
     def __init__(self) -> None:
         self.url = ""
         self.keys: list[dict[str, Any]] = [jwk(KEY, "first")]
         self.answer: web.Response | None = None
         self.named = ""
-        """Overrides the ``jwks_uri`` that the issuer advertises."""
+        """Overrides the issuer's advertised ``jwks_uri``."""
         self.asked = 0
         self.client = ("web", "")
-        """The ID and the secret of the only client of the code flow."""
+        """The client ID and secret for the authorization code flow. Only one client is registered."""
         self.methods = ["client_secret_basic", "client_secret_post"]
         self.user_info: dict[str, Any] | None = None
-        """The answer of the UserInfo endpoint. If it is ``None``, the endpoint fails."""
+        """The response of the UserInfo endpoint. ``None`` makes the endpoint fail."""
         self._codes: dict[str, tuple[dict[str, str], str]] = {}
 
     def authorize(self, url: str, **claims: Any) -> str:
-        """Signs a person in at the authorization URL, and returns the URL to which the browser is sent back."""
+        """Signs a user in at the authorization URL, and returns the browser's redirect URL."""
         asked, code = dict(parse_qsl(urlsplit(url).query)), secrets.token_hex()
         assert url.startswith(f"{self.url}/authorize?tenant=1&")
         assert (asked["response_type"], asked["client_id"], asked["code_challenge_method"]) == ("code", self.client[0], "S256")
@@ -49,7 +49,7 @@ class FakeIssuer:
         return f"{asked['redirect_uri']}?{urlencode({'code': code, 'state': asked['state']})}"
 
     async def token(self, request: web.Request) -> web.Response:
-        """Redeems a code once, if the client, the redirect URI and the PKCE verifier all match."""
+        """Redeems an authorization code if the client, redirect URI and PKCE verifier all match. Each code works only once."""
         form = await request.post()
         client, method = (form.get("client_id"), form.get("client_secret", "")), "client_secret_post"
         if basic := request.headers.get("Authorization", "").removeprefix("Basic "):

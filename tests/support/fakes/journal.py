@@ -48,7 +48,7 @@ class _Write:
 
 
 class MemoryJournal:
-    """Only ``crash`` loses data. If ``failure`` is set, every write raises that exception."""
+    """An in-memory journal that loses data only in ``crash``. If ``failure`` is set, every write raises that exception."""
 
     def __init__(
         self, node: NodeId, cluster: str = "gitquorum", *, transactions_max: int = TRANSACTIONS_MAX, journal: str = ""
@@ -62,7 +62,7 @@ class MemoryJournal:
         self.commits = 0
         """The number of writes that changed something."""
         self.damaged: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
-        """The damage that a test injects. ``damages`` reports it."""
+        """The damage injected by a test, and reported by ``damages``."""
         self._integrity = MemoryIntegrity(self)
         self.followed, self.tree = MemoryFollowed(self), MemoryTree(self)
         self._transactions_max = transactions_max
@@ -134,7 +134,7 @@ class MemoryJournal:
         return write.future
 
     def _work_off(self, last: _Write | None = None) -> None:
-        """Performs the queued writes, up to ``last`` if given. A deferred commit that fails stays first in the queue (J2)."""
+        """Performs queued writes, up to ``last`` if given. A failed deferred commit stays first in the queue (J2)."""
         if last is not None and last not in self._queue:
             return
         count = len(self._queue) if last is None else self._queue.index(last) + 1
@@ -304,7 +304,7 @@ class MemoryJournal:
         return sorted(found, reverse=True)[:limit]
 
     async def recent(self, limit: int) -> Sequence[Committed]:
-        """Orders changes by time, because this fake stores a sequence number only for each repository's last change."""
+        """Orders changes by timestamp, because this fake has no sequence numbers except for each repository's last change."""
         self._read_history()
         found = [
             Committed(key, row.register.name or key, entry.change.position.version, entry.committed_at_ms)
@@ -431,7 +431,7 @@ class MemoryJournal:
 
 
 def _uses(row: Row) -> frozenset[tuple[str, int]]:
-    """Returns the packs in use, which belong to the accepted change or to committed changes that are not synced yet."""
+    """Returns the packs in use: the packs of the accepted change, and of committed but unsynced changes."""
     change = row.record.accepted.change if row.record.accepted else None
     return row.uses | {(pack.sha256, change.position.version) for pack in change.packs} if change else row.uses
 

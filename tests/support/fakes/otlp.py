@@ -1,4 +1,4 @@
-"""A receiver of OTLP/HTTP in JSON. It parses with the schema of ``opentelemetry-proto``, which refuses unknown fields."""
+"""An OTLP/HTTP receiver for JSON. It parses requests with the ``opentelemetry-proto`` schema, and rejects unknown fields."""
 
 import json
 from base64 import b64encode
@@ -32,7 +32,7 @@ def attributes(thing: Any) -> dict[str, Any]:
 
 
 class Receiver(ThreadingHTTPServer):
-    """Waits until the event ``answers`` is set, and then responds with ``status``."""
+    """Blocks each request until the ``answers`` event is set, and then responds with ``status``."""
 
     daemon_threads = False
 

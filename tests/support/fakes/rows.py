@@ -1,4 +1,4 @@
-"""The data that the in-memory journal stores for one repository."""
+"""One repository's data in the in-memory journal."""
 
 from dataclasses import dataclass, field
 

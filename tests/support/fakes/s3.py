@@ -1,4 +1,4 @@
-"""A fake S3 server in a thread, with fault injection. It supports only what a node uses, and checks no signatures."""
+"""A fake S3 server in a thread, with fault injection. It supports only the calls used by nodes, and ignores signatures."""
 
 import threading
 from base64 import b64encode
@@ -14,8 +14,8 @@ PAGE = 2
 
 
 class Bucket(ThreadingHTTPServer):
-    """``fault`` is one of killed, slow, full, damages (corrupts uploads), rots (corrupts downloads), revoked, read-only, and
-    unlisted (403 for a missing key). The next ``overloaded`` requests get 503. ``verifies`` enables checksum checks."""
+    """``fault`` is killed, slow, full, damages (corrupts uploads), rots (corrupts downloads), revoked, read-only or unlisted
+    (403 for a missing key). ``overloaded`` is the number of requests to fail with 503. ``verifies`` enables checksum checks."""
 
     request_queue_size = 64
 

@@ -81,7 +81,7 @@ class FakeRecovery:
 
 
 class FakeNodes:
-    """A cluster without a list of nodes, which refuses every change."""
+    """A fake node service that has no node list and refuses every change."""
 
     def report(self) -> ClusterReport:
         return ClusterReport(0, None, (), (), 0, settled=True)
@@ -122,14 +122,14 @@ class FakeOutposts:
 
 @dataclass
 class FakeService:
-    """The fake service. ``fate`` is the outcome of the next writes, and ``reads_fail`` simulates a lost majority. This one
-    object also stands in for most of the sub-services."""
+    """The fake service, which also stands in for most sub-services. ``fate`` sets the outcome of subsequent writes, and
+    ``reads_fail`` simulates a lost majority."""
 
     fate: OutcomeKind = OutcomeKind.COMMITTED
     reads_fail: bool = False
     node: NodeState | None = None
     error: Exception | None = None
-    """Raised by every call, if set."""
+    """If set, every call raises this exception."""
     calls: list[str] = field(default_factory=list)
     clients: set[str] = field(default_factory=set)
     """The clients that have sent a read request."""
@@ -378,7 +378,7 @@ def _certificate(change: Change) -> Certificate:
 
 
 def committed(txn: TxnId, version: int, rejections: tuple[tuple[RefName, str], ...] = ()) -> Outcome:
-    """Returns an outcome that was committed on all three voters."""
+    """Returns the outcome of a change committed on all three voters."""
     votes = tuple(VoterReport(node, "yes") for node in VOTERS.nodes)
     position = Position(version, digest_of(str(version)))
     return Outcome(OutcomeKind.COMMITTED, txn, 2, 3, votes, position, rejections=rejections)

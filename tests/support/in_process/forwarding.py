@@ -26,11 +26,11 @@ class ForwardingSite(WebSite):
         self.forwarded = []
         """The receiver of each forwarded request."""
         self.faults = {}
-        """For each node, a middleware that handles the requests forwarded to it: ``fault(app, scope, receive, send)``."""
+        """Maps each node to a middleware for incoming forwarded requests: ``fault(app, scope, receive, send)``."""
         self.cuts = {node: asyncio.Event() for node in cluster.nodes}
         """Setting a node's event drops its connections and closes its port."""
         self.stops = {node: asyncio.Event() for node in cluster.nodes}
-        """Setting a node's event drains its server, as SIGTERM does."""
+        """Setting a node's event shuts its server down gracefully, like SIGTERM."""
         super().__init__(cluster, folder)
 
     def _app(self, node):
@@ -67,7 +67,7 @@ class ForwardingSite(WebSite):
         return self.cluster.config(node).urls[node]
 
     async def places(self, name):
-        """Returns the node that has no copy of the repository, and the voters in the order in which that node tries them."""
+        """Returns the node without a copy of the repository, and the voters in that node's forwarding order."""
         location, *_ = await self.service.directory.where(
             await self.service.access.resolve(RepositoryName.parse(name), OPERATOR)
         )

@@ -35,7 +35,7 @@ class Server:
         return Client(*await asyncio.open_connection("127.0.0.1", self.port, ssl=self.tls, server_hostname=named))
 
     async def say(self, data: bytes) -> tuple[int, bytes]:
-        """Sends ``data``. Returns the first response's status (or 0) and everything received until the server closes."""
+        """Sends ``data`` and reads until the server closes. Returns the first HTTP status (or 0) and all received bytes."""
         async with asyncio.timeout(8):
             client = await self.connect()
             await client.send(data)

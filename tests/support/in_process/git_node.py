@@ -1,4 +1,4 @@
-"""A real single-node cluster with real git on disk. Tests can observe the API's calls to it, and make them fail."""
+"""A real single-node cluster with real git on disk. Tests can observe the API's calls to the node, and inject failures."""
 
 import asyncio
 import os
@@ -31,7 +31,7 @@ def git(*arguments: str, cwd: Path | None = None, env: Mapping[str, str] | None 
 
 
 class GitNode:
-    """Stands in for a real node's ``Service``. It records the calls that serve git, and can make them fail."""
+    """Stands in for a real node's ``Service``. It records the calls made for git requests, and can make those calls fail."""
 
     def __init__(self, cluster: InProcessCluster) -> None:
         self.cluster = cluster
@@ -39,11 +39,11 @@ class GitNode:
         self.asked: dict[str, dict[str, Any]] = {}
         """Maps each method to the named arguments of its last call."""
         self.fails: dict[str, Exception] = {}
-        """Maps a method to the exception that it raises instead of returning a result."""
+        """Maps a method name to the exception to raise from that method."""
         self.consistencies: list[Consistency] = []
         """The consistency level of each read."""
         self.queue: tuple[int, ...] = ()
-        """The queue positions that are reported to a fetch before it starts."""
+        """The queue positions to report to a waiting fetch."""
         self.fetches_closed = 0
         self.reads = _Recorded(self, "reads", read=self.read)
         self.fetches = _Recorded(self, "fetches", upload_pack=self.upload_pack)
@@ -132,7 +132,7 @@ class GitNode:
 
 
 class _Recorded:
-    """One service of a ``GitNode``. Calls to methods that are not in ``replaced`` go to the real service."""
+    """Wraps one service of a ``GitNode``. Methods not listed in ``replaced`` are delegated to the real service."""
 
     def __init__(self, node: GitNode, service: str, **replaced: Any) -> None:
         vars(self).update(replaced, _node=node, _service=service)

@@ -62,7 +62,7 @@ def breakers(runtime: Runtime) -> Breakers:
 
 
 def late_answers(runtime: Runtime) -> Sized:
-    """Returns the majority queries that no caller is waiting for any more."""
+    """Returns the pending majority queries that have been abandoned by their callers."""
     return runtime.cluster.majority._late
 
 
@@ -72,7 +72,7 @@ def followed(runtime: Runtime) -> Iterable[Any]:
 
 
 def transfers(runtime: Runtime) -> Sized:
-    """Large packs that peers are downloading from this node."""
+    """Returns the large packs currently being sent to peers."""
     return runtime.serving._distributor._transfers
 
 
@@ -134,12 +134,12 @@ async def look(journal: SqliteJournal, question: Callable[[sqlite3.Connection], 
 
 
 def warm_processes(store: DiskObjects) -> MutableMapping[IndexPack, asyncio.TimerHandle]:
-    """Returns the prestarted index-pack processes that wait for a small pack."""
+    """Returns the idle index-pack processes, which are prestarted for small packs."""
     return store._shared.validator._warm
 
 
 def held_packs(store: DiskObjects) -> set[str]:
-    """Returns the staged packs that a change needs or has recently needed."""
+    """Returns the staged packs that are in use by a change, or were in use recently."""
     return set(store._stage._holders) | set(store._stage._condemned)
 
 

@@ -8,7 +8,7 @@ from tests.support.in_process.runtime import C, InProcessCluster
 
 @asynccontextmanager
 async def at_level_1(*, upgraded=True, **settings):
-    """Yields a cluster founded while node C reported no level. With ``upgraded``, C supports the highest level afterwards."""
+    """Yields a cluster founded at level 1 because of node C. If ``upgraded`` is set, C then supports the highest level."""
     cluster = InProcessCluster(**settings)
     cluster[C].journal.levels.current = UNAWARE
     async with cluster:

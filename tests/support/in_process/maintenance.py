@@ -1,4 +1,4 @@
-"""Helpers for scrub and repair in the simulated cluster: a repository to damage, and a node's scrub results."""
+"""Helpers for scrub and repair tests in the simulated cluster. They create a repository and read a node's scrub results."""
 
 from typing import Any
 

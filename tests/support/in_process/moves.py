@@ -1,4 +1,4 @@
-"""Four nodes that keep three copies, with one repository that a test moves."""
+"""A four-node cluster with three copies per repository, for tests that move a repository."""
 
 from collections import Counter
 
@@ -33,7 +33,7 @@ class Placed(InProcessCluster):
         return self
 
     def voters(self, name=NAME, on=None):
-        """Returns the newest voter set in the journals of the nodes listed in ``on``. The default is all nodes."""
+        """Returns the newest voter set found in any node's journal. ``on`` limits the search to the given nodes."""
         found = [rows(self[node].journal).get(name.key) for node in on or self.nodes]
         sets = [row.register.voters for row in found if row and row.register]
         return max(sets, key=lambda each: each.number) if sets else self[A].runtime.cluster.catalog.get(name.key).voters
@@ -45,7 +45,7 @@ class Placed(InProcessCluster):
         return self[node].runtime.activity.transfers.progress
 
     def lose(self, which):
-        """Drops the messages for which ``which(sender, to, message)`` is true. Returns a counter of the drops by kind."""
+        """Drops a message if ``which(sender, to, message)`` is true. Returns a counter of dropped messages by kind."""
         lost = Counter()
 
         def rule(sender, to, message):

@@ -1,4 +1,4 @@
-"""Helpers for repository names, and races for one name: ``python -m tests.support.in_process.names --rounds 1000``."""
+"""Helpers for repository name tests. To race for one name, run ``python -m tests.support.in_process.names --rounds 1000``."""
 
 import argparse
 import asyncio

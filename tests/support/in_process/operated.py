@@ -1,4 +1,4 @@
-"""A node on loopback with access control enabled, for testing commands that an operator runs."""
+"""A node on loopback with access control enabled, for testing operator commands."""
 
 import asyncio
 from contextlib import contextmanager
@@ -10,7 +10,7 @@ from tests.support.in_process.runtime import A
 
 
 class Operated:
-    """A client of the node, which also serves as the commands' credential store."""
+    """A client for the node. This client also acts as the credential store for commands."""
 
     def __init__(self, server):
         self.server, self.git, self.url = server, server.git, f"http://127.0.0.1:{server.port}"

@@ -1,4 +1,4 @@
-"""A home region and other regions in one process, with real git and HTTP, a repository, and users with clones."""
+"""A multi-region cluster in one process, with real git and HTTP. It has one repository, and users with their own clones."""
 
 import asyncio
 from contextlib import asynccontextmanager, contextmanager
@@ -26,7 +26,7 @@ QUICK = {"heartbeat_s": 0.2, "suspect_after_s": 1.0, "outpost_after_s": 0.1, "ac
 
 
 class Clone:
-    """One person's working copy, which uses one node."""
+    """One user's working copy, connected to one node."""
 
     def __init__(self, path, url):
         self.path, self.url = path, url
@@ -83,7 +83,7 @@ class OutpostRegions:
         return await ask(self.site.apps[node], method, path, body, sent, then="silence")
 
     def register(self, region="us"):
-        """Returns the applied register of a home voter, or of the outpost in ``region`` if that is not the home region."""
+        """Returns the applied register of a voter if ``region`` is the home region, or else of that region's outpost."""
         key = WEB if region == "us" else self.outpost(region).id
         node = self.cluster[A].runtime.cluster.catalog.wanted(key)[0] if region == "us" else self.leader(region)
         return registry(self.cluster[node].runtime).peek(key).applied_register
@@ -109,7 +109,7 @@ class OutpostRegions:
 
     @contextmanager
     def paused(self, region="eu"):
-        """Makes the outpost's job treat the home region as unreachable immediately, without detecting a partition."""
+        """Makes the outpost's reconciler treat the home region as unreachable, without waiting for failure detection."""
         require_home = Reconciler._require_home
 
         def unless_paused(reconciler):

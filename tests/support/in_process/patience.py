@@ -1,4 +1,4 @@
-"""A fixture for tests that assume that a node sees its own edits of access records at once."""
+"""A fixture for tests that need a node to apply its own edits of access records immediately."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from node.service.access import authorizer
 
 @pytest.fixture(autouse=True)
 def _wait_for_records(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Applies to every test of a module that imports it.
+    """Extends the wait for access records, in every test module that imports this fixture.
 
     A node normally waits one second for changed records, and then refuses the request or uses the old records. Loading the
     records writes them out and runs git, which can take longer on a busy machine.

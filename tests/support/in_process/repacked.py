@@ -44,7 +44,7 @@ def files_of(register: Register) -> set[str]:
 
 
 async def push(cluster: InProcessCluster, node: NodeId, ref: str, old: Thing | None, things: list[Thing]) -> None:
-    """Moves ``ref`` to the last of ``things``, or deletes it if ``things`` is empty."""
+    """Moves ``ref`` to the last object in ``things``, or deletes the ref if there are no objects."""
     command = Command(RefName(ref), old.oid if old else ZERO_OID, things[-1].oid if things else ZERO_OID)
     outcome = await cluster[node].service.pushes.push(NAME, [command], stream(pack_of(*things)), by=Credential())
     assert outcome.kind is OutcomeKind.COMMITTED, outcome

@@ -92,7 +92,7 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
 
 
 def simulated(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """Runs an async test on simulated time. An exception that is never retrieved fails the test."""
+    """Runs an async test on simulated time. The test fails if a task's exception is never retrieved."""
 
     @functools.wraps(test)
     def run(*args: Any, **kwargs: Any) -> None:
@@ -165,7 +165,7 @@ class Box:
 
     @property
     def next_txn(self) -> TxnId:
-        """Returns the transaction ID that the node's next write will use."""
+        """Returns the transaction ID of the node's next write."""
         return self._entropy.next_txn
 
     async def start(self) -> None:
@@ -225,7 +225,7 @@ class Box:
         self.store.crash()
 
     def wipe(self) -> None:
-        """Destroys the disk, so that the next start finds an empty one."""
+        """Erases the disk, so that the node next starts with no data."""
         self._disks += 1
         self.data = MemoryFolder()
         self.journal = MemoryJournal(self.node, journal=f"journal-of-{self.node}-disk-{self._disks}")
@@ -241,14 +241,14 @@ class Box:
 
 
 class InProcessCluster:
-    """A cluster of three or more nodes, with the operations that tests perform on it."""
+    """A cluster of three or more nodes, with helper methods for tests."""
 
     def __init__(self, nodes: tuple[NodeId, ...] = (A, B, C), *, disks: Path | None = None, **settings: Any) -> None:
         self.nodes = nodes
         self.disks = disks
         self.network = Network()
         self.fallback: Network | None = None
-        """The HTTP fallback network for the nodes that are started from now on."""
+        """The HTTP fallback network. Setting it affects only nodes that are started later."""
         self.receiver = FakeReceiver()
         self.epochs = 0
         self.grace_s = 0.0
@@ -292,7 +292,7 @@ class InProcessCluster:
     # ------------------------------------------------------------ what operators do
 
     async def new_machine(self, **placement: Any) -> tuple[NodeId, NodeRecord]:
-        """Starts a node that is not in the cluster's node list yet."""
+        """Starts a new node without adding it to the cluster's node list."""
         count, key = len(self.boxes) + 1, Ed25519PrivateKey.generate()
         node, record = NodeId(f"node-{count}"), NodeRecord(f"http://127.0.0.1:{3000 + count}", (public_text(key),), **placement)
         self.added[node] = Member(id=node, url=record.url, public_keys=record.public_keys)
@@ -349,7 +349,7 @@ class InProcessCluster:
         return await self[node].service.reads.read(name, consistency, at_least)
 
     async def main(self, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE, at_least: int = 0) -> int:
-        """Reads ``MAIN``, and returns the number of the object that it points to."""
+        """Reads ``MAIN``, and returns the number of its target object."""
         register = await self.read(node, NAME, consistency, at_least)
         return number(register.refs[MAIN].oid) if MAIN in register.refs else 0
 
@@ -377,7 +377,7 @@ def number(value: Oid) -> int:
 
 
 async def stream(content: bytes) -> AsyncIterator[bytes]:
-    """Yields the content as a stream, as a connection would."""
+    """Yields the content as a stream, like a request body."""
     for at in range(0, len(content), 64 * 1024):
         yield content[at : at + 64 * 1024]
 

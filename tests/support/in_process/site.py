@@ -31,7 +31,7 @@ Files = Mapping[str | bytes, str | bytes | None]
 
 
 class Visitor:
-    """A browser's requests to one node, with its cookie."""
+    """A simulated browser that sends requests to one node and stores its cookie."""
 
     def __init__(self, app: Any, cookie: str = "", token: str = "") -> None:
         self.app, self.cookie, self.token = app, cookie, token
@@ -87,7 +87,7 @@ class WebSite:
         await self.service.access.try_refresh()
 
     async def account(self, name: str, *, admin: bool = False, may: str = "all", token: str = "browser") -> Visitor:
-        """Creates an account, and returns a visitor who is signed in to it."""
+        """Creates an account, and returns a visitor signed in to that account."""
         await self.edit({name: {"kind": "user", "admin": admin}})
         made = await self.service.edits.create_token(OPERATOR, TokenRequest(name, token, may, None, False))
         visitor = Visitor(self.apps[A], token=made.secret)
@@ -95,7 +95,7 @@ class WebSite:
         return visitor
 
     async def create(self, name: str, files: Files | None = None, **record: object) -> str:
-        """Creates a repository, whose owner must exist. Returns the first commit if there are files."""
+        """Creates a repository under an existing owner. Returns the first commit if ``files`` are given."""
         outcome = await self.service.names.create(RepositoryName.parse(name), by=OPERATOR, head=None, key=None)
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
         if record:
@@ -103,7 +103,7 @@ class WebSite:
         return await self.commit(name, files) if files else ""
 
     def client(self, name: str) -> Path:
-        """The bare repository from which ``name`` is pushed."""
+        """Returns the client-side bare repository used for pushes to ``name``."""
         if not (path := self.folder / "clients" / name).exists():
             git("init", "--quiet", "--bare", str(path))
         return path
@@ -147,7 +147,7 @@ def _data(content: str | bytes) -> bytes:
 
 @asynccontextmanager
 async def site(folder: Path, nodes: tuple[NodeId, ...] = (A,), **settings: Any) -> AsyncIterator[WebSite]:
-    """Yields a site that requires tokens, unless ``settings`` override that."""
+    """Yields a site. It requires tokens unless ``settings`` specify another access mode."""
     async with (
         InProcessCluster(nodes, disks=folder / "nodes", **{"access": "tokens", **settings}) as cluster,
         AsyncExitStack() as stack,

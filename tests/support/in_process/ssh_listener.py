@@ -40,7 +40,7 @@ def children() -> list[psutil.Process]:
 
 
 class SshSite:
-    """ada and bob have the keys ``ada`` and ``bob`` in the folder. ada has a repository with one commit."""
+    """The users ada and bob each have a key file with their name in the folder. ada owns a repository with one commit."""
 
     def __init__(self, made: WebSite) -> None:
         self.site, self.folder, self.config = made, made.folder, made.cluster.config(A)

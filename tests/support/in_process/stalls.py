@@ -5,7 +5,7 @@ import time
 
 TICK_S = 0.02
 STEP_S_MAX = 0.05
-"""The maximum time by which the clock advances between two ticks."""
+"""The clock advances by at most this much between two ticks."""
 
 
 def ignore_stalls() -> None:
@@ -25,7 +25,7 @@ def ignore_stalls() -> None:
     def tick() -> None:
         nonlocal last
         last = now(), time.monotonic()
-        loop.call_at(last[0] + TICK_S, tick)  # if the process stalled here, call_later would pick a time that is never reached
+        loop.call_at(last[0] + TICK_S, tick)  # after a stall here, call_later would schedule an unreachable time
 
     loop.time = now  # type: ignore[method-assign]
     tick()

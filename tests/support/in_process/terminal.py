@@ -1,4 +1,4 @@
-"""The ``gitquorum`` command and REST calls, against a ``WebSite`` on a loopback port."""
+"""Runs the ``gitquorum`` command and sends REST calls to a ``WebSite`` on a loopback port."""
 
 import asyncio
 import shlex

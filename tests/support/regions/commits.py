@@ -34,7 +34,7 @@ class Commits:
         self._numbers = count(1)
 
     def on(self, parents: list[str], size_bytes: int = 60, object_format: ObjectFormat = ObjectFormat.SHA1) -> list[Commit]:
-        """Builds a commit on each of ``parents`` (``ZERO`` for a root). They all share one pack."""
+        """Builds one child commit for each ID in ``parents`` (``ZERO`` for a root commit). All the commits share one pack."""
         objects: list[tuple[str, bytes]] = []
         oids = []
         for parent in parents:
@@ -51,7 +51,7 @@ class Commits:
 
 
 def format_of(repository: str) -> ObjectFormat:
-    """Returns the object format that the clients of a long run use for a repository's name or URL."""
+    """Returns the object format used in long runs for the given repository name or URL."""
     return ObjectFormat.SHA256 if repository.removesuffix(".git").endswith(SHA256_SUFFIX) else ObjectFormat.SHA1
 
 

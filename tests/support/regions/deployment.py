@@ -29,7 +29,7 @@ REGIONS = {HOME: 3, FAR: 2}
 
 
 class Deployment(Lab):
-    """A two-region cluster. ``headers`` carry an admin's token, because clock jumps invalidate an operator's password."""
+    """A two-region cluster. Requests use an admin's token (``headers``), because clock jumps invalidate operator passwords."""
 
     def __init__(self, home: Home, environment: Mapping[str, str]) -> None:
         super().__init__(home, home.load())
@@ -39,7 +39,7 @@ class Deployment(Lab):
         self.far = [node for node in self.nodes if node.region == FAR]
         self.headers = {"Authorization": f"Bearer {git_credentials.secrets(home)[0]}"}
         self.keep = False
-        """Whether the cluster's folder is kept at the end. It is always kept after an exception."""
+        """Whether to keep the cluster's folder afterwards. The folder is always kept after an exception."""
         self._numbers = count(1)
 
     def cli(self, *arguments: str, ok: bool = True) -> Ran:

@@ -30,7 +30,7 @@ def ls_refs(repository: str, *arguments: str) -> bytes:
 
 
 class GitSession:
-    """An HTTP session whose methods take repository URLs, and raise ``FAILURES``."""
+    """An HTTP session for git requests. Its methods take repository URLs, and raise the errors listed in ``FAILURES``."""
 
     def __init__(self, headers: Mapping[str, str], timeout_s: float = TIMEOUT_S) -> None:
         self.internal_errors: list[str] = []

@@ -1,4 +1,4 @@
-"""Pushes to a repository with an outpost, and checks that every acknowledged commit reaches a branch or conflict ref at home.
+"""Pushes to a repository with an outpost. Every acknowledged commit must reach a branch or conflict ref in the home region.
 
 Such a repository is not linearizable, so its operations are left out of the run's history. Every push adds one commit on top of
 the tip that its node has just listed. No client removes a commit, so any lost commit is the cluster's fault.
@@ -74,7 +74,7 @@ class Ledger:
         git("clone", "--quiet", "--mirror", *shown, self.at(url), ".", cwd=folder)
 
     def _commits_at(self, url: str) -> set[str]:
-        """Returns the commits that stock git can reach from the branches and conflict refs."""
+        """Returns the commits reachable from the branches and conflict refs, according to stock git."""
         with tempfile.TemporaryDirectory(prefix="gitquorum-mirror-") as folder:
             self.mirror(url, Path(folder))
             return set(git("rev-list", "--branches", "--glob=refs/conflicts", cwd=Path(folder)).out.split())

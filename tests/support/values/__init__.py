@@ -1,1 +1,1 @@
-"""Builders of the values that tests need."""
+"""Builders for test values."""

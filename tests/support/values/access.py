@@ -42,7 +42,7 @@ def shows(secret: str) -> Credential:
 
 
 class FakeAccess:
-    """A fake ``Access`` that uses the given records, or allows everything if there are none. Operators use ``gqo_…``."""
+    """A fake ``Access`` based on the given records. Without records, it allows everything. Operators use ``gqo_…`` secrets."""
 
     def __init__(self, snapshot: Snapshot | None = None, *, open_: bool | None = None) -> None:
         self.open = snapshot is None if open_ is None else open_

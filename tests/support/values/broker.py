@@ -1,4 +1,4 @@
-"""Messages, keys and codecs that the broker's tests share."""
+"""Messages, keys and codecs shared by the broker tests."""
 
 from collections.abc import Mapping
 from types import SimpleNamespace
@@ -83,7 +83,7 @@ def keyrings(*names: str) -> dict[NodeId, Keyring]:
 def codec(
     node: NodeId, rings: Mapping[NodeId, Keyring], cluster: str = "test", epoch: JournalEpoch | None = None, **options: Any
 ) -> Codec:
-    """Returns the codec of a node that has not seen any peer yet. The node's journal is at ``epoch``."""
+    """Returns the codec of a node that has not seen any peer yet. ``epoch`` is the node's journal epoch."""
     epochs: Any = SimpleNamespace(
         epoch=epoch or JournalEpoch(1, f"journal of {node}", 1, f"{node}", 1),
         incarnations=(),

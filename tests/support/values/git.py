@@ -24,7 +24,7 @@ VOTERS = VoterSet.of([NodeId("node-1")])
 WHO = b"A <a@example.org> 1700000000 +0000"
 
 MEDIUM_BYTES, LARGE_BYTES = TINY_PACK_BYTES_MAX + 36_000, INLINE_PACK_BYTES_MAX + 10_000
-"""Sizes of an incompressible file. A medium file travels in the prepare from level 3 on, and a large file never does."""
+"""Sizes of incompressible test files. From level 3 on, a medium file is sent inside the prepare. A large file never is."""
 
 _numbers = count(1)
 
@@ -213,7 +213,7 @@ def left_in_quarantine(objects: DiskObjects) -> list[str]:
 
 
 async def filled(objects: DiskObjects) -> Register:
-    """Creates a repository with packed refs, and loose refs that override them."""
+    """Creates a repository in which loose refs override packed refs."""
     things = history(3)
     annotated = tag(things[-1])
     value = await pushed(objects, await created(objects), pack_of(*things, annotated), {MAIN: things[-1].oid}, "first")

@@ -1,4 +1,4 @@
-"""A history of thousands of commits: the git bundle that ``GITQUORUM_TEST_BUNDLE`` names, or a generated one."""
+"""Provides a history with thousands of commits. It is read from the bundle in ``GITQUORUM_TEST_BUNDLE``, or else generated."""
 
 import os
 import random

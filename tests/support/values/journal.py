@@ -1,4 +1,4 @@
-"""Shorthands for the values that journal tests need."""
+"""Shorthands for building values in journal tests."""
 
 from dataclasses import replace
 from hashlib import sha256
@@ -14,7 +14,7 @@ from node.protocol.model.quorum import VoterSet
 ME = NodeId("node-1")
 MEMBERS = VoterSet.of([ME, NodeId("node-2"), NodeId("node-3")])
 OTHERS = VoterSet.of([NodeId("node-7"), NodeId("node-8")])
-"""A voter set that differs from the configured members. It shows that a register's voters come from its creation change."""
+"""A voter set unlike the configured members, used to prove that a register takes its voters from its creation change."""
 REPO = RepoId("alice/project")
 MAIN = RefName("refs/heads/main")
 

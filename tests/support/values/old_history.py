@@ -1,4 +1,4 @@
-"""A journal whose history is old enough to be compressed (K7), in blocks of four versions."""
+"""Helpers for testing the compression of old journal history (K7). Each block contains four versions."""
 
 import pytest
 

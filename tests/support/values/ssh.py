@@ -1,4 +1,4 @@
-"""SSH keys for tests, and an OpenSSH command that ignores the configuration of the user who runs them."""
+"""SSH keys for tests, and an OpenSSH command that ignores the current user's configuration."""
 
 import shutil
 from pathlib import Path
@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
 SSH = shutil.which("ssh") or "ssh"
-"""The real ``ssh``, located before a test puts a wrapper on the path."""
+"""The path of the real ``ssh``, resolved before any test adds a wrapper to ``PATH``."""
 
 
 def need(*programs: str) -> None:
@@ -19,7 +19,7 @@ def need(*programs: str) -> None:
 
 
 def public_line(key: Any = None) -> str:
-    """Returns the OpenSSH public key line of this private key, or of a new one."""
+    """Returns the OpenSSH public key line for ``key``. Generates a new key if none is given."""
     line: bytes = (key or Ed25519PrivateKey.generate()).public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
     return line.decode()
 
@@ -40,7 +40,7 @@ def ssh_command(folder: Path, key: str = "id") -> str:
 
 
 def put_ssh(folder: Path, command: str) -> None:
-    """Writes an ``ssh`` wrapper script into ``folder``, which the test adds to the path."""
+    """Writes an ``ssh`` wrapper script into ``folder``. The test must add that folder to ``PATH``."""
     folder.mkdir(exist_ok=True)
     (folder / "ssh").write_text(f'#!/bin/sh\nexec {command} "$@"\n')
     (folder / "ssh").chmod(0o755)

@@ -71,7 +71,7 @@ def test_one_edit_changes_several_records() -> None:
     }
 
 
-def test_removing_a_repositorys_record_leaves_no_tombstone() -> None:
+def test_removing_a_repository_record_leaves_no_tombstone() -> None:
     assert edited(WORLD, {"acme/web": None}) == {"acme/web": None}
 
 
@@ -128,7 +128,7 @@ def test_a_deeply_nested_patch_is_refused_with_a_clear_error() -> None:
         edited(WORLD, {"acme/web": deep})
 
 
-def test_an_account_with_a_full_record_can_still_be_disabled() -> None:
+def test_an_account_can_be_disabled_even_if_its_record_is_full() -> None:
     by, most = "x" * edit.RECORD_BYTES_MAX, None
     while most is None:
         try:
@@ -157,7 +157,7 @@ def test_the_number_of_records_is_limited(monkeypatch: pytest.MonkeyPatch) -> No
     assert edited(WORLD, {"bob": {"disabled": True}})
 
 
-def test_a_record_that_cannot_be_read_can_only_be_removed() -> None:
+def test_removal_is_the_only_edit_allowed_on_an_unreadable_record() -> None:
     world = WORLD.updated({tag_of("acme/web"): b"{", tag_of("bob"): b"{"})
     for name in ("acme/web", "bob"):
         with pytest.raises(RecordRefused, match=f"the record of {name} cannot be read: repair it, or remove it"):
@@ -205,7 +205,7 @@ def test_a_login_can_be_linked_to_only_one_account() -> None:
     assert not needs_cluster_admin(world, edited(world, {"ada": {"links": {"corp": None}}}))
 
 
-def test_the_amount_of_data_that_one_request_changes_is_limited() -> None:
+def test_a_request_can_change_only_a_limited_amount_of_data() -> None:
     """Otherwise the owner of 500 repositories could keep every node busy for five seconds with a 13 KB request."""
     large = {"grants": dict.fromkeys((f"account-{number}" for number in range(2000)), "read")}
     world = access({"eve": user("eve"), **{f"eve/{number}": large for number in range(20)}})

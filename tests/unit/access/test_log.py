@@ -45,7 +45,7 @@ def test_a_missing_or_unreadable_record_is_reported_as_a_problem(blobs: dict[Oid
     assert words in change.problem
 
 
-def test_a_change_concerns_both_its_author_and_the_affected_accounts() -> None:
+def test_a_change_is_listed_for_its_author_and_for_each_affected_account() -> None:
     def about(name: str, before: object, after: object, account: str) -> bool:
         return concerns(RecordChange(1, 0, "ada/laptop", NodeId("node-1"), name, before, after), account)  # type: ignore[arg-type]
 

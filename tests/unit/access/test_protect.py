@@ -35,7 +35,7 @@ def world(protect: dict[str, Any]) -> Snapshot:
 
 
 def judged(protect: dict[str, Any], who: str, *wanted: str) -> RefusedUpdates:
-    """Returns the refusals for ``who``. Each of ``wanted`` is an update such as ``push heads/main``."""
+    """Returns the refusals for the user ``who``. Each item of ``wanted`` is an update such as ``push heads/main``."""
     updates = []
     for each in wanted:
         how, ref = each.split()
@@ -91,7 +91,7 @@ def test_the_default_branch_and_tags_are_protected_by_default(who: str, wanted: 
         ({"refs/heads/main": {"force": ["write"]}}, "bob-all", "push heads/main", f"if rewound, {ADMIN}"),
     ],
 )
-def test_a_rule_refuses_only_the_updates_that_it_restricts(protect: dict[str, Any], who: str, wanted: str, answer: str) -> None:
+def test_a_rule_refuses_only_the_restricted_updates(protect: dict[str, Any], who: str, wanted: str, answer: str) -> None:
     assert told(protect, who, wanted) == answer
 
 
@@ -117,7 +117,7 @@ def test_adding_a_rule_never_allows_more_updates(some: dict[str, Any], more: dic
         assert few.if_rewound.keys() <= many.if_rewound.keys() | many.anyway.keys()
 
 
-def test_a_rule_also_covers_a_ref_that_would_shadow_the_protected_ref():
+def test_a_rule_also_applies_to_refs_that_could_shadow_the_protected_ref():
     rules = {pattern: {"push": ["admin"]} for pattern in ("refs/heads/release/*", "refs/meta/*", "refs/heads/tags/*")}
     found = judged(rules, "bob-write", "create release/1", "create meta/config", "delete bugs/1", "create tags/v1")
     assert found.anyway.keys() == {"refs/release/1", "refs/meta/config"}

@@ -1,4 +1,4 @@
-"""``Reach`` must cover every name that the rules let a client read, or listings would omit repositories."""
+"""``Reach`` must include every name that a client may read. Otherwise listings would omit repositories."""
 
 from itertools import product
 
@@ -21,7 +21,7 @@ RECORDS = {
 }
 
 
-def test_the_parts_cover_each_readable_name_once_and_in_order():
+def test_a_reach_lists_each_readable_name_once_and_in_order():
     access = Snapshot(RECORDS, groups={"ada": ["team"]})
     prefixes = ["", *(f"{owner}/" for owner in OWNERS)]
     for holder, prefix, after in product(("", "ada", "bob", "bob/c"), prefixes, ["", *NAMES]):

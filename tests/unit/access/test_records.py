@@ -1,4 +1,4 @@
-"""Tests what a record may contain, and how its tag is named."""
+"""Tests the allowed contents of a record, and the name of its tag."""
 
 import json
 from types import SimpleNamespace
@@ -86,7 +86,7 @@ def test_invalid_json_is_refused(blob: bytes) -> None:
 
 
 @pytest.mark.parametrize(("name", "tag"), [("ada", "refs/tags/owner/ada"), ("acme/web", "refs/tags/repo/acme/web")])
-def test_a_records_tag_is_named_after_the_record(name: str, tag: str) -> None:
+def test_the_tag_of_a_record_is_named_after_the_record(name: str, tag: str) -> None:
     assert tag_of(name) == tag
     assert name_of(tag) == name
 
@@ -102,7 +102,7 @@ def test_a_records_tag_is_named_after_the_record(name: str, tag: str) -> None:
         "refs/heads/owner/a",
     ],
 )
-def test_other_refs_are_not_records(tag: str) -> None:
+def test_unrelated_refs_are_not_treated_as_records(tag: str) -> None:
     with pytest.raises(NameRefused):
         name_of(tag)
 

@@ -1,4 +1,4 @@
-"""Which refs a pattern matches, which patterns overlap, and which cluster level they need."""
+"""Tests ref patterns: matching, overlap, and the required cluster level."""
 
 import re
 from itertools import product
@@ -37,7 +37,7 @@ def test_a_pattern_matches_the_documented_branches(pattern: str, matched: str, o
     assert [branch for branch in f"{matched} {others}".split() if matches(pattern, branch)] == matched.split()
 
 
-def test_matching_and_overlap_agree_with_a_backtracking_expression() -> None:
+def test_matching_and_overlap_checks_agree_with_a_regular_expression() -> None:
     names = ["".join(each) for length in range(7) for each in product("ab/", repeat=length)]
     matched = {}
     for pieces in product(("a", "b/", "*a", "*/", "/**/"), ("", "*b", "/**/a"), ("", "a", "*")):
@@ -90,7 +90,7 @@ def test_only_plain_patterns_are_stored_below_level_3(pattern, tmp_path) -> None
             check_level(record, 2)
 
 
-def test_a_branch_rule_covers_shadowing_refs_but_not_tags_or_other_branches() -> None:
+def test_a_branch_rule_applies_to_shadowing_refs_but_not_to_unrelated_refs() -> None:
     rules = {"refs/heads/*/live": {"push": ["admin"]}}
     refs = ("heads/eu/live", "eu/live", "heads/live", "tags/live", "notes/live")
     assert [ref for ref in refs if told(rules, "bob-all", f"create {ref}")] == ["heads/eu/live", "eu/live"]

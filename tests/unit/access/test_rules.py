@@ -1,4 +1,4 @@
-"""Tests the access policy: each rule with a table of cases, and the whole policy against a slow model."""
+"""Tests each access rule with a table of cases, and compares the whole policy with a slow reference model."""
 
 from collections.abc import Iterator
 from datetime import timedelta
@@ -115,7 +115,7 @@ def test_history_identifies_a_client_by_its_token_name() -> None:
     assert names == ["bob/all", "acme/web/read", "operator/node-1", "anonymous"]
 
 
-def test_a_token_works_until_its_last_day_ends() -> None:
+def test_a_token_is_valid_through_the_end_of_its_expiry_date() -> None:
     token = {"sha256": shows("old").sha256, "ends": NOW.date().isoformat()}
     world = access({"bob": {"kind": "user", "tokens": {"old": token}}})
     assert decide(world, shows("old"), NOW, Right.ADMIN, check_name("bob")).answer is Ruling.FORBIDDEN
@@ -124,7 +124,7 @@ def test_a_token_works_until_its_last_day_ends() -> None:
     assert (late.answer, late.reason) == (Ruling.UNIDENTIFIED, "the token bob/old ended on 2027-06-01: use another one")
 
 
-def test_a_disabled_account_has_no_rights_but_its_repository_tokens_work() -> None:
+def test_repository_tokens_still_work_after_the_owner_is_disabled() -> None:
     world = access({"bob": user("bob", disabled=True), "bob/x": {"public": True, "tokens": tokens("bob/x", "write")}})
     decision = decide(world, shows("bob-all"), NOW, Right.FETCH, check_name("bob/x"))
     assert decision.answer is Ruling.UNIDENTIFIED
@@ -132,7 +132,7 @@ def test_a_disabled_account_has_no_rights_but_its_repository_tokens_work() -> No
     assert asked("bob/x-write", Right.WRITE, "bob/x", world) is Ruling.ALLOWED
 
 
-def test_repo_access_lists_each_holder_with_its_role_and_the_reason() -> None:
+def test_the_access_list_of_a_repository_shows_each_holder_with_a_role_and_a_reason() -> None:
     records = {
         "ada": user("ada", admin=True),
         "bob": user("bob"),
@@ -164,7 +164,7 @@ def test_rights_agree_with_the_slow_model(world: World, account: str, repository
 
 
 @given(worlds, st.sampled_from(REPOSITORIES))
-def test_repo_access_agrees_with_the_slow_model(world: World, repository: str) -> None:
+def test_the_access_list_of_a_repository_agrees_with_the_slow_model(world: World, repository: str) -> None:
     """Accounts that have only public access may be left out."""
     told = {who: str(may) for who, may, _ in roles_of(access(world), RepoId(repository), NOW)}
     for account in ACCOUNTS:

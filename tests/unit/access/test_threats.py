@@ -17,7 +17,7 @@ from tests.unit.access.worlds import ACCOUNTS, GROUPS, REPOSITORIES, World, worl
 
 
 def after(world: Snapshot, patch: dict[str, object]) -> Snapshot:
-    """Returns the snapshot after a patch, with the records encoded as they are in the register."""
+    """Applies a patch and returns the new snapshot. The records use the register's encoding."""
     changed = edited(world, patch)
     return world.updated({tag_of(name): None if record is None else encode(record) for name, record in changed.items()})
 
@@ -88,7 +88,7 @@ def test_a_token_cannot_create_a_token_with_more_rights(world: World, maker: str
 
 @given(worlds, st.sampled_from([*ACCOUNTS, *GROUPS, *REPOSITORIES]), st.sampled_from(list(Right)[1:]))
 def test_access_is_denied_by_default(world: World, on: str, right: Right) -> None:
-    """Without records a client has no rights. On a repository that has no record, only its owner and admins have rights."""
+    """Without records, a client has no rights. A repository without a record is open only to its owner and to admins."""
     name = check_name(on)
     assert decide(access(world), shows("a guess"), NOW, right, name).answer is Ruling.UNIDENTIFIED
     assert decide(Snapshot(), shows("ada-all"), NOW, right, name).answer is Ruling.UNIDENTIFIED

@@ -18,7 +18,7 @@ def test_any_text_can_be_hashed_as_a_secret() -> None:
     assert len(sha256_of("\udcff é")) == 64
 
 
-def test_a_token_expires_after_its_last_day() -> None:
+def test_a_token_is_invalid_after_its_expiry_date() -> None:
     assert not Token(OLD, ends=NOW.date()).ended(NOW)
     assert Token(OLD, ends=NOW.date()).ended(NOW + timedelta(days=1))
     assert not Token(OLD).ended(datetime.max.replace(tzinfo=UTC))

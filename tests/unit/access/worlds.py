@@ -1,4 +1,4 @@
-"""Random worlds of accounts, groups and repositories, and a slow but obviously correct model of their rights."""
+"""Generates random accounts, groups and repositories, and computes their rights with a slow but obviously correct model."""
 
 from typing import Any
 

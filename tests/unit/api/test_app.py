@@ -1,4 +1,4 @@
-"""Problem documents, request ids, media types, bodies, dispatch to smart HTTP and to the direct endpoint."""
+"""Tests problem documents, request IDs, media types and bodies, and the routing to smart HTTP and the direct endpoint."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -58,7 +58,7 @@ async def test_routing_errors_are_problem_documents(app: Any, method: str, targe
 @pytest.mark.parametrize(
     ("target", "allowed"), [("/repos", "GET, POST"), ("/repos/a/b", "DELETE, GET, PATCH"), ("/health", "GET")]
 )
-async def test_a_405_names_all_methods_of_the_path(app: Any, target: str, allowed: str) -> None:
+async def test_a_405_response_lists_all_allowed_methods(app: Any, target: str, allowed: str) -> None:
     assert (await ask(app, "PUT", target)).headers["allow"] == allowed
 
 
@@ -74,7 +74,7 @@ async def test_an_invalid_request_id_is_replaced(app: Any, given: str) -> None:
     assert len(answer.headers["x-request-id"]) == 16
 
 
-async def test_two_request_ids_are_replaced_by_one(app: Any) -> None:
+async def test_duplicate_request_id_headers_are_replaced_by_a_single_id(app: Any) -> None:
     answer = await ask(app, "GET", "/livez", headers=[("X-Request-Id", "a"), ("X-Request-Id", "b")])
     assert answer.headers["x-request-id"] not in ("a", "b")
 
@@ -164,7 +164,7 @@ async def test_json_with_a_charset_is_accepted(app: Any) -> None:
     assert (await ask(app, "POST", "/repos", body=b'{"repo_id": "a/b"}', headers=headers)).status == 201
 
 
-async def test_a_body_declared_too_large_is_413_before_it_is_read(app: Any) -> None:
+async def test_a_body_with_an_oversized_content_length_gets_413_before_it_is_read(app: Any) -> None:
     headers = [("Content-Type", "application/json"), ("Content-Length", "99999999999999999999")]
     assert (await ask(app, "POST", "/repos", body=[b"{"], headers=headers)).status == 413
 

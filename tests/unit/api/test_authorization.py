@@ -57,7 +57,7 @@ COLUMNS = {
     "operator": "gqo_",
     "limited": "job-write",  # a cluster admin's token that is limited to some refs
 }
-"""Each kind of caller, and the secret that it presents."""
+"""Maps each kind of caller to its secret."""
 
 PATHS = {"{owner}": "acme", "{repo}": "web", "{slug}": "busy", "{transaction_id}": "tx-9", "{hook}": "ci"}
 PATHS |= {"{member}": ME, "{pack}": "pack-0", "{region}": "eu"}
@@ -161,7 +161,7 @@ TABLE = {
 
 
 class NotReached(Exception):
-    """Raised when an authorized request needs a part of the node that the fake does not implement."""
+    """Raised when an authorized request reaches an unimplemented part of the fake node."""
 
 
 class Anything:
@@ -280,7 +280,7 @@ async def test_a_fetch_fails_if_access_is_revoked_before_its_request_ends(
 
 
 async def test_private_and_absent_repositories_are_indistinguishable(service: FakeService, tmp_path: Path) -> None:
-    """The timing must be the same too, so the API's only call to the node must be the access check."""
+    """The timing must also match, so the API may call the node only for the access check."""
     watched = Mock(wraps=service, access=service.access)
     app = app_of(watched, tmp_path)
     for secret in ("", "bob-all"):
@@ -353,7 +353,7 @@ async def log_of(service: FakeService, folder: Path, secret: str, query: str = "
 
 
 @pytest.mark.slow
-async def test_the_access_log_shows_only_records_that_the_caller_may_edit(service: FakeService, tmp_path: Path) -> None:
+async def test_the_access_log_shows_only_records_editable_by_the_caller(service: FakeService, tmp_path: Path) -> None:
     def changed(version: int, name: str, at_ms: int = NOW_MS + 1) -> RecordChange:
         record = WORLD.records[check_name(name)]
         return RecordChange(version, at_ms, "root/all", ME, check_name(name), None, record)

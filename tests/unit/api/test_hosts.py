@@ -36,7 +36,7 @@ async def test_a_request_for_an_unknown_host_is_refused(tmp_path: Path, host: st
             assert not service.calls
 
 
-async def test_git_prints_which_setting_is_missing(tmp_path: Path) -> None:
+async def test_the_error_shown_by_git_names_the_missing_setting(tmp_path: Path) -> None:
     config = make_config(tmp_path)
     app = SmartHttp(FakeService(), config)
     answer = await ask(app, "GET", PATHS[1], headers={"Host": "git.corp", "User-Agent": "git/2.47"})

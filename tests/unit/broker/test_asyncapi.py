@@ -1,4 +1,4 @@
-"""The AsyncAPI document is valid by AsyncAPI's JSON Schema, complete, and strict enough to reject invalid messages."""
+"""The AsyncAPI document conforms to the AsyncAPI schema, is complete, and is strict enough to reject invalid messages."""
 
 import json
 from collections.abc import Iterator
@@ -53,14 +53,14 @@ def test_every_reference_resolves_and_every_reply_is_on_its_channel() -> None:
             assert all(message["$ref"].startswith(f"{channel}/messages/") for message in side["messages"]), name
 
 
-def test_the_documents_queues_match_the_broker_definitions() -> None:
+def test_the_documented_queues_match_the_broker_definitions() -> None:
     made = {queue["name"]: queue["arguments"] for queue in definitions([ONE], {"node-1": "x"}, 1000)["queues"]}
     channels = document()["channels"].values()
     told = {each["bindings"]["amqp"]["queue"]["name"]: each["x-arguments"] for each in channels if "x-arguments" in each}
     assert told == made
 
 
-def test_only_our_headers_and_those_that_rabbitmq_adds_are_allowed() -> None:
+def test_only_gitquorum_and_rabbitmq_headers_are_allowed() -> None:
     one = {"sender": "node-1", "receiver": "node-2", "repository": "a/b", "ballot": "3.node-1.1"}
     many = {"sender": "node-1", "receiver": "node-2", "repositories": ["a/b"], "answers": ["1", "2"], "vote": 2}
     for headers, known, needed in (

@@ -1,4 +1,4 @@
-"""Envelopes round-trip intact, and only the exact bytes that the sender signed are accepted (docs/rules.md, "Signatures")."""
+"""Envelopes round-trip intact, and any change to the signed bytes is refused (docs/rules.md, "Signatures")."""
 
 import json
 from base64 import b64encode
@@ -60,7 +60,7 @@ def test_every_message_kind_has_a_sample_and_a_table_entry() -> None:
     assert len({kind.word for kind in KINDS}) == len(KINDS)
 
 
-def test_an_envelope_is_json_that_a_person_can_read() -> None:
+def test_an_envelope_is_human_readable_json() -> None:
     envelope = json.loads(sealed(prepare(), claim()))
     assert (envelope["v"], envelope["cluster"], envelope["sender"], envelope["receiver"]) == (5, "test", "node-1", "node-2")
     assert (envelope["sent_at_ms"], envelope["life"]["journal"]) == (1_000_000, "journal of node-1")
@@ -102,7 +102,7 @@ def test_messages_are_batched_up_to_one_mebibyte_per_envelope() -> None:
     assert [size < MESSAGES_BYTES_MAX + 1000 for size in sizes] == [True, True, False, True]
 
 
-def test_a_message_that_cannot_be_sealed_is_skipped_and_the_others_are_sent(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unsealable_message_is_skipped_without_affecting_other_messages(caplog: pytest.LogCaptureFixture) -> None:
     too_large = prepare(pack_bytes=12 * 1024 * 1024)
     (envelope,) = codec(ONE).seal_all(TWO, tag_all(claim(), too_large, not_unicode(), refused()))
     assert [tagged.id for tagged in codec(TWO).open(envelope.data).messages] == ["1", "4"]
@@ -152,7 +152,7 @@ def test_only_heartbeats_are_accepted_from_an_older_journal_epoch() -> None:
 
 
 def test_an_envelope_carries_the_journal_epoch_at_the_time_of_sealing() -> None:
-    """A promise is written to the journal before its message is sealed, so the epoch's write count includes that write (M5)."""
+    """A promise is journaled before its message is sealed, so the epoch's write count includes the promise (M5)."""
     sender = codec(ONE)
     for writes in (2, 3):
         sender.origins._epochs.epoch = JournalEpoch(1, "journal", 1, "start", writes)  # type: ignore[attr-defined]
@@ -189,7 +189,7 @@ def test_a_message_for_another_node_or_cluster_is_refused() -> None:
     assert reason_of(codec(TWO, "other"), data) == "wrong cluster"
 
 
-def test_a_replay_to_another_node_is_refused_even_if_the_receiver_field_is_rewritten() -> None:
+def test_an_envelope_replayed_with_a_rewritten_receiver_is_refused() -> None:
     assert reason_of(codec(THREE), changed(sealed(Ping()), receiver="node-3")) == "bad signature"
 
 
@@ -297,7 +297,7 @@ def test_a_correctly_signed_but_invalid_message_is_refused(body: bytes) -> None:
     assert reason_of(codec(TWO), signed_bytes(changed_body)) in ("bad body", "malformed")
 
 
-def test_sender_and_receiver_both_enforce_the_size_limit_of_each_kind() -> None:
+def test_both_sender_and_receiver_enforce_the_size_limit_of_each_message_kind() -> None:
     envelope = json.loads(sealed(Ping()))
     envelope["letters"][0]["body"] = {"pad": "x" * 100_000}
     assert reason_of(codec(TWO), signed(envelope)) == "oversize"
@@ -321,7 +321,7 @@ SEALED = sealed(prepare(pack_bytes=64), claim())
 
 @given(st.integers(0, len(SEALED) - 1), st.integers(1, 255))
 @settings(max_examples=600, deadline=None)
-def test_any_flipped_byte_is_refused(place: int, flip: int) -> None:
+def test_an_envelope_with_any_flipped_byte_is_refused(place: int, flip: int) -> None:
     broken = bytearray(SEALED)
     broken[place] ^= flip
     with pytest.raises(EnvelopeRefused):

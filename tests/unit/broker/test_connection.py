@@ -1,4 +1,4 @@
-"""Brokers in one URL are tried in turn: quickly within a round, and with a growing delay after each failed round."""
+"""The brokers in a URL are tried in quick succession. The delay between rounds grows each time that all brokers fail."""
 
 import asyncio
 import errno
@@ -49,7 +49,7 @@ async def test_the_retry_delay_grows_only_after_all_brokers_have_failed(
 
 
 class Opened:
-    """A session that is open until it is closed."""
+    """A fake session that stays open until ``close`` is called."""
 
     callback_errors = 0
 
@@ -64,7 +64,7 @@ class Opened:
 
 
 async def test_a_connection_that_breaks_during_a_call_is_reopened(monkeypatch: pytest.MonkeyPatch) -> None:
-    """pika raises its own error type if the broker is lost while queues are declared. The link's task must survive it."""
+    """pika raises its own error type if the broker is lost during queue declaration. The link's task must keep running."""
     tries = 0
 
     async def breaks_once(session: Session) -> None:
@@ -109,10 +109,10 @@ async def test_a_problem_is_reported_with_the_broker_that_caused_it() -> None:
     assert link.user == "a"
 
 
-async def test_a_handshake_that_is_never_answered_times_out_on_every_attempt(
+async def test_an_unanswered_handshake_times_out_on_every_attempt(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A paused broker accepts connections but sends nothing. Our timeout must not race with pika's and trip its assertion."""
+    """A paused broker accepts connections but sends nothing. If our timeout raced with pika's, pika would fail an assertion."""
     monkeypatch.setattr(connection, "CONNECT_TIMEOUT_S", 1.0)
     monkeypatch.setattr(connection, "HANDSHAKE_TIMEOUT_S", 0.3)
     problems: list[object] = []
@@ -163,7 +163,7 @@ async def test_an_immediate_reset_is_treated_as_a_refusal(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("turns", range(8))
-async def test_no_connection_is_opened_if_the_session_closes_as_the_dns_lookup_ends(turns, monkeypatch) -> None:
+async def test_closing_a_session_at_the_end_of_a_dns_lookup_opens_no_connection(turns, monkeypatch) -> None:
     loop = asyncio.get_running_loop()
     problems: list[object] = []
     loop.set_exception_handler(lambda _, context: problems.append(context.get("exception")))
@@ -189,7 +189,7 @@ async def test_no_connection_is_opened_if_the_session_closes_as_the_dns_lookup_e
 
 @asynccontextmanager
 async def silent() -> AsyncIterator[tuple[str, asyncio.Semaphore]]:
-    """Listens on a port but never replies. The semaphore counts the connections that the client closed."""
+    """Listens on a port but never replies. The semaphore counts the connections closed by the client."""
     ignore_stalls()
     ended = asyncio.Semaphore(0)
 

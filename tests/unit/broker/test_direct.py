@@ -62,7 +62,7 @@ async def test_a_fetch_does_not_wait_for_ever_for_a_connection(monkeypatch: pyte
 
 
 class Line:
-    """A fake ``HttpPeers`` with one peer, whose responses take ``takes_s`` and are empty."""
+    """A fake ``HttpPeers`` with one peer. The peer returns an empty response after ``takes_s`` seconds."""
 
     peers = (TWO,)
 
@@ -140,7 +140,7 @@ async def test_a_cancelled_response_carries_no_messages() -> None:
 
 
 @simulated
-async def test_the_oldest_held_response_is_sent_when_too_many_are_held() -> None:
+async def test_the_oldest_pending_response_is_sent_when_too_many_are_pending() -> None:
     transport = await transport_over(Line())
     waiting = [asyncio.create_task(transport.receive(REQUEST)) for _ in range(HELD_MAX + 2)]
     await asyncio.sleep(0.1)

@@ -30,7 +30,7 @@ def test_nodes_at_different_levels_exchange_only_heartbeats(levels):
     assert receiver.refused == {"wrong version": 1}
 
 
-def test_a_prepared_node_switches_to_the_new_envelope_version_only_after_receiving_it():
+def test_a_prepared_node_sends_the_new_envelope_version_only_after_receiving_that_version():
     sender, receiver = pair(FINAL, Levels(HIGHEST, HIGHEST))
     assert json.loads(sealed(receiver, claim()))["v"] == 3
     receiver.open(sealed(sender, claim()))

@@ -66,7 +66,7 @@ async def post(peer: HttpPeer, body: bytes = b"{}", most: int = 1000) -> tuple[i
     return await peer.post("/replicate/ping", body, answer_bytes_max=most)
 
 
-async def test_a_connection_is_kept_and_used_again() -> None:
+async def test_a_connection_is_reused() -> None:
     server = Server(OK)
     async with peer_of(server, path="/prefix") as peer:
         for _ in range(3):
@@ -129,7 +129,7 @@ async def test_chunked_and_interim_responses_are_parsed_and_the_connection_is_ke
         b"HTTP/1.0 200 OK\r\nContent-Length: 3\r\n\r\nyes",
     ],
 )
-async def test_a_connection_with_surplus_bytes_or_a_close_header_is_not_used_again(answer: bytes) -> None:
+async def test_a_connection_is_not_reused_after_surplus_bytes_or_a_close_header(answer: bytes) -> None:
     server = Server(answer, OK)
     async with peer_of(server) as peer:
         assert await post(peer) == (200, b"yes")
@@ -246,7 +246,7 @@ async def test_cancelling_a_large_request_leaves_no_unhandled_exception() -> Non
     assert not said
 
 
-async def test_a_large_request_is_sent_at_the_speed_of_the_reader() -> None:
+async def test_a_large_request_is_sent_only_as_fast_as_the_server_reads_it() -> None:
     server = Server(OK)
     body = bytes(range(256)) * 40_000
     async with peer_of(server) as peer:
@@ -256,7 +256,7 @@ async def test_a_large_request_is_sent_at_the_speed_of_the_reader() -> None:
     assert [request.partition(b"\r\n\r\n")[2] for request in server.requests] == [body, body[:5]]
 
 
-async def test_sending_a_large_request_stops_when_it_is_refused_early() -> None:
+async def test_sending_stops_if_the_server_refuses_a_large_request_early() -> None:
     """The server stops reading but does not close the connection."""
     read, over = 0, asyncio.Event()
 

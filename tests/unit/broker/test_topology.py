@@ -1,4 +1,4 @@
-"""The broker topology: what nodes declare, what definitions.json contains, and what a broker user may do."""
+"""Tests the broker topology: the nodes' declarations, the contents of definitions.json, and the broker users' permissions."""
 
 import re
 from base64 import b64decode
@@ -65,7 +65,7 @@ def test_every_queue_has_the_requested_type_and_limits_on_length_bytes_and_age(q
         assert arguments["x-overflow"] == "drop-head"
 
 
-def test_quorum_queues_have_explicit_settings_and_inspection_consumes_no_message() -> None:
+def test_quorum_queues_have_explicit_settings_and_inspecting_them_consumes_nothing() -> None:
     for queue in definitions(MEMBERS, PASSWORDS, 1000, queue_type="quorum")["queues"]:
         arguments, shelf = queue["arguments"], queue["name"] in (INSPECT_QUEUE, DEAD_QUEUE)
         assert arguments["x-delivery-limit"] == (INSPECTIONS_MAX if shelf else DELIVERIES_MAX)
@@ -74,7 +74,7 @@ def test_quorum_queues_have_explicit_settings_and_inspection_consumes_no_message
         assert ("x-dead-letter-strategy" in arguments) == ("x-dead-letter-exchange" in arguments) == (not shelf)
 
 
-def test_the_limits_of_users_and_vhost_are_high_enough_for_the_traffic() -> None:
+def test_the_user_and_vhost_limits_are_high_enough_for_the_traffic() -> None:
     data = emitted()
     limits = {user["name"]: user["limits"] for user in data["users"]}
     for node in MEMBERS:
@@ -87,7 +87,7 @@ def test_the_limits_of_users_and_vhost_are_high_enough_for_the_traffic() -> None
     assert parameter["value"]["max-queues"] == len(data["queues"]) + SPARE_QUEUES_MAX
 
 
-def test_every_queue_that_nodes_consume_has_a_dead_letter_exchange() -> None:
+def test_every_consumed_queue_has_a_dead_letter_exchange() -> None:
     data = {q["name"]: q["arguments"] for q in emitted()["queues"]}
     for node in MEMBERS:
         assert data[inbox(node)]["x-dead-letter-exchange"] == data[replies(node)]["x-dead-letter-exchange"] == DEAD_EXCHANGE
@@ -108,7 +108,7 @@ def matches(binding: str, key: str) -> bool:
     return len(pattern) == len(words) and all(p in ("*", w) for p, w in zip(pattern, words, strict=True))
 
 
-def test_every_message_is_routed_only_to_its_receivers_queue_and_the_inspect_queue() -> None:
+def test_a_message_is_routed_only_to_the_receiver_queue_and_the_inspect_queue() -> None:
     topology = for_cluster(MEMBERS, 1000)
     every = (*topology.bindings, *topology.inspect_bindings)
     for sender in MEMBERS:
@@ -136,7 +136,7 @@ def test_a_message_for_a_node_without_queues_matches_no_binding() -> None:
     assert not [b for b in every if b.source == EXCHANGE and matches(b.key, key)]
 
 
-def test_a_node_has_permissions_only_for_the_resources_that_it_declares() -> None:
+def test_a_node_has_permissions_only_for_its_own_resources() -> None:
     for node in MEMBERS:
         mine = permissions(node)
         part = for_node(node, 1000)
@@ -191,7 +191,7 @@ def test_the_operator_is_read_only_and_has_sole_access_to_the_inspect_queue() ->
     assert entry["configure"] == entry["write"] == "^$"
 
 
-def test_a_member_is_refused_if_it_has_no_password_or_has_the_operators_name() -> None:
+def test_a_member_without_a_password_or_named_like_the_operator_is_refused() -> None:
     with pytest.raises(ValueError, match=r"no broker password for node\.2"):
         definitions(MEMBERS, {"node-1": "x", "node-3": "y"}, 10)
     with pytest.raises(ValueError, match="operator"):

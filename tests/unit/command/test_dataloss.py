@@ -1,4 +1,4 @@
-"""``gitquorum dataloss``: which refs exist only on an unreachable node's disk, and whether unknown losses are possible."""
+"""``gitquorum dataloss`` lists the refs stored only on an unreachable node, and reports whether other losses are possible."""
 
 import shutil
 from dataclasses import replace
@@ -149,7 +149,7 @@ async def test_the_journal_of_an_unreachable_node_reveals_earlier_data_loss(tmp_
     await journal.close()
 
 
-def test_a_log_that_is_reset_during_the_copy_is_copied_again(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_journal_copy_is_repeated_if_the_log_is_reset_meanwhile(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     database, log, folder = tmp_path / "journal.sqlite", tmp_path / "journal.sqlite-wal", tmp_path / "copy"
     folder.mkdir()
     database.write_bytes(b"old")

@@ -1,4 +1,4 @@
-"""No suggested command destroys data. Destructive commands prompt on a terminal, and run without a prompt in scripts."""
+"""Error messages never suggest a destructive command. Destructive commands prompt in interactive use, but not in scripts."""
 
 import io
 import os

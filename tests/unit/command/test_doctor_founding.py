@@ -1,4 +1,4 @@
-"""Tests which cluster ``doctor`` recommends keeping if two clusters were founded separately."""
+"""If two clusters were founded separately, ``doctor`` recommends which one to keep."""
 
 from pathlib import Path
 

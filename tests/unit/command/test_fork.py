@@ -1,4 +1,4 @@
-"""``gitquorum repo fork`` reports the actual cause of a 404: a hidden parent, or another owner's namespace."""
+"""``gitquorum repo fork`` explains a 404: either the parent is hidden, or the target namespace belongs to another owner."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from node.command.repo import repositories as repos
 @pytest.mark.parametrize(
     ("parent", "said"), [(200, "^alice/copy is outside your namespace"), (404, "^alice/web was not found")]
 )
-def test_a_refused_fork_names_one_cause(monkeypatch: pytest.MonkeyPatch, parent: int, said: str) -> None:
+def test_a_refused_fork_reports_a_single_cause(monkeypatch: pytest.MonkeyPatch, parent: int, said: str) -> None:
     monkeypatch.setattr(repos, "write", lambda *_, **__: NodeAnswer(404, {}))
     monkeypatch.setattr(repos, "get", lambda *_: NodeAnswer(parent, {}))
     with pytest.raises(CommandError, match=said):

@@ -50,7 +50,7 @@ def git_password(url):
     return done.stdout.partition("password=")[2].strip()
 
 
-def test_git_receives_the_token_only_for_this_cluster_until_logout(node, login, tmp_path, capsys):
+def test_git_gets_the_token_only_for_this_cluster_and_only_until_logout(node, login, tmp_path, capsys):
     settings = "[credential]\n\thelper = store\n"
     (tmp_path / ".gitconfig").write_text(settings)
     assert login(f"{node.url}/") == login(f"{node.url}/ada/web.git") == Exit.OK
@@ -89,7 +89,7 @@ def test_commands_fail_over_to_another_node_saved_at_login(node, login):
     assert main(["whoami"]) == Exit.OK
 
 
-def test_a_mistyped_folder_does_not_fall_back_to_the_login(node, login):
+def test_a_command_with_a_mistyped_folder_does_not_use_the_saved_login(node, login):
     login(node.url)
     node.asked.clear()
     assert (main(["-C", "stagign", "repo", "delete", "ada/web", "--yes"]), node.asked) == (Exit.NOT_FOUND, [])

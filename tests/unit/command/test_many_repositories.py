@@ -1,4 +1,4 @@
-"""Backups and ``dataloss`` keep their data about each repository in temporary files."""
+"""Backups and ``dataloss`` store their per-repository data in temporary files."""
 
 import json
 from dataclasses import replace
@@ -24,7 +24,7 @@ from node.protocol.recovery.catch_up import HistoryRefused
 from tests.unit.command.backup.test_folder import NAME, SIGNERS, snapshot
 
 
-def test_a_disk_map_iterates_in_order_across_pages_while_it_changes(monkeypatch):
+def test_a_disk_map_iterates_in_order_even_if_modified_between_pages(monkeypatch):
     monkeypatch.setattr("node.command.disk_map.PAGE", 2)
     numbers = DiskMap(int, zip("edcba", range(5), strict=True))
     assert (numbers["a"], numbers.get("z")) == (4, None)
@@ -51,7 +51,7 @@ def test_a_missing_temporary_folder_is_not_blamed_on_the_backup_folder(tmp_path,
         pass
 
 
-def test_keep_removes_nothing_if_the_temporary_folder_is_full(tmp_path, monkeypatch):
+def test_pruning_removes_nothing_if_the_temporary_folder_is_full(tmp_path, monkeypatch):
     def fail(*_):
         raise TemporaryFileFailed(OSError("the disk is full"))
 
@@ -65,7 +65,7 @@ def test_keep_removes_nothing_if_the_temporary_folder_is_full(tmp_path, monkeypa
         assert (folder.numbers(), list(folder.files())) == ([1, 2], [unneeded])
 
 
-def test_the_list_in_a_snapshot_is_verified_but_not_loaded(monkeypatch):
+def test_the_repository_list_in_a_snapshot_is_verified_but_not_loaded(monkeypatch):
     monkeypatch.setattr("node.protocol.recovery.snapshot.REFS_PER_PAGE", 2)
     monkeypatch.setattr("node.protocol.model.certificate.Certificate.flaw", lambda *_: None)
     refs = {"refs/tags/ada": Ref("1" * 40)} | {entry_tag(f"acme/{name}"): Ref("2" * 40) for name in "abc"}
@@ -82,7 +82,7 @@ def test_the_list_in_a_snapshot_is_verified_but_not_loaded(monkeypatch):
             value_in(lines, REGISTER.key, SIGNERS)
 
 
-def test_the_tables_of_a_large_backup_are_kept_and_verified_from_format_3(tmp_path, monkeypatch, capsys):
+def test_a_large_backup_in_format_3_uses_table_files_that_are_verified(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr("node.catalog.repositories.IN_MEMORY_MAX", 0)
     made = snapshot()
     with writing(tmp_path) as folder:
@@ -102,7 +102,7 @@ def test_the_tables_of_a_large_backup_are_kept_and_verified_from_format_3(tmp_pa
     assert (damage["file"], damage["backups"], damage["repositories"]) == (tables[1], [3, 4], ["all repositories"])
 
 
-def test_dataloss_loads_only_the_entries_of_the_list_that_it_reports(monkeypatch):
+def test_dataloss_loads_only_the_list_entries_needed_for_its_report(monkeypatch):
     stays = {"same": "1", "moved": "2", "deleted": "3", "accepted": "4", "recent": "5"}
     disks = {"node-2": {**stays, "moved": "6", "new": "7"}, "node-3": {"same": "0"}}
     del disks["node-2"]["deleted"]

@@ -1,4 +1,4 @@
-"""Tests the requests and the output of ``gitquorum repair``, including for a repository that does not exist."""
+"""Tests the requests and output of ``gitquorum repair``, for both existing and missing repositories."""
 
 from types import SimpleNamespace
 from typing import Any

@@ -48,7 +48,7 @@ class Killed(BaseException):
 
 
 class Machines:
-    """Three dedicated machines. A node learns that a member was removed only by querying a majority."""
+    """Three dedicated machines. A node must query a majority to learn that a member was removed."""
 
     def __init__(self, parent, monkeypatch, capsys):
         made = init_machines(parent, list(URLS.values()), "test", Recorder())["made"]
@@ -254,7 +254,7 @@ def test_a_machine_that_joins_during_a_rotation_gets_both_keys(machines, tmp_pat
     assert [joined[kind].fingerprints for kind in KINDS] == [machines.keys(kind)[0] for kind in KINDS]
 
 
-def test_a_read_only_folder_is_reported_and_can_be_updated_from_its_own_machine(machines, monkeypatch):
+def test_a_read_only_folder_is_reported_and_can_then_be_updated_locally(machines, monkeypatch):
     opened = os.open
 
     def refuse(path, flags, *more):
@@ -272,7 +272,7 @@ def test_a_read_only_folder_is_reported_and_can_be_updated_from_its_own_machine(
     assert len(set(machines.keys("hook"))) == 1
 
 
-def test_ca_rotation_is_refused_if_it_would_have_no_effect_or_disconnect_the_nodes(machines):
+def test_a_ca_rotation_is_refused_if_it_is_useless_or_would_disconnect_nodes(machines):
     machines.configs[2] = machines.configs[2].model_copy(update={"mutual_tls": "off"})
     assert machines.run(1, "ca rotate") == Exit.FAILED
     assert "node-2 cannot take part" in machines.said
@@ -349,7 +349,7 @@ def test_rotating_the_ca_of_a_helm_release_also_replaces_its_tls_key(tmp_path, c
     assert names[0] == names[1]
 
 
-def test_a_chosen_webhook_secret_survives_every_kind_of_rotation(machines):
+def test_a_custom_webhook_secret_survives_every_kind_of_rotation(machines):
     keys = HookKeys(machines.folders[2] / "hook.key")
     box = encrypt_secret("chosen", first := keys.current())
     for step in ("", "--finish --yes", "--now --yes"):

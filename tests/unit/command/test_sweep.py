@@ -1,4 +1,4 @@
-"""``gitquorum repo sweep`` while it waits for the sweep of a large repository."""
+"""Tests ``gitquorum repo sweep`` on a large repository, where the command has to wait."""
 
 from types import SimpleNamespace
 

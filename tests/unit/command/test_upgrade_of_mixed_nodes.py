@@ -1,4 +1,4 @@
-"""``gitquorum upgrade`` while some nodes still run the previous release, which knows only the previous level."""
+"""Tests ``gitquorum upgrade`` while some nodes still run the previous release, which does not support the new level."""
 
 import json
 from types import SimpleNamespace
@@ -14,7 +14,7 @@ OLD = HIGHEST - 1
 
 
 def answer(state, *supported):
-    """Returns the first node's response, in a cluster whose nodes support the given levels."""
+    """Returns the first node's response. ``supported`` lists the level supported by each node."""
     members = [
         {
             "node_id": f"node-{number}",

@@ -12,7 +12,7 @@ from node.command.output import CommandError
 
 
 def wait_for(left: Iterable[int]) -> Mock:
-    """Waits for a fake node and returns the output. Each clock read adds a second. The node is ready when ``left`` yields 0."""
+    """Waits for a fake node until ``left`` yields 0, and returns the output. The clock advances one second per reading."""
     answers = (NodeAnswer(503 if number else 200, {"detail": f"it waits for {number} repositories"}) for number in left)
     with patch.multiple(waiting, get=Mock(side_effect=answers), time=Mock(monotonic=count().__next__), processes=Mock()):
         waiting.wait_serving(Mock(), output := Mock())

@@ -1,4 +1,4 @@
-"""A simulated cluster with accounts and a receiver. Ada is the admin; bob and eve own the repositories under their names."""
+"""A simulated cluster with accounts and a webhook receiver. ada is the admin. bob and eve each own their own namespace."""
 
 import asyncio
 from collections import Counter
@@ -71,7 +71,7 @@ class HookCluster(InProcessCluster):
         return outcome.position.version if outcome.position else 0
 
     def spans(self) -> list[tuple[str, int, int]]:
-        """Returns (repository, from, to) for each event that the receiver accepted."""
+        """Returns (repository, from, to) for each event accepted by the receiver."""
         return [(event["repository"], event["from"], event["to"]) for event in self.receiver.events]
 
 

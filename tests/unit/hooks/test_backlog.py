@@ -21,7 +21,7 @@ def test_a_receiver_that_is_down_for_a_day_is_retried_every_ten_minutes() -> Non
     assert (tries[-1] - tries[-2], len(tries) < 350) == (600, True)
 
 
-def test_a_long_backlog_is_scanned_in_parts_without_omissions() -> None:
+def test_a_long_backlog_is_scanned_completely_in_batches() -> None:
     backlog = Backlog("hook:ci", Hook("https://ci.example.org", ("*",), "ada", 0))
     for number in range(250):
         backlog.moved(RepoId(f"acme/r{number}"), 2, 0)

@@ -1,4 +1,4 @@
-"""What events contain, and which changes produce them."""
+"""Tests the contents of webhook events, and which changes produce events."""
 
 from datetime import UTC, datetime
 from itertools import pairwise
@@ -16,7 +16,7 @@ from tests.unit.hooks.hook_cluster import ADA, BOB, URL, HookCluster
 
 
 @simulated
-async def test_only_pushes_after_a_hook_is_added_produce_signed_events() -> None:
+async def test_a_hook_receives_signed_events_only_for_pushes_made_after_its_creation() -> None:
     async with HookCluster() as world:
         await world.make("bob/Web", "bob/idle", "eve/other")
         for name in ("bob/Web", "bob/Web", "bob/idle"):
@@ -92,7 +92,7 @@ async def test_pushes_are_merged_into_one_event_while_the_receiver_is_down() -> 
 
 
 @simulated
-async def test_a_change_that_moves_no_ref_produces_no_event_and_leaves_no_gap() -> None:
+async def test_a_change_without_ref_updates_produces_no_event_and_leaves_no_gap() -> None:
     async with HookCluster() as world:
         await world.hook("bob/*")
         await world.make("bob/web")
@@ -144,7 +144,7 @@ async def test_excess_refs_and_changes_are_omitted_and_counted(monkeypatch: pyte
 
 
 @simulated
-async def test_statuses_produce_no_event_and_do_not_hide_a_later_push(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_commit_statuses_produce_no_event_and_do_not_hide_a_later_push(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "CHANGES_MAX", 3)
     async with HookCluster() as world:
         await world.make("bob/web")
@@ -159,7 +159,7 @@ async def test_statuses_produce_no_event_and_do_not_hide_a_later_push(monkeypatc
 
 
 @simulated
-async def test_a_deletion_produces_an_event_and_earlier_pushes_are_not_reported() -> None:
+async def test_a_deletion_is_reported_instead_of_the_pushes_before_it() -> None:
     async with HookCluster() as world:
         await world.make("bob/web", "bob/gone")
         await world.hook("bob/*")

@@ -1,4 +1,4 @@
-"""The request to a receiver, over real sockets."""
+"""Tests requests to a webhook receiver over real sockets."""
 
 import asyncio
 import ssl
@@ -92,7 +92,7 @@ async def test_nothing_is_sent_to_a_receiver_with_an_untrusted_certificate(recei
     ],
     ids=lambda value: str(value)[:30],
 )
-async def test_retry_after_may_be_seconds_or_a_date_relative_to_the_receivers_clock(receivers, monkeypatch, value, seconds):
+async def test_retry_after_accepts_seconds_or_a_date_and_uses_the_clock_of_the_receiver(receivers, monkeypatch, value, seconds):
     monkeypatch.setattr("http.server.BaseHTTPRequestHandler.date_time_string", lambda _: "Sun, 06 Nov 1994 08:49:37 GMT")
     with HttpReceiver(lambda posted: (503, {"Retry-After": value})) as receiver:
         reception = await receivers.post(receiver.url, {}, b"{}")

@@ -133,7 +133,7 @@ async def test_no_hook_receives_events_of_the_access_register() -> None:
 
 
 @simulated
-async def test_a_sender_with_stale_rights_sends_no_events_for_a_new_repository() -> None:
+async def test_a_sender_with_stale_access_records_sends_no_events_for_a_new_repository() -> None:
     async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
@@ -151,8 +151,8 @@ async def test_a_sender_with_stale_rights_sends_no_events_for_a_new_repository()
 
 
 @simulated
-async def test_access_to_a_recreated_repository_reveals_no_events_of_the_deleted_one() -> None:
-    """The sender sees the rights on the new repository, but has a pending event from the deleted repository."""
+async def test_access_to_a_recreated_repository_does_not_expose_events_of_its_predecessor() -> None:
+    """The sender already has the new repository's access records, but still has a pending event from the deleted repository."""
     async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})

@@ -1,4 +1,4 @@
-"""Which node sends events, and when, while receivers and nodes fail."""
+"""Tests which node sends webhook events, and when, during failures of receivers and nodes."""
 
 from collections import Counter
 
@@ -15,7 +15,7 @@ MANY = [f"bob/r{number}" for number in range(30)]
 
 
 @simulated
-async def test_another_node_continues_where_a_dead_sender_stopped() -> None:
+async def test_another_node_takes_over_when_the_sender_dies() -> None:
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
@@ -95,7 +95,7 @@ async def test_events_are_repeated_only_if_several_nodes_lose_their_delivery_mar
 @pytest.mark.slow
 @pytest.mark.parametrize(("away_s", "tries_max", "back_s"), [(60, 170, 5), (300, 340, 13)])
 @simulated
-async def test_an_unavailable_receiver_is_retried_rarely_and_catches_up_quickly(
+async def test_an_unavailable_receiver_is_retried_infrequently_and_catches_up_after_recovery(
     away_s: int, tries_max: int, back_s: int
 ) -> None:
     async with HookCluster() as world:
@@ -122,7 +122,7 @@ async def test_an_unavailable_receiver_is_retried_rarely_and_catches_up_quickly(
 @pytest.mark.slow
 @pytest.mark.parametrize("bad", [1, 2])
 @simulated
-async def test_failing_events_of_some_repositories_do_not_delay_other_repositories(bad: int) -> None:
+async def test_failed_deliveries_for_some_repositories_do_not_delay_other_repositories(bad: int) -> None:
     async with HookCluster() as world:
         good, *others = [name for name in MANY if world.sender(name) == A]
         await world.hook("bob/*")
@@ -173,7 +173,7 @@ async def test_hanging_receivers_do_not_delay_pushes_or_other_hooks() -> None:
 
 
 @simulated
-async def test_nothing_is_read_or_queried_without_hooks_or_new_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_sender_does_no_work_unless_there_are_hooks_and_new_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     async with HookCluster() as world:
         sender, calls = world[A].runtime.hooks, Counter[str]()
         one_round, page = sender._round, sender.page
@@ -208,7 +208,7 @@ async def test_nothing_is_read_or_queried_without_hooks_or_new_changes(monkeypat
 
 
 async def pause_by(world, status):
-    """Responds to one event with ``status``, then pushes so that every sender has an event. Later events are accepted."""
+    """Answers one event with ``status``, and accepts later events. Then pushes, to give every sender a pending event."""
     await world.make(*MANY[:9])
     assert len({world.sender(name) for name in MANY[:9]}) == 3
     await world.hook("bob/*")

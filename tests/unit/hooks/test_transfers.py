@@ -1,4 +1,4 @@
-"""Tests which events webhooks receive when a repository is transferred to another owner."""
+"""Tests the webhook events that are sent when a repository is transferred to another owner."""
 
 import asyncio
 import json
@@ -48,7 +48,7 @@ async def test_a_hook_of_the_new_owner_receives_only_pushes_made_after_the_trans
     [(BOB, "bob/*", ["after"]), (ADA, "*", ["abroad", "after"]), (ADA, "bob/web", ["abroad", "after"])],
 )
 @simulated
-async def test_a_hook_skips_pushes_made_while_it_did_not_cover_the_repository(by, pattern, told):
+async def test_a_hook_skips_pushes_made_while_the_repository_was_outside_its_scope(by, pattern, told):
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.service.hooks.add(by, "ci", URL, [pattern], "github")

@@ -1,4 +1,4 @@
-"""Anti-entropy in simulated time: it finds missed changes, sets divergent replicas aside, and is cheap when idle."""
+"""Tests anti-entropy in simulated time. It must find missed changes, set divergent replicas aside, and be cheap when idle."""
 
 import asyncio
 
@@ -30,7 +30,7 @@ async def test_nodes_that_agree_compare_only_the_root_hash() -> None:
 
 @simulated
 async def test_a_missed_change_is_found_and_fetched() -> None:
-    """The follower's bookmark is already past the change, as if a page of summaries had been lost."""
+    """Simulates a lost page of summaries by moving the follower's bookmark past the change."""
     async with InProcessCluster(**OFTEN) as cluster:
         await cluster.create()
         await cluster.push(A, 1)

@@ -1,4 +1,4 @@
-"""Following a peer's journal: from the last bookmark, or from the beginning if the journal was replaced."""
+"""A node reads a peer's journal from the last bookmark, or from the beginning if the journal was replaced."""
 
 import asyncio
 from dataclasses import replace
@@ -46,7 +46,7 @@ class Peer:
 
 @simulated
 async def test_the_journal_of_a_rejoined_peer_is_read_from_the_beginning() -> None:
-    """A rejoined journal reuses the sequence numbers of dropped rows, so it may not appear to have grown."""
+    """After a rejoin, the journal reuses the sequence numbers of dropped rows, so new rows may go unnoticed."""
     peer, nobody_is_loaded = Peer(), None
     lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
@@ -62,7 +62,7 @@ async def test_the_journal_of_a_rejoined_peer_is_read_from_the_beginning() -> No
 
 
 @simulated
-async def test_a_reply_from_the_old_incarnation_is_not_attributed_to_the_new_one() -> None:
+async def test_a_reply_from_an_old_incarnation_is_not_attributed_to_the_new_incarnation() -> None:
     peer, nobody_is_loaded = Peer(), None
     lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
@@ -101,7 +101,7 @@ async def test_heartbeat_summaries_are_ignored_if_the_peer_has_a_new_incarnation
 @pytest.mark.slow
 @pytest.mark.parametrize("read_s", [0, 4])
 @simulated
-async def test_heartbeats_detect_a_missed_push_and_are_not_delayed_by_a_slow_disk(read_s: float) -> None:
+async def test_heartbeats_reveal_a_missed_push_even_if_the_disk_is_slow(read_s: float) -> None:
     async with Placed(6, anti_entropy_interval_s=3600.0) as cluster:
         await cluster.settle(2)
         asked = []
@@ -127,7 +127,7 @@ async def test_heartbeats_detect_a_missed_push_and_are_not_delayed_by_a_slow_dis
 
 
 @simulated
-async def test_a_heartbeat_that_reveals_a_rollback_gets_no_summaries() -> None:
+async def test_a_rolled_back_peer_gets_no_summaries_in_reply_to_its_heartbeat() -> None:
     async with Placed() as cluster:
         await cluster.settle(2)
         peers = cluster[cluster.second].runtime.cluster.peers
@@ -156,7 +156,7 @@ async def test_a_removed_peer_no_longer_counts_as_being_ahead() -> None:
 
 
 @simulated
-async def test_a_node_is_not_marked_as_behind_because_its_first_query_failed() -> None:
+async def test_a_failed_first_query_does_not_mark_a_node_as_behind() -> None:
     peer, followed = Peer(), MemoryJournal(B).followed
     lag_detector = LagDetector(peer, None, None, followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
@@ -174,7 +174,7 @@ async def test_a_node_is_not_marked_as_behind_because_its_first_query_failed() -
 def test_an_unreadable_repository_does_not_block_lag_detection_for_other_repositories(
     fault: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise every heartbeat would request the same page, and repositories from that page onward would never catch up."""
+    """Otherwise every heartbeat would request the same page, and repositories on that page or later would never catch up."""
     monkeypatch.setattr("node.service.cluster.peer_requests.SUMMARY_PAGE", 4)
 
     @simulated

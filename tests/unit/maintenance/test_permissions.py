@@ -18,7 +18,7 @@ from tests.support.waiting import until
 
 @pytest.fixture
 def denied(monkeypatch):
-    """Paths that appear to belong to another user. File modes would not work, because tests may run as root."""
+    """Simulates paths owned by another user. Setting file modes would not work, because tests may run as root."""
     paths, real_open, real_access, me = set(), os.open, os.access, os.geteuid()
 
     def open_(path, *args, **kwargs):
@@ -78,7 +78,7 @@ async def test_a_journal_of_another_user_is_reported_and_left_in_place(tmp_path,
     assert os.listdir(tmp_path / ".journal") == ["journal.sqlite"]
 
 
-def test_the_error_for_a_file_that_cannot_be_created_names_its_folder(tmp_path):
+def test_the_error_names_the_folder_if_a_file_cannot_be_created(tmp_path):
     (folder := tmp_path / "alice/project.git/refs").mkdir(parents=True)
     said = str(refusal(OSError(errno.EACCES, "Permission denied", f"{folder}/main.lock")))
     assert said.startswith("permission denied: alice/project.git/refs;")

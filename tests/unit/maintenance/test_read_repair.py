@@ -1,4 +1,4 @@
-"""An operation that finds damage reports it and waits for the repair. Unconfirmed client reports trigger only a few checks."""
+"""An operation that finds damage reports it and waits for the repair. Checks triggered by clients are rate-limited."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
@@ -28,7 +28,7 @@ def read_repair(cluster: InProcessCluster) -> ReadRepair:
 
 
 def damaged_pack(cluster: InProcessCluster, *, noticed: bool, node: NodeId = B) -> str:
-    """Corrupts a pack and returns its name. With ``noticed``, the file's stat reveals the damage."""
+    """Corrupts a pack and returns its name. If ``noticed`` is set, the damage is detectable with ``stat``."""
     store = cluster[node].store
     packs = store.repositories[str(NAME)].packs
     sha256 = next(iter(packs))
@@ -45,7 +45,7 @@ async def applied(cluster: InProcessCluster) -> Register:
 
 
 @simulated
-async def test_a_fetch_waits_for_the_repair_of_a_modified_file_while_voting_continues() -> None:
+async def test_voting_continues_while_a_fetch_waits_for_a_repair() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster[C].crash()  # B's vote is needed
@@ -113,7 +113,7 @@ async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
 
 @pytest.mark.parametrize("damaged", [False, True])
 @simulated
-async def test_a_slow_first_check_refuses_no_push_and_still_finds_damage(monkeypatch, damaged) -> None:
+async def test_a_slow_first_check_finds_damage_without_refusing_pushes(monkeypatch, damaged) -> None:
     monkeypatch.setattr("node.maintenance.repair.replica_check.PAUSED_REFS_MAX", 0)
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -165,8 +165,8 @@ async def test_a_folder_deleted_during_a_repair_is_detected_by_the_next_check() 
 
 
 @simulated
-async def test_a_pack_whose_repair_was_interrupted_is_read_again() -> None:
-    """The pack's length is right, so a quick check would leave the wrong bytes in place."""
+async def test_a_pack_is_read_again_after_an_interrupted_repair() -> None:
+    """The pack has the correct length, so a quick check would miss the corrupt bytes."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster[B].journal.flush()
@@ -311,7 +311,7 @@ async def test_client_input_echoed_by_git_is_not_mistaken_for_damage() -> None:
 
 
 @simulated
-async def test_checks_after_disk_errors_never_wait_for_client_triggered_checks() -> None:
+async def test_checks_caused_by_disk_errors_never_wait_for_checks_caused_by_clients() -> None:
     """Otherwise a client could block all damage checks by repeating a fetch in each of 64 large repositories."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -360,7 +360,7 @@ async def test_failing_requests_do_not_postpone_the_next_repair_attempt() -> Non
         await pushed(cluster)
         damaged_pack(cluster, noticed=True)
         cluster.network.down |= {A, C}
-        for _ in range(10):  # uses pushes, because reads are refused as soon as the replica is set aside
+        for _ in range(10):  # pushes, not reads: a set-aside replica refuses reads
             with pytest.raises(ReadUnavailable):
                 await read_repair(cluster).ensure_intact(await applied(cluster))
         cluster.network.down.clear()
@@ -388,8 +388,8 @@ async def test_damage_found_by_two_checks_is_repaired_once() -> None:
 
 
 @simulated
-async def test_a_pack_of_a_deleted_repository_is_not_restored_into_the_recreated_repository() -> None:
-    """If the old pack were restored, this node would accept a push that depends on objects that no other node has."""
+async def test_a_repair_does_not_restore_an_old_pack_into_a_recreated_repository() -> None:
+    """If the old pack were restored, this node would accept pushes that depend on objects missing from all other nodes."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
@@ -412,7 +412,7 @@ async def test_a_pack_of_a_deleted_repository_is_not_restored_into_the_recreated
 
 
 @simulated
-async def test_a_refusal_for_unknown_objects_does_not_wait_for_a_full_check() -> None:
+async def test_a_request_for_unknown_objects_is_refused_without_waiting_for_a_full_check() -> None:
     """If the request waited for the check, the client would be told that an intact repository "is being repaired"."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -441,7 +441,7 @@ async def test_a_bug_in_a_check_does_not_cause_requests_to_be_refused() -> None:
 
 @simulated
 async def test_a_fetch_is_served_even_if_the_folder_was_just_removed() -> None:
-    """A node does not check thousands of files before each fetch. Even so, the client must not get a 404."""
+    """Checking thousands of files before each fetch would be too slow, but the client still must not get a 404."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         del cluster[B].store.repositories[str(NAME)]
@@ -471,7 +471,7 @@ async def test_a_damaged_ref_is_repaired_without_checking_every_pack() -> None:
 
 
 @simulated
-async def test_a_fetch_reuses_only_file_checks_that_began_after_it_arrived() -> None:
+async def test_a_fetch_reuses_only_file_checks_started_after_its_arrival() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
 
@@ -505,7 +505,7 @@ async def test_the_report_on_many_lost_packs_is_short() -> None:
 
 
 @simulated
-async def test_a_pack_that_is_lost_again_while_it_is_repaired_is_downloaded_again() -> None:
+async def test_a_pack_lost_during_its_repair_is_downloaded_again() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
@@ -523,7 +523,7 @@ async def test_a_pack_that_is_lost_again_while_it_is_repaired_is_downloaded_agai
 
 
 @simulated
-async def test_a_fetch_that_waited_never_reads_a_recreated_repository_of_the_same_name() -> None:
+async def test_a_delayed_fetch_never_reads_a_recreated_repository_of_the_same_name() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         allowed = await applied(cluster)
@@ -534,7 +534,7 @@ async def test_a_fetch_that_waited_never_reads_a_recreated_repository_of_the_sam
 
 
 @simulated
-async def test_data_that_git_read_from_a_damaged_pack_never_reaches_a_client() -> None:
+async def test_data_from_a_damaged_pack_never_reaches_a_client() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         runs = count()

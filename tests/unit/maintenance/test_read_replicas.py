@@ -41,7 +41,7 @@ async def test_each_repository_has_one_non_voting_replica_in_the_other_region():
 
 @pytest.mark.slow
 @simulated
-async def test_heartbeats_announce_a_change_whose_commit_message_was_lost():
+async def test_heartbeats_announce_a_change_if_its_commit_message_was_lost():
     async with Regions() as cluster:
         lost = cluster.lose(lambda _, to, message: to in cluster.far and isinstance(message, Commit))
         await cluster.advance(2)
@@ -87,7 +87,7 @@ async def test_a_bounded_read_is_served_locally_only_within_its_staleness_bound(
 
 
 @simulated
-async def test_a_bounded_read_honors_the_version_that_its_client_has_seen():
+async def test_a_bounded_read_honors_the_minimum_version_of_its_client():
     async with Regions() as cluster:
         await cluster.main(cluster.replica, Bounded(10))
         await cluster.advance(2)
@@ -113,7 +113,7 @@ async def test_reads_are_routed_to_the_nearest_copy_and_writes_to_the_voters():
 
 
 @simulated
-async def test_read_replicas_are_updated_after_a_count_change_a_drain_or_a_deletion():
+async def test_read_replicas_are_added_and_removed_as_the_cluster_changes():
     async with Regions() as cluster:
         for count, holders in ((2, cluster.far), (0, []), (1, [cluster.replica])):
             await cluster.place(read_replicas=count)
@@ -130,7 +130,7 @@ async def test_read_replicas_are_updated_after_a_count_change_a_drain_or_a_delet
 
 
 @simulated
-async def test_a_node_with_a_full_disk_routes_reads_to_the_home_region_instead_of_copying():
+async def test_a_node_with_a_full_disk_forwards_reads_instead_of_storing_a_replica():
     async with Regions() as cluster:
         full = cluster[cluster.neighbor]
         full.store.free_bytes = lambda: 0
@@ -209,7 +209,7 @@ async def test_a_wrong_region_is_refused_and_changes_nothing():
     ("down_s", "ahead_ms", "serves"), [(10, 0, True), (130, 0, False), (10, -1_000_000, False), (130, -80_000, False)]
 )
 @simulated
-async def test_a_node_restarted_in_a_partition_uses_stored_rights_until_they_expire(down_s, ahead_ms, serves):
+async def test_a_node_restarted_during_a_partition_uses_its_stored_access_records_until_they_expire(down_s, ahead_ms, serves):
     async with Regions(access_max_age_s=120) as cluster:
         box = cluster[cluster.replica]
         await cluster.settle(60)

@@ -1,4 +1,4 @@
-"""Which replica moves the nodes start automatically, and the limits on those moves."""
+"""Tests when nodes move replicas automatically, and the limits on those moves."""
 
 import asyncio
 
@@ -90,7 +90,7 @@ async def test_changing_the_replica_count_affects_repositories_but_not_access_re
 
 
 @simulated
-async def test_a_node_receives_two_copies_at_a_time_at_a_limited_rate():
+async def test_a_node_receives_at_most_two_copies_at_a_time_and_limits_their_rate():
     async with Placed(move_bytes_per_s=1024**2) as cluster:
         await cluster.begin_move()
         await cluster.moved()
@@ -120,7 +120,7 @@ async def test_a_nearly_full_node_accepts_copies_for_a_drain_but_not_for_rebalan
 
 
 @simulated
-async def test_a_drain_also_moves_a_listed_repository_whose_creation_failed(monkeypatch):
+async def test_a_drain_also_moves_a_repository_that_is_listed_but_was_never_created(monkeypatch):
     async with Placed() as cluster:
         monkeypatch.delattr(Catalog, "ids")  # the rebalancer must find the entry without reading the whole list
         name = RepositoryName("acme", "unborn")
@@ -162,7 +162,7 @@ async def test_rebalancing_yields_to_clients_but_a_drain_does_not_wait(monkeypat
 @pytest.mark.slow
 @pytest.mark.parametrize("down", [False, True])
 @simulated
-async def test_moves_yield_to_clients_for_a_limited_time_unless_a_copy_is_missing(monkeypatch, down):
+async def test_a_move_waits_a_limited_time_for_clients_unless_a_copy_is_missing(monkeypatch, down):
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000 if down else 8)
     async with Placed(3) as cluster:

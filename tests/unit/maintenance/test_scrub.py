@@ -37,7 +37,7 @@ async def test_scrub_reports_nothing_for_an_intact_repository() -> None:
 
 
 @simulated
-async def test_a_ref_that_was_changed_on_disk_is_written_again_from_the_journal() -> None:
+async def test_a_ref_modified_on_disk_is_restored_from_the_journal() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
@@ -49,7 +49,7 @@ async def test_a_ref_that_was_changed_on_disk_is_written_again_from_the_journal(
 
 
 @simulated
-async def test_a_changed_pack_is_fetched_by_checksum_and_never_from_a_damaged_copy() -> None:
+async def test_a_modified_pack_is_fetched_again_from_an_intact_copy() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         for node in (A, B):  # only C keeps intact packs
@@ -87,8 +87,8 @@ async def test_a_set_aside_replica_is_repaired_when_a_peer_returns() -> None:
 
 
 @simulated
-async def test_a_damaged_replica_is_readmitted_if_its_repository_was_deleted_meanwhile() -> None:
-    """A set-aside replica must learn of the deletion, or it would wait for packs that no node has any more."""
+async def test_a_damaged_replica_is_readmitted_if_its_repository_has_since_been_deleted() -> None:
+    """A set-aside replica must learn of the deletion. Otherwise it would wait for packs that no longer exist."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         cluster[B].store.repositories[str(NAME)].packs.clear()
@@ -145,7 +145,7 @@ async def test_a_repair_interrupted_by_a_crash_resumes_at_the_next_start() -> No
 
 @simulated
 async def test_the_scrub_repairs_a_replica_that_failed_during_replay() -> None:
-    """The replica was set aside during replay and is not loaded. The scrub must not wait for its last change to be applied."""
+    """The replica was set aside during replay and is not loaded. The scrub must not wait for the replica to apply changes."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         runtime, journal = cluster[B].runtime, cluster[B].journal
@@ -176,7 +176,7 @@ async def test_an_alarm_about_history_is_not_cleared_by_a_repair() -> None:
 
 
 @simulated
-async def test_a_repair_does_not_clear_an_alarm_raised_just_before_it_ends(
+async def test_an_alarm_raised_late_in_a_repair_is_not_cleared(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A repair may clear only the alarm that triggered it."""
@@ -224,7 +224,7 @@ def test_a_damaged_row_is_repaired_within_seconds_of_being_read(part: DamagedPar
 
 
 @simulated
-async def test_a_lost_acceptor_record_needs_a_rejoin_instead_of_a_repair() -> None:
+async def test_a_lost_acceptor_record_requires_a_rejoin_instead_of_a_repair() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damage = JournalDamaged(KEY, DamagedPart.RECORD, "a test says so")
@@ -236,7 +236,7 @@ async def test_a_lost_acceptor_record_needs_a_rejoin_instead_of_a_repair() -> No
 
 
 @simulated
-async def test_a_node_that_rejoined_after_losing_a_record_no_longer_reports_damage() -> None:
+async def test_a_rejoin_clears_the_damage_report_for_a_lost_record() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damage = JournalDamaged(KEY, DamagedPart.RECORD, "a test says so")
@@ -247,7 +247,7 @@ async def test_a_node_that_rejoined_after_losing_a_record_no_longer_reports_dama
 
 
 @simulated
-async def test_a_damaged_journal_is_rebuilt_first_so_that_the_node_rejoins_only_once() -> None:
+async def test_a_damaged_journal_is_rebuilt_before_the_rejoin_to_avoid_a_second_rejoin() -> None:
     """If the node rejoined using the damaged journal, every scrub pass would trigger another rejoin until a restart."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -273,7 +273,7 @@ async def test_a_damaged_journal_is_rebuilt_first_so_that_the_node_rejoins_only_
 
 @simulated
 async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable() -> None:
-    """Otherwise every scrub pass would fail at its first query, and the damage would go unnoticed until it broke a vote."""
+    """Otherwise every scrub pass would fail at its first query, and the damage would go unnoticed until a vote failed."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         integrity = cluster[B].journal.integrity
@@ -293,7 +293,7 @@ async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable(
 
 @simulated
 async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -> None:
-    """The retry must check the journal file, not a repository with an empty name, where it would find no damage."""
+    """The retry must check the journal file. Checking a repository with an empty name instead would find no damage."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -314,7 +314,7 @@ async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -
 
 @simulated
 async def test_no_repair_runs_during_a_rejoin() -> None:
-    """If an operator's repair ran, it would work on rows that are being restored."""
+    """Otherwise an operator's repair would modify rows while they are being restored."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         runtime = cluster[B].runtime
@@ -391,7 +391,7 @@ async def test_a_bug_in_one_repository_does_not_stop_the_scrub_of_others() -> No
 
 
 @simulated
-async def test_a_replica_with_an_internal_error_is_reported_after_a_restart_and_can_be_repaired() -> None:
+async def test_an_internal_error_is_still_reported_after_a_restart_and_can_be_repaired() -> None:
     """The replica must not stay set aside permanently, or be missing from the health report after a restart."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -448,7 +448,7 @@ def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Excep
 
 
 @simulated
-async def test_a_repository_that_git_cannot_check_is_retried_with_growing_delays() -> None:
+async def test_a_failing_git_check_is_retried_with_growing_delays() -> None:
     """Without growing delays, the repository would be read in full every ten minutes, indefinitely."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -465,7 +465,7 @@ async def test_a_repository_that_git_cannot_check_is_retried_with_growing_delays
 
 
 @simulated
-async def test_a_replica_is_still_repaired_after_a_short_rejoin_has_set_it_aside() -> None:
+async def test_a_replica_set_aside_by_a_short_rejoin_is_still_repaired() -> None:
     """The scrub polls once a second, and must also notice a rejoin that begins and ends between two polls."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
@@ -488,7 +488,7 @@ async def test_a_replica_is_still_repaired_after_a_short_rejoin_has_set_it_aside
 
 @simulated
 async def test_a_requested_check_of_one_repository_is_not_throttled() -> None:
-    """Throttling would make an operator wait six minutes for 3 GB."""
+    """With throttling, an operator would wait six minutes for the check of a 3 GB repository."""
     async with InProcessCluster(scrub_bytes_per_s=1024.0) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"L" * 8_000_000)).kind is OutcomeKind.COMMITTED
@@ -576,7 +576,7 @@ async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
 
 @simulated
 async def test_a_repair_is_suspended_during_a_rejoin() -> None:
-    """A concurrent repair would write refs during the restore, and would readmit a replica that the rejoin had set aside."""
+    """A concurrent repair would write refs during the restore, and would readmit the replica before the rejoin was done."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -604,7 +604,7 @@ async def test_a_repair_is_suspended_during_a_rejoin() -> None:
 
 
 @simulated
-async def test_the_journal_is_checked_in_the_first_pass_then_weekly_and_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_journal_is_checked_at_first_and_then_weekly_or_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.maintenance.repair.scrub.THOROUGH_INTERVAL_S", 100.0)
     cluster = InProcessCluster(scrub_interval_s=10.0)
     integrity = cluster[A].journal.integrity

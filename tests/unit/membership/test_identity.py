@@ -1,4 +1,4 @@
-"""A cluster has an identity, so empty, old and foreign data directories cannot split it (I1–I6)."""
+"""A cluster's identity prevents empty, old or foreign data directories from splitting the cluster (I1–I6)."""
 
 import asyncio
 import copy
@@ -60,7 +60,7 @@ async def stopped(cluster):
 
 
 async def grown(cluster):
-    """Grows the cluster from one node to three. Returns the founder's data directory and key folder from before the growth."""
+    """Grows the cluster from one node to three. Returns earlier copies of the founder's data directory and key folder."""
     await pushed(cluster)
     old, key = (await stopped(cluster))[A], copy.copy(cluster[A].key)
     await cluster[A].start()
@@ -76,7 +76,7 @@ async def rejoined(box):
 
 
 @simulated
-async def test_nodes_that_start_before_their_volumes_are_mounted_wait_and_then_resume():
+async def test_a_node_waits_until_its_volume_is_mounted_and_then_resumes():
     async with InProcessCluster() as cluster:
         await pushed(cluster)
         before, volumes = state(cluster[A]).cluster_id, await stopped(cluster)
@@ -151,7 +151,7 @@ async def test_a_founder_is_fenced_if_its_data_predates_the_stored_node_list():
 
 
 @simulated
-async def test_a_founder_is_fenced_for_an_old_journal_but_not_for_a_missing_node_list():
+async def test_an_old_journal_fences_a_founder_but_a_missing_node_list_does_not():
     async with InProcessCluster((A,), replicas=3) as cluster:
         (journal, store, _), _ = await grown(cluster)
         await cluster[A].crash()
@@ -208,7 +208,7 @@ async def test_a_voucher_fences_a_founder_restored_from_a_machine_snapshot():
 @pytest.mark.slow
 @pytest.mark.parametrize("missed", [0, 300])
 @simulated
-async def test_a_founder_that_served_alone_rejoins_and_sets_aside_its_divergent_changes(missed):
+async def test_a_founder_that_ran_alone_sets_its_divergent_changes_aside_when_it_rejoins(missed):
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -231,7 +231,7 @@ async def test_a_founder_that_served_alone_rejoins_and_sets_aside_its_divergent_
 
 
 @simulated
-async def test_a_founder_that_lost_everything_but_its_key_rejoins_the_existing_cluster():
+async def test_a_founder_with_only_its_key_left_rejoins_the_existing_cluster():
     async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
         await restart(cluster[A], key=MemoryFolder())
@@ -266,7 +266,7 @@ async def test_a_voucher_is_valid_only_on_the_node_that_signed_it():
 
 
 @simulated
-async def test_a_cancelled_admission_fences_no_node():
+async def test_a_cancelled_admission_does_not_fence_any_node():
     async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
         cluster.network.cut = {frozenset((B, "node-4"))}

@@ -23,7 +23,7 @@ async def invited(box):
     return invitation, invitation.request(public_text(KEY), HIGHEST, box.clock.wall_ms())
 
 
-async def test_an_invitation_gives_the_shared_keys_to_one_machine(tmp_path):
+async def test_an_invitation_shares_the_keys_with_only_one_machine(tmp_path):
     (tmp_path / "hooks").write_text(secret := "the key of webhooks")
     broker = "amqp://node-1:private@127.0.0.1/gitquorum"
     async with InProcessCluster((A,), access="tokens", hook_key=tmp_path / "hooks", sweep_days=30, amqp_url=broker) as cluster:
@@ -72,7 +72,7 @@ async def test_inviting_a_node_on_another_machine_requires_tls():
 
 
 @simulated
-async def test_a_single_node_refuses_to_grow_if_it_cannot_record_the_growth_durably():
+async def test_a_single_node_refuses_to_add_nodes_if_it_cannot_record_that_durably():
     async with InProcessCluster((A,), access="tokens") as cluster:
         cluster[A].runtime.nodes.outlasts_data = False
         for grow in (cluster.add_node, lambda: invited(cluster[A])):

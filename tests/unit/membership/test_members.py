@@ -1,4 +1,4 @@
-"""A node whose ``members`` setting contradicts the cluster's data does not become ready."""
+"""A node does not become ready if its ``members`` setting contradicts the cluster's data."""
 
 import sqlite3
 from contextlib import closing
@@ -49,7 +49,7 @@ async def test_a_damaged_row_is_not_mistaken_for_an_edited_list(tmp_path):
 
 
 @simulated
-async def test_added_nodes_do_not_join_peers_that_run_with_an_edited_list():
+async def test_added_nodes_do_not_join_peers_with_an_edited_member_list():
     """Earlier releases do not refuse an edited list, and neither does the in-memory journal."""
     cluster = InProcessCluster(FIVE.nodes)
     five, cluster.members = cluster.members, cluster.members[:3]
@@ -70,7 +70,7 @@ async def test_added_nodes_do_not_join_peers_that_run_with_an_edited_list():
 
 
 @simulated
-async def test_new_nodes_do_not_create_a_cluster_until_their_lists_agree():
+async def test_new_nodes_do_not_create_a_cluster_until_their_member_lists_agree():
     cluster = InProcessCluster()
     await cluster[B].start()
     await cluster[C].start()

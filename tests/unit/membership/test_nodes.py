@@ -117,7 +117,7 @@ async def test_a_new_node_is_not_active_until_all_running_nodes_can_reach_it():
 
 
 @simulated
-async def test_one_of_two_simultaneous_drains_is_refused_if_too_few_nodes_would_remain():
+async def test_one_of_two_concurrent_drains_is_refused_to_keep_enough_nodes():
     async with InProcessCluster((A, B, C, D), **QUIET) as cluster:
         ends = await asyncio.gather(cluster.drain(C, A), cluster.drain(D, B), return_exceptions=True)
         assert {type(end) for end in ends} == {type(None), NodeChangeRefused}

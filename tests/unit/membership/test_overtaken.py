@@ -1,4 +1,4 @@
-"""Tests operations that start before a rejoin (or during an abandoned attempt) and are still running when it ends."""
+"""Tests operations that are still running when a rejoin ends. They started before the rejoin or in an abandoned attempt."""
 
 import asyncio
 from dataclasses import replace
@@ -28,7 +28,7 @@ WRONG = Request(TxnId("wrong"), "nobody", B, 1)
 @pytest.mark.slow
 @simulated
 async def test_an_abandoned_attempt_stops_restoring_before_the_next_one_begins() -> None:
-    """Otherwise a slow rescue from the first attempt would drop rows that the second attempt has restored and counted."""
+    """Otherwise a slow rescue in the first attempt would drop rows already restored and counted by the second attempt."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.create(A, OTHER)
@@ -145,7 +145,7 @@ async def test_an_operator_override_is_refused_until_the_node_is_ready_to_restor
 
         tried = journal.epochs.member_record.tried
         runtime.membership.lose("its journal is damaged", first)
-        for _ in range(2):  # before the mark is durable, and after
+        for _ in range(2):  # once before the mark is durable, and once after
             with pytest.raises(RejoinRefused, match="before the rejoin begins"):
                 await runtime.membership.rejoin_from(frozenset({A}))
             await cluster.settle(5)

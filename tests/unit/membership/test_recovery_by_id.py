@@ -1,4 +1,4 @@
-"""Every kind of stored repository can be recovered after losing its majority, so that its dead voters can be removed."""
+"""Any stored repository can be recovered after losing a majority of its voters. The dead voters can then be removed."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -125,7 +125,7 @@ async def test_a_repository_without_content_is_abandoned_and_its_name_is_freed(s
 
 @pytest.mark.slow
 @simulated
-async def test_a_repository_is_not_abandoned_while_its_last_voter_is_only_restarting():
+async def test_a_repository_is_not_abandoned_while_its_last_voter_is_restarting():
     nodes = node_ids(7)
     async with stored_on_abc(nodes) as (cluster, _, key):
         await lose(cluster, A, B, through=D)
@@ -149,7 +149,7 @@ async def test_the_former_names_of_a_recovered_repository_keep_working():
 
 
 @simulated
-async def test_a_stranded_repository_is_reported_with_its_unrestored_voters_and_a_drain_command():
+async def test_the_report_on_a_stranded_repository_lists_unrestored_voters_and_suggests_a_drain():
     async with stored_on_abc() as (cluster, client, key):
         await cluster[A].crash()
         await lose_disk(cluster[B])
@@ -216,7 +216,7 @@ async def test_a_node_that_has_deleted_its_copy_is_not_used_as_a_source():
 
 
 @simulated
-async def test_a_copy_that_is_set_aside_is_reported_and_does_not_block_the_recovery():
+async def test_a_set_aside_copy_is_reported_and_does_not_block_recovery():
     async with stored_on_abc() as (cluster, _, key):
         await lose(cluster, A, B)
         await cluster[C].journal.set_aside(key, SetAside(Cause.HISTORY, "two values"))
@@ -239,7 +239,7 @@ async def test_an_interrupted_recovery_can_finish_even_if_the_source_node_is_los
 
 
 @simulated
-async def test_recovery_copies_more_packs_than_fit_in_one_request():
+async def test_recovery_copies_all_packs_even_if_they_need_several_requests():
     async with stored_on_abc() as (cluster, client, key):
         for new in (2, 3):
             committed(await cluster.push(C, new, new - 1, content=b"%d" % new, name=parse(key)))
@@ -252,7 +252,7 @@ async def test_recovery_copies_more_packs_than_fit_in_one_request():
 
 
 @simulated
-async def test_a_repository_with_lost_history_starts_a_new_history_once_it_is_archived():
+async def test_a_repository_with_lost_history_can_be_recovered_once_it_is_archived():
     async with InProcessCluster(FIVE, replicas=3, access="tokens") as cluster:
         client, key = Client(cluster), "alice/project"
         committed(await client.create(key))

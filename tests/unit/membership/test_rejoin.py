@@ -1,4 +1,4 @@
-"""A node that loses all or part of its journal, or has a duplicate, is detected, fenced and restored automatically (R4)."""
+"""A node is detected, fenced and restored automatically if it loses journal data, or if it is running twice (R4)."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -89,7 +89,7 @@ async def test_a_wiped_node_restores_everything_and_votes() -> None:
 
 @simulated
 async def test_files_deleted_during_a_rejoin_are_fetched_again_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
-    """``rm -rf`` deletes the journal first, and deletes the repository only after the node has restored it (R4.4)."""
+    """``rm -rf`` deletes the journal first. By the time it deletes the repository, the node has already restored it (R4.4)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 3)
@@ -168,7 +168,7 @@ def _protocol(message: object) -> bool:
 
 
 @simulated
-async def test_an_old_copy_of_a_disk_is_detected_from_the_epochs_that_peers_have_seen() -> None:
+async def test_peers_detect_an_old_disk_copy_by_its_epoch() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 2)
@@ -218,7 +218,7 @@ D, E = NodeId("node-4"), NodeId("node-5")
 
 
 async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: InProcessCluster) -> None:
-    """node-1 and node-4 have seen node-2's later epoch, but their heartbeats cannot reach and fence node-2. node-5 is down."""
+    """Nodes 1 and 4 have seen node-2's later epoch, but their heartbeats are lost, so node-2 is not fenced. node-5 is down."""
     await cluster.create(A)
     await pushed(cluster, 1)
     await cluster.settle(2)
@@ -242,7 +242,7 @@ async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: InProces
 
 @simulated
 async def test_a_wiped_node_does_not_restore_from_an_undetected_rolled_back_disk() -> None:
-    """Only nodes 2, 3 and 5 had the push. Nodes 1 and 4 refuse node-2, but node-3 has forgotten node-2's later epoch."""
+    """Only nodes 2, 3 and 5 stored the push. Nodes 1 and 4 refuse node-2, but node-3 no longer knows node-2's later epoch."""
     async with InProcessCluster((A, B, C, D, E)) as cluster:
         await _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster)
         await cluster.settle(10)
@@ -414,7 +414,7 @@ async def test_a_journal_with_damaged_records_is_restored_while_the_node_runs() 
 
 @pytest.mark.parametrize("broken", ["keep_attempt", "clear_rejoining", "replay_once", "restore"])
 def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No timer runs while the node stores an incarnation or clears the rejoin mark. A failure must still restart the rejoin."""
+    """No timer runs while the node stores an incarnation or clears the rejoin mark, yet a failure must restart the rejoin."""
 
     @simulated
     async def rejoins() -> None:
@@ -503,7 +503,7 @@ async def test_a_node_that_is_not_a_member_refuses_enrolment() -> None:
 
 
 @simulated
-async def test_a_node_rejoins_after_a_short_lived_duplicate_has_superseded_it() -> None:
+async def test_a_node_rejoins_after_being_superseded_by_a_short_lived_duplicate() -> None:
     """A second process enrolls with node-2's identity and an empty disk, and stops before it has restored anything. From then
     on, node-1 and node-3 ignore the answers of the healthy node-2.
     """
@@ -511,7 +511,7 @@ async def test_a_node_rejoins_after_a_short_lived_duplicate_has_superseded_it() 
         await cluster.create(A)
         await pushed(cluster, 2)
         await cluster.settle(2)
-        for node in (A, C):  # replays the duplicate's requests from before it stopped
+        for node in (A, C):  # replays the requests of the stopped duplicate
             await cluster[node].runtime.serving.on_question(B, Enrol(2, "a double with an empty disk"))
         await until(lambda: cluster[B].journal.identity.incarnation > 2, 20.0)
         await until(lambda: standing(cluster, B) == "member", 20.0)
@@ -522,7 +522,7 @@ async def test_a_node_rejoins_after_a_short_lived_duplicate_has_superseded_it() 
 
 
 @simulated
-async def test_a_push_that_is_queued_when_a_rejoin_begins_is_answered() -> None:
+async def test_a_queued_push_is_answered_when_a_rejoin_begins() -> None:
     """The rejoin has closed the push's replica, so no state machine is left to answer the push or release its slot."""
     async with InProcessCluster(writes_max=1, repository_writes_max=1) as cluster:
         await cluster.create(A)
@@ -545,7 +545,7 @@ async def test_a_push_that_is_queued_when_a_rejoin_begins_is_answered() -> None:
 
 @simulated
 async def test_two_concurrent_operator_overrides_start_one_attempt() -> None:
-    """With two attempts, the slower attempt would keep running after the rejoin, and supersede the new incarnation."""
+    """With two attempts, the slower one would outlive the rejoin and supersede the new incarnation."""
     async with InProcessCluster() as cluster:
         for node in (B, C):
             await cluster[node].crash()
@@ -562,7 +562,7 @@ async def test_two_concurrent_operator_overrides_start_one_attempt() -> None:
 
 @simulated
 async def test_a_node_that_is_fenced_twice_stops_and_lists_the_possible_causes() -> None:
-    """A second incarnation is granted after the rejoin, but no other process uses the node's identity any more."""
+    """A second incarnation is granted after the rejoin, although the duplicate process is no longer running."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -625,7 +625,7 @@ async def test_a_node_that_lost_only_its_journal_reuses_the_data_on_its_disk() -
 
 
 @simulated
-async def test_a_node_whose_journal_is_gone_stops_answering_and_reports_why() -> None:
+async def test_a_node_stops_answering_and_reports_why_if_its_journal_is_removed() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
@@ -647,7 +647,7 @@ async def test_a_node_whose_journal_is_gone_stops_answering_and_reports_why() ->
 
 
 @simulated
-async def test_a_permanently_stopped_node_does_not_start_over_without_its_journal() -> None:
+async def test_a_permanently_stopped_node_stays_stopped_if_its_journal_is_removed() -> None:
     """The operator may have kept the duplicate node, and removed this node's data directory on purpose."""
     async with InProcessCluster() as cluster:
         runtime, journal = cluster[B].runtime, cluster[B].journal

@@ -1,4 +1,4 @@
-"""In a cluster that lists its repositories, a node that has lost its disk restores them one at a time (P6, P14)."""
+"""If the cluster has a repository list, a node restores its repositories one at a time after losing its disk (P6, P14)."""
 
 from itertools import count
 
@@ -52,7 +52,7 @@ async def main_on(box, name):
 
 
 @simulated
-async def test_a_dead_peer_delays_restoring_only_its_own_repositories():
+async def test_a_dead_peer_delays_only_the_restore_of_repositories_that_it_stores():
     async with InProcessCluster(FIVE, replicas=3) as cluster:
         shared, own, foreign = [await created_on(cluster, *each) for each in ((A, B, C), (C, D, E), (A, D, E))]
         await cluster[B].crash()
@@ -88,7 +88,7 @@ async def test_a_dead_peer_delays_restoring_only_its_own_repositories():
 
 
 @simulated
-async def test_two_lost_voters_do_not_restore_each_other_unless_an_operator_accepts_the_loss():
+async def test_two_wiped_voters_restore_from_each_other_only_if_an_operator_accepts_data_loss():
     async with InProcessCluster(FIVE, replicas=3) as cluster:
         name = await created_on(cluster, A, B, C)
         await cluster[C].crash()
@@ -124,7 +124,7 @@ def test_the_largest_query_for_records_fits_into_one_message():
 
 
 @simulated
-async def test_names_without_a_repository_are_restored_in_bulk(monkeypatch):
+async def test_listed_names_without_a_repository_are_restored_in_bulk(monkeypatch):
     async with InProcessCluster((A, B, C, D), replicas=3) as cluster:
         name, box = await created_on(cluster, A, B, C), cluster[B]
         entries = {f"bob/id-{n}": Entry(Listing((A, B, C) if n % 2 else (A, C, D))) for n in range(100)}
@@ -140,7 +140,7 @@ async def test_names_without_a_repository_are_restored_in_bulk(monkeypatch):
 
 
 @simulated
-async def test_an_accepted_loss_keeps_the_folder_of_a_repository_that_no_source_knows(monkeypatch):
+async def test_a_forced_restore_keeps_the_folder_of_a_repository_unknown_to_its_sources(monkeypatch):
     async with InProcessCluster(replicas=3) as cluster:
         await created_on(cluster, A, B, C)
         tags = {entry_tag("bob/unknown"): msgspec.json.encode(Entry(Listing((A, B, C))))}
@@ -160,7 +160,7 @@ async def test_an_accepted_loss_keeps_the_folder_of_a_repository_that_no_source_
 
 @pytest.mark.parametrize("old_copy", [False, True])
 @simulated
-async def test_a_replaced_voter_relearns_its_replacement_after_losing_its_disk(old_copy):
+async def test_a_replaced_voter_learns_of_the_handover_again_after_losing_its_disk(old_copy):
     async with InProcessCluster((A, B, C, D), replicas=3) as cluster:
         name = await created_on(cluster, A, B, C)
         await cluster.settle(2)

@@ -11,7 +11,7 @@ from tests.unit.membership.test_rejoin_by_repository import COMMITTED, FIVE, D, 
 
 
 @simulated
-async def test_the_recovered_repository_takes_over_the_name_once_it_has_three_voters():
+async def test_a_recovered_repository_gets_the_original_name_once_it_has_three_voters():
     async with InProcessCluster(FIVE, replicas=3) as cluster:
         name = await created_on(cluster, A, B, C)
 

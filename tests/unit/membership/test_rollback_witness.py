@@ -1,4 +1,4 @@
-"""A node with a rolled-back disk is detected even if it cannot reach the peers that saw its later epoch (R4)."""
+"""A rolled-back disk is detected even if all peers that saw the node's later epoch are unreachable (R4)."""
 
 from node.membership.membership import Membership
 from node.protocol.consensus.outcome import OutcomeKind
@@ -29,7 +29,7 @@ async def forget_a_vote(cluster, unaware):
 
 
 @simulated
-async def test_a_starting_node_learns_indirectly_about_epochs_seen_by_an_unreachable_peer(monkeypatch):
+async def test_a_starting_node_learns_the_epochs_of_an_unreachable_witness_through_other_peers(monkeypatch):
     tell = Membership.seen_of_others
     monkeypatch.setattr(Membership, "seen_of_others", lambda self, ping: tell(self, ping) if ping.about else UNSET)
     async with InProcessCluster() as cluster:
@@ -50,7 +50,7 @@ async def test_heartbeats_relay_epochs_seen_by_an_unreachable_peer():
 
 
 @simulated
-async def test_a_promise_from_a_rolled_back_node_is_discarded_when_a_peer_reveals_the_rollback(monkeypatch):
+async def test_a_promise_is_discarded_when_a_peer_reveals_that_its_sender_was_rolled_back(monkeypatch):
     """B, C and E acknowledged a push. D missed the push, but saw B's later epoch. A, B and D must not replace the push."""
     monkeypatch.setattr(Membership, "seen_of_others", lambda *_: UNSET)
     async with InProcessCluster((A, B, C, D, E)) as cluster:

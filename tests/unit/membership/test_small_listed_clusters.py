@@ -1,4 +1,4 @@
-"""Faults in clusters of up to three nodes that list their repositories."""
+"""Tests faults in clusters that have a repository list and at most three nodes."""
 
 import pytest
 
@@ -13,7 +13,7 @@ NEW = {"replicas": 3, "trash_days": 7}
 
 
 async def continue_from_a(cluster):
-    """Wipes B, stops C, and accepts as an operator the loss of any data that is not on A."""
+    """Wipes B and stops C. Then, as an operator, accepts the loss of all data not stored on A."""
     await cluster[B].crash()
     await cluster[C].crash()
     cluster.network.rule = lambda *_: 0.001
@@ -26,7 +26,7 @@ async def continue_from_a(cluster):
 
 
 @simulated
-async def test_a_node_with_a_divergent_list_adopts_the_list_of_the_cluster_after_rejoining():
+async def test_a_rejoin_replaces_a_divergent_repository_list_with_the_list_of_the_cluster():
     async with InProcessCluster(**NEW) as cluster:
         committed(await Client(cluster).create("acme/kept"))
         await cluster[A].crash()
@@ -64,7 +64,7 @@ async def test_a_longer_divergent_list_on_one_node_does_not_override_the_majorit
 
 
 @simulated
-async def test_a_label_that_refers_to_a_lost_list_version_does_not_block_pushes():
+async def test_pushes_continue_if_a_label_refers_to_a_lost_list_version():
     async with InProcessCluster(**NEW) as cluster:
         committed(await Client(cluster).create("acme/web"))
         await cluster.settle(2)
@@ -95,7 +95,7 @@ async def test_a_repository_cannot_be_deleted_or_renamed_without_a_quorum():
 
 
 @simulated
-async def test_a_deletion_is_aborted_if_the_configured_trash_is_not_enabled_yet(monkeypatch):
+async def test_a_deletion_is_aborted_if_the_trash_is_configured_but_not_yet_enabled(monkeypatch):
     async def stalled(*_):
         raise ReadUnavailable("not yet")
 

@@ -62,7 +62,7 @@ async def test_a_refused_finalize_reports_every_obstacle_and_changes_nothing():
     list(product((A, B), ("prepared", "sending", "active"), (False, True), (False, True))),
 )
 @simulated
-async def test_finalize_survives_a_kill_before_and_after_every_step(victim, stage, stored, everyone):
+async def test_finalizing_survives_a_kill_at_any_step(victim, stage, stored, everyone):
     async with at_level_1() as cluster:
         await cluster.create()
         await cluster.push(A, 1)

@@ -29,7 +29,7 @@ def test_a_quorum_may_be_written_as_a_number(tmp_path: Path) -> None:
     assert Config.from_file(write(tmp_path, "quorum = 3")).write_quorum == 3
 
 
-def test_paths_are_relative_to_the_config_file_and_fault_points_are_set_by_name(tmp_path: Path) -> None:
+def test_paths_are_relative_to_the_config_file_and_fault_points_are_named(tmp_path: Path) -> None:
     config = Config.from_file(write(tmp_path, 'fault_points = ["after-accept"]'))
     assert config.data_dir == tmp_path / "data"
     assert config.fault_points == (FaultPoint.AFTER_ACCEPT,)
@@ -43,7 +43,7 @@ def test_a_key_listed_as_both_current_and_retired_is_refused(tmp_path: Path) -> 
         Config.from_file(path)
 
 
-def test_the_url_of_an_issuer_is_kept_verbatim(tmp_path: Path) -> None:
+def test_an_issuer_url_is_not_normalized(tmp_path: Path) -> None:
     """A JWT's issuer must match the configured URL exactly, including any trailing slash."""
     assert Config.from_file(write(tmp_path, f"issuers = [{CORP}]")).issuers[0].url == "https://login.example.org/"
 
@@ -130,7 +130,7 @@ def test_remote_connections_are_allowed_over_tls(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("line", "said"), [("quorum = 1", "a quorum of 1 of 3 is not a majority"), ("port = [", "is not TOML")]
 )
-def test_serve_prints_one_plain_line_and_exits_with_1(tmp_path: Path, line: str, said: str) -> None:
+def test_serve_reports_a_config_error_in_one_line_and_exits_with_1(tmp_path: Path, line: str, said: str) -> None:
     command = [sys.executable, "-P", "-m", "node", "serve", "--config", str(write(tmp_path, line))]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 1
@@ -173,7 +173,7 @@ def test_bad_amqp_urls_are_refused_without_showing_the_password(tmp_path: Path, 
     assert "geheim" not in plain(refused.value)
 
 
-def test_a_configuration_that_is_printed_shows_no_password(tmp_path: Path) -> None:
+def test_printing_a_configuration_shows_no_password(tmp_path: Path) -> None:
     config = Config.from_file(write(tmp_path, 'transport = "amqp"', 'amqp_url = "amqps://a:geheim@h/v"'))
     assert config.amqp_url == "amqps://a:geheim@h/v"
     for shown in (repr(config), str(config), f"{config}"):

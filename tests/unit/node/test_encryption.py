@@ -1,4 +1,4 @@
-"""Detecting disk encryption from the block devices that Linux lists."""
+"""Tests the detection of disk encryption from Linux's list of block devices."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Files parse the same in any encoding and with any line ending. An unusable file is refused, and the error says why."""
+"""Files are parsed identically regardless of encoding and line endings. An unusable file is refused with a reason."""
 
 import json
 

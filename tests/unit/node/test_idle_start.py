@@ -1,4 +1,4 @@
-"""Startup work does not grow with the number of idle repositories. The scrub performs the checks that startup skips."""
+"""Startup work does not grow with the number of idle repositories. Their checks are left to the scrub."""
 
 import asyncio
 import os
@@ -38,7 +38,7 @@ async def running(data_dir: Path) -> AsyncIterator[Subject]:
 
 
 async def work_of_a_start(data_dir: Path, patch: pytest.MonkeyPatch) -> Counter[str]:
-    """Counts the SQLite VM steps during startup, and the file system calls on paths of repositories or owners."""
+    """Counts the work done at startup: SQLite VM steps, and file system calls on repository or owner paths."""
     steps, paths, connect = list[None](), list[object](), sqlite3.connect
 
     def connected(*arguments: Any, **options: Any) -> sqlite3.Connection:

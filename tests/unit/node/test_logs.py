@@ -35,12 +35,12 @@ logging.getLogger("pika").error("callback failed", exc_info=ValueError()); print
 
 
 def test_an_unwritable_log_drops_lines_without_raising() -> None:
-    """A failed log write is counted and never raises (W4)."""
+    """A failed log write is counted, and never raises an exception (W4)."""
     script = "logs.configure(); log.info('a'); logging.error('b'); print(logs.TALLY.dropped)"
     assert run(script, to="2>/dev/full").stdout == "2\n"
 
 
-def test_a_large_log_is_renamed_while_the_process_runs(tmp_path: Path) -> None:
+def test_a_large_log_is_rotated_while_the_process_runs(tmp_path: Path) -> None:
     file = tmp_path / "log"
     script = f"""logs.FILE_BYTES_MAX = 1000; logs.configure(file=Path({str(file)!r}))
 for number in range(100): log.info(str(number))

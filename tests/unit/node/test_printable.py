@@ -46,14 +46,14 @@ def test_a_description_cannot_control_the_terminal_or_forge_a_row(capsys):
 @pytest.mark.parametrize(
     ("text", "cell"), [(RAW, SHOWN), ("x;=1+1;y", "x;'=1+1;y"), ("@SUM(1)", "'@SUM(1)"), ("a\t=1", r"a\t=1"), ("a-b", "a-b")]
 )
-def test_csv_output_escapes_formulas_for_both_separators(capsys, text, cell):
+def test_csv_output_escapes_formulas_regardless_of_the_separator(capsys, text, cell):
     Csv().line(dict.fromkeys(FIELDS, "") | {"what": text})
     lines = capsys.readouterr().out.splitlines()
     assert next(csv.DictReader(lines))["what"] == cell
     assert (f'"{cell}"' in lines[1]) == (";" in text)
 
 
-async def test_a_push_answer_keeps_colors_but_drops_other_control_sequences():
+async def test_a_push_response_keeps_colors_but_drops_other_control_sequences():
     exchange = AsyncMock(started=False)
     refusal = report([], NodeError(RAW), atomic=False, url="")
     await SideBand(exchange, enabled=True, quiet=False).finish(refusal, f"\x1b[31m{RAW}")

@@ -1,4 +1,4 @@
-"""The resources that a node's process reserves at startup."""
+"""Tests the resources reserved by a node's process at startup."""
 
 import resource
 

@@ -1,4 +1,4 @@
-"""A bug in one iteration of a background task ends only that iteration, and /health reports it for a while."""
+"""An exception in a background task aborts only the current iteration. /health reports the error for a while."""
 
 import asyncio
 from collections.abc import Iterator
@@ -48,7 +48,7 @@ async def test_a_failing_background_task_keeps_running_and_its_logging_is_rate_l
 
 
 @simulated
-async def test_a_replica_that_is_broken_does_not_stop_the_failure_detector() -> None:
+async def test_a_broken_replica_does_not_stop_the_failure_detector() -> None:
     """If a state machine raises an exception when a peer is suspected, the node's heartbeats must continue."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -63,7 +63,7 @@ async def test_a_replica_that_is_broken_does_not_stop_the_failure_detector() -> 
             return handle(event, now)
 
         replica.voter.handle = broken  # type: ignore[method-assign]
-        for _ in range(2):  # the first round sets the replica aside; the second finds it set aside
+        for _ in range(2):  # the replica is set aside in round 1, and is already aside in round 2
             await cluster[C].crash()
             await cluster.settle(5)
             assert cluster[A].service.status.state().peers[1].state == "suspected"
@@ -73,7 +73,7 @@ async def test_a_replica_that_is_broken_does_not_stop_the_failure_detector() -> 
 
 
 @simulated
-async def test_a_peer_is_suspected_for_as_long_as_a_bug_prevents_pinging_it() -> None:
+async def test_a_peer_stays_suspected_while_a_bug_prevents_pings() -> None:
     async with InProcessCluster() as cluster:
         await cluster.settle(2)
         asking: Any = peers(cluster[A].runtime)

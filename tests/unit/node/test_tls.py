@@ -58,7 +58,7 @@ def test_the_old_certificate_stays_in_use_if_only_the_key_changed(tmp_path: Path
     assert served.problem == ""
 
 
-def test_a_key_that_could_not_be_read_is_tried_again_after_chmod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unreadable_key_is_loaded_after_chmod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tls, "POLL_S", 0.0)
     served = ServerCertificate(*certify(tmp_path))
     _, key = certify(tmp_path)

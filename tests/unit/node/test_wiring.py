@@ -13,7 +13,7 @@ def room(module: str) -> str:
 
 
 def kept(thing: object, seen: set[int]) -> Iterator[str]:
-    """Yields the attributes reachable from ``thing`` that hold a function of another package."""
+    """Searches ``thing`` recursively, and yields each attribute that stores a function from another package."""
     module = type(thing).__module__
     if id(thing) in seen or module.startswith("tests.support.fakes"):
         return
@@ -32,7 +32,7 @@ def kept(thing: object, seen: set[int]) -> Iterator[str]:
 
 
 @simulated
-async def test_packages_store_only_the_expected_functions_of_other_packages() -> None:
+async def test_packages_store_only_the_expected_callbacks_into_other_packages() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await asyncio.sleep(1)
@@ -41,8 +41,8 @@ async def test_packages_store_only_the_expected_functions_of_other_packages() ->
             "Catalog._source",
             "Heartbeats.since",
             "HookEdges.keys",  # an adapter
-            "IncomingCopies._copy_marks",  # webhooks and maintenance are one layer
-            "Locator.answer",  # a node answers its own queries the same way as a peer's
+            "IncomingCopies._copy_marks",  # webhooks and maintenance are in the same layer
+            "Locator.answer",  # a node answers its own queries and peer queries alike
             "NodeService._probe",  # an adapter
             "Nodes._save",  # an adapter
             "Peers.on_change",

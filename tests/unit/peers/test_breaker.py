@@ -1,4 +1,4 @@
-"""The circuit breaker, alone and on full nodes: which peers a node stops waiting for, and how they recover."""
+"""Tests the circuit breaker, alone and in full nodes: when a peer is skipped, and when it is used again."""
 
 import asyncio
 import statistics
@@ -16,7 +16,7 @@ from tests.support.waiting import until
 
 
 class Changes:
-    """A's breakers for B and C, and the state changes that they reported."""
+    """Node A's circuit breakers for B and C, and a record of their state changes."""
 
     def __init__(self, needed: int = 2, suspected: frozenset[NodeId] = frozenset()) -> None:
         self.told: list[frozenset[NodeId]] = []
@@ -43,7 +43,7 @@ def test_consecutive_failures_open_the_circuit_and_an_answer_resets_the_count() 
     assert changes.told == [{B}]
 
 
-def test_a_request_that_fails_while_others_are_answered_does_not_count_against_the_peer() -> None:
+def test_a_failed_request_is_ignored_if_the_peer_answers_other_requests() -> None:
     """For example, a vote may wait for missing history until its deadline."""
     changes = Changes()
     for at in range(3 * FAILURES_MAX):
@@ -78,7 +78,7 @@ def test_a_slow_peer_is_skipped_only_if_the_other_peers_can_form_a_quorum() -> N
     assert changes.breakers.open == {B}, "two of three cannot both be skipped"
 
 
-def test_a_slow_peer_is_no_longer_skipped_once_the_other_peer_is_down() -> None:
+def test_a_slow_peer_is_used_again_when_the_other_peer_goes_down() -> None:
     """If the slow peer stayed skipped for up to eight more seconds, pushes would fail although two of three nodes are up."""
     suspected: set[NodeId] = set()
     both = Breakers((B, C), needed=2, suspected=lambda: frozenset(suspected), on_change=lambda: None)
@@ -147,7 +147,7 @@ def test_distant_peers_are_used_again_after_an_outage() -> None:
     assert changes.breakers.admits(C)
 
 
-def test_a_distant_peer_is_used_again_after_an_outage_when_it_is_needed() -> None:
+def test_a_distant_peer_is_used_again_when_needed_after_an_outage() -> None:
     gone: set[NodeId] = set()
     breakers = Breakers((B, C), needed=2, suspected=lambda: frozenset(gone), on_change=lambda: None)
     for _ in range(FAILURES_MAX):
@@ -245,7 +245,7 @@ async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
 @pytest.mark.slow
 @simulated
 async def test_a_peer_that_answers_only_pings_is_skipped_and_rarely_retried() -> None:
-    """The quorum does not shrink: once the second peer is down too, nothing is committed."""
+    """The quorum does not shrink, so nothing is committed once the second peer is also down."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)

@@ -1,4 +1,4 @@
-"""In a large cluster, a node's traffic follows its work, and deaths, rollbacks and revocations are still noticed in time."""
+"""In a large cluster, only active nodes send much traffic. Crashes, rollbacks and revocations are still detected in time."""
 
 import asyncio
 from collections import Counter
@@ -43,7 +43,7 @@ def most_sent(counts):
 
 
 @simulated
-async def test_heartbeats_follow_the_work_and_a_dead_voter_is_noticed_in_time():
+async def test_only_active_voters_ping_often_and_a_dead_voter_is_detected_in_time():
     async with Placed(9) as cluster:
         await cluster.rebalanced()
         await cluster.settle(QUIET_S)
@@ -116,7 +116,7 @@ async def test_an_overloaded_node_pings_less_often_and_then_recovers():
 
 
 @simulated
-async def test_few_pings_are_in_flight_but_an_urgent_one_does_not_wait():
+async def test_concurrent_pings_are_limited_but_urgent_pings_are_sent_at_once():
     limiter, sent_at, began_at = PingLimiter(BEAT_S), {}, now()
 
     async def ping(node, takes_s):
@@ -134,7 +134,7 @@ async def test_few_pings_are_in_flight_but_an_urgent_one_does_not_wait():
 
 
 @simulated
-async def test_a_report_causes_only_a_check_and_a_neighbor_exposes_a_rollback():
+async def test_a_reported_failure_is_verified_and_a_neighbor_detects_a_rollback():
     async with Placed(7) as cluster:
         await cluster.rebalanced()
         await cluster.settle(QUIET_S)
@@ -176,8 +176,8 @@ async def test_a_report_causes_only_a_check_and_a_neighbor_exposes_a_rollback():
 
 
 @simulated
-async def test_confirmations_of_access_records_spread_through_heartbeats_and_keep_their_age():
-    """Passing a confirmation on must not extend the life of a revoked token (B6)."""
+async def test_heartbeats_relay_access_confirmations_without_resetting_their_age():
+    """Relaying a confirmation must not extend the lifetime of a revoked token (B6)."""
     async with Placed(7) as cluster:
         await cluster.rebalanced()
         voters = cluster[A].service.access.voters.nodes
@@ -208,7 +208,7 @@ async def test_confirmations_of_access_records_spread_through_heartbeats_and_kee
 
 
 @simulated
-async def test_only_voters_exchange_webhook_marks_and_partitioned_nodes_cannot_keep_each_others_rights_fresh():
+async def test_non_voters_get_no_webhook_marks_and_cannot_refresh_rights_in_a_partition():
     async with HookCluster(nodes=node_ids(7), replicas=3) as cluster:
         await cluster.make("bob/web")
         await cluster.rebalanced()

@@ -90,7 +90,7 @@ class Desk:
         self.outbox = Outbox(clock, router, SeenEpochs(epochs), self.breakers, RetryBudget(clock), heartbeats)
 
     async def asked(self, *messages: TransportRequest, to: NodeId = TWO, wait_s: float = 2.0) -> list[TaggedMessage]:
-        """Sends these requests, lets the event loop run once, and returns what was posted."""
+        """Sends these requests, runs the event loop once, and returns the posted messages."""
         before = len(self.post.sent())
         for message in messages:
             self.outbox.send(to, message, wait_s)
@@ -272,7 +272,7 @@ async def test_an_undeliverable_envelope_counts_as_one_failure_and_cancels_no_re
 
 @simulated
 async def test_a_recovered_peer_gets_messages_immediately_despite_earlier_losses() -> None:
-    """Requests lost with a connection do not use the breaker's trial slots, and do not count as failures again on timeout."""
+    """Requests lost in a disconnect do not occupy the breaker's trial slots. Their timeouts do not count as new failures."""
     here = await desk()
     lost = await here.asked(*(claim(round_=number) for number in range(1, 9)), wait_s=2.0)
     for _ in range(FAILURES_MAX):
@@ -288,7 +288,7 @@ async def test_a_recovered_peer_gets_messages_immediately_despite_earlier_losses
 
 
 @simulated
-async def test_an_old_failure_does_not_count_against_a_peer_that_has_answered_since() -> None:
+async def test_an_old_failure_is_ignored_if_the_peer_has_answered_since() -> None:
     here = await desk()
     (tagged,) = await here.asked(claim())
     await asyncio.sleep(1)
@@ -337,7 +337,7 @@ async def test_nothing_is_sent_while_too_many_requests_are_waiting(monkeypatch: 
 
 
 @simulated
-async def test_new_requests_are_ignored_for_a_while_if_too_many_are_unanswered() -> None:
+async def test_new_requests_are_temporarily_ignored_if_too_many_are_unanswered() -> None:
     here = await desk()
     batch = [TaggedMessage(str(number), claim("node-2", 100 + number)) for number in range(OWED_MAX + 1)]
     here.outbox.deliver(TWO, batch)
@@ -352,7 +352,7 @@ async def test_new_requests_are_ignored_for_a_while_if_too_many_are_unanswered()
 
 
 @simulated
-async def test_a_request_whose_handler_raises_does_not_count_as_unanswered() -> None:
+async def test_a_request_does_not_count_as_unanswered_if_its_handler_raises() -> None:
     here = await desk()
     for number in range(OWED_MAX):
         here.outbox.deliver(TWO, [TaggedMessage(str(number), claim("node-2", 13))])

@@ -35,7 +35,7 @@ async def test_the_gate_reopens_automatically_within_a_minute() -> None:
 
 
 @simulated
-async def test_the_gate_timer_is_restarted_on_close_and_cancelled_on_open() -> None:
+async def test_closing_the_gate_restarts_its_timer_and_opening_cancels_it() -> None:
     gate = Isolation()
     gate.begin(5)
     await asyncio.sleep(4)
@@ -49,7 +49,7 @@ async def test_the_gate_timer_is_restarted_on_close_and_cancelled_on_open() -> N
 
 
 def gated(gate: Isolation) -> tuple[GatedPeers, Network]:
-    """Returns A's gated connection to B, which answers immediately, and the network."""
+    """Returns (A's gated connection to B, the network). B answers immediately."""
 
     async def answer(sender: NodeId, message: DirectRequest) -> DirectReply:
         return Pong("j", 1, 1, True)

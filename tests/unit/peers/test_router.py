@@ -19,7 +19,7 @@ def with_fallback():
 
 
 def lose(cluster, when=lambda sender, to, message: True):
-    """Makes the broker drop the matching messages while all connections to it stay open."""
+    """Makes the broker drop the matching messages, without closing any connection."""
 
     def rule(sender, to, message):
         return None if isinstance(message, TransportRequest | TransportReply) and when(sender, to, message) else LATENCY_S
@@ -33,7 +33,7 @@ def repair(cluster):
 
 
 async def push(cluster, node=A):
-    """Pushes once and returns the simulated time that it took."""
+    """Pushes once, and returns the push's duration in simulated time."""
     old, loop = await cluster.main(node), asyncio.get_running_loop()
     began = loop.time()
     outcome = await cluster.push(node, old + 1, old)

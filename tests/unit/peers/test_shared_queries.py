@@ -22,7 +22,7 @@ WAY_BACK_S = 0.1
 
 
 class Pair(HttpPeers):
-    """A client and its peer, which reports ``version`` as its applied version."""
+    """A client and its peer. The peer reports the ``version`` field as its applied version."""
 
     def __init__(self, timeout_s: float = 1.0) -> None:
         super().__init__(codec(ONE, RINGS), {TWO: "http://nowhere"})
@@ -59,7 +59,7 @@ async def test_concurrent_reads_share_requests_and_each_gets_its_own_answer() ->
 
 
 @simulated
-async def test_a_read_never_uses_an_answer_requested_before_the_read_began() -> None:
+async def test_a_read_never_reuses_a_query_that_was_sent_before_the_read_began() -> None:
     pair, reads = Pair(), []
     for pair.version in range(300):
         reads += pair.reads(["same"])
@@ -81,7 +81,7 @@ async def test_a_broken_or_slow_repository_does_not_block_answers_about_the_othe
 
 
 @simulated
-async def test_an_unanswered_query_is_retried_once_for_all_reads_that_share_it() -> None:
+async def test_an_unanswered_shared_query_is_retried_only_once() -> None:
     """Separate retries for sixteen reads of a broken repository would count as sixteen failures and open the peer's circuit."""
     pair = Pair()
     _, _, *errors = await asyncio.gather(*pair.reads(["first", "good", *["broken"] * 16]), return_exceptions=True)
@@ -110,7 +110,7 @@ async def test_a_cancelled_reader_does_not_cancel_the_others() -> None:
 
 
 @simulated
-async def test_a_stopping_node_fails_its_waiting_reads() -> None:
+async def test_waiting_reads_fail_when_the_node_stops() -> None:
     pair = Pair()
     reads = pair.reads(range(2))
     await asyncio.sleep(2 * GATHER_S)

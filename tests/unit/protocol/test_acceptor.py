@@ -66,7 +66,7 @@ def test_v2_acceptance_is_checked_again_inside_the_write(ops: list[Op], verdict:
 
 
 def test_a_late_write_does_not_revoke_a_promise() -> None:
-    """A newer claim is promised while a prepare, which has already passed its check, is waiting for objects."""
+    """The voter promises a newer ballot while an already checked prepare is waiting for objects."""
     record, verdict = run(promise(1), promise(5, B), accept(1))
     assert verdict is REFUSED
     assert record.promised == ballot(5, B, 0)
@@ -135,7 +135,7 @@ def test_r4_rejoining_adopts_higher_values_and_never_lowers_a_field(
     assert (said, record.promised, record.accepted) == (verdict, promised, accepted)
 
 
-def test_a_change_accepted_on_top_of_the_committed_version_is_in_doubt() -> None:
+def test_an_accepted_but_uncommitted_change_is_in_doubt() -> None:
     assert RECORD.in_doubt is None
     assert run(accept(1))[0].in_doubt == ONE
     assert run(accept(1), CommitOp(REPOSITORY, ONE))[0].in_doubt is None

@@ -21,7 +21,7 @@ def status(committed: int, at: Ballot = NO_BALLOT, base: int = 0, *, change: boo
     [
         ([status(3), status(3)], Barrier(3, doubtful=False)),
         ([status(2), status(3)], Barrier(3, doubtful=False)),
-        # a change accepted on the highest committed version may have been decided, so wait for it or settle it
+        # a change accepted after the highest commit may already be decided, so the read must wait for it or settle it
         ([status(3), status(3, ballot(5), 3, change=True)], Barrier(4, doubtful=True)),
         ([status(2, ballot(5), 2, change=True), status(3, ballot(5), 2, change=True)], Barrier(3, doubtful=False)),
         # only the record with the highest ballot counts
@@ -31,6 +31,6 @@ def status(committed: int, at: Ballot = NO_BALLOT, base: int = 0, *, change: boo
         ([status(3, ballot(4), 3, change=True), status(3, ballot(9, B), 2, change=True)], Barrier(4, doubtful=True)),
     ],
 )
-def test_the_barrier_follows_from_the_answers_of_a_majority(answers: list[Status], expected: Barrier) -> None:
+def test_the_barrier_is_computed_from_the_answers_of_a_majority(answers: list[Status], expected: Barrier) -> None:
     assert barrier(answers) == expected
     assert barrier(answers[::-1]) == expected

@@ -66,7 +66,7 @@ def test_deletions_are_applied_first_to_avoid_directory_file_conflicts() -> None
     assert here.refuses(batch.change) is None
 
 
-def test_a_push_that_names_one_ref_twice_is_refused() -> None:
+def test_a_push_that_updates_the_same_ref_twice_is_refused() -> None:
     batch = form(REGISTER, [push("t1", update("a", "-", "x"), update("a", "x", "y"))])
     assert batch.included[0].rejections == ((RefName("refs/heads/a"), "multiple updates for one ref"),)
 
@@ -83,7 +83,7 @@ def test_creations_and_deletions_are_never_batched() -> None:
     assert [one.txn for one in batch.left] == ["t2", "t3"]
 
 
-def test_writes_need_an_existing_repository_and_creations_need_an_absent_one() -> None:
+def test_requests_are_checked_against_whether_the_repository_exists() -> None:
     absent = Register(REPOSITORY, VOTERS)
     assert [reason for _, reason in form(absent, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2")]).rejected] == [
         "repository does not exist"
@@ -91,7 +91,7 @@ def test_writes_need_an_existing_repository_and_creations_need_an_absent_one() -
     assert form(REGISTER, [whole(ChangeKind.CREATE, "t1")]).rejected[0][1] == "alice/project exists"
 
 
-def test_after_a_rejecting_vote_requests_are_proposed_one_at_a_time() -> None:
+def test_requests_are_proposed_one_at_a_time_after_a_rejecting_vote() -> None:
     again = [one.again(alone=True) for one in (pending("t1", "a"), pending("t2", "b"))]
     batch = form(REGISTER, again)
     assert batch.change is not None

@@ -35,7 +35,7 @@ def test_a_certificate_proves_history_only_up_to_its_own_change() -> None:
 
 
 def test_a_committed_position_proves_all_earlier_changes() -> None:
-    """A certificate may be lost with its coordinator. A position reported in a prepare (V2) or a promise is proof too."""
+    """A certificate may be lost if its coordinator fails, so a position in a prepare (V2) or promise also counts as proof."""
     uncertified = page(ONE, TWO, without=(ONE, TWO))
     assert [step.change for step in steps(BASE, uncertified, flaw, [ONE.position])] == [ONE]
     assert [step.change for step in steps(BASE, uncertified, flaw, [TWO.position])] == [ONE, TWO]

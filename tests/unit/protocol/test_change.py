@@ -1,4 +1,4 @@
-"""Each change refers to a base position, and the change's digest depends on the digest of that base."""
+"""Each change refers to a base position. The change's digest depends on the base's digest."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""Tests the list of packs (K1), and the checksum that each change carries of the state after that change (K6)."""
+"""Tests the list of packs (K1), and the state checksum in each change, which describes the resulting state (K6)."""
 
 from dataclasses import replace
 
@@ -62,6 +62,6 @@ def test_k6_a_voter_rejects_a_change_with_a_mismatched_state_checksum() -> None:
 
 
 @pytest.mark.parametrize(("register", "alarms"), [(REGISTER, 0), (WRONG, 1)])
-def test_k6_a_replica_whose_value_differs_from_the_quorum_is_set_aside(register: Register, alarms: int) -> None:
+def test_k6_a_replica_is_set_aside_if_its_state_differs_from_the_quorum(register: Register, alarms: int) -> None:
     replica = Replica(*machines(B, RECORD, register, TIMING, now=0.0), register)
     assert len(only(KeepAside, replica.handle(Decided(change("t1"), None), 0.0))) == alarms

@@ -75,7 +75,7 @@ class TestQueue:
         assert (answer.outcome.kind, answer.outcome.reason, answer.outcome.sent) == (OutcomeKind.ABORTED, "no majority", False)
         assert not clients.waiting
 
-    def test_a_deadline_is_extended_up_to_a_limit_while_other_changes_commit(self, clients: Clients) -> None:
+    def test_a_deadline_gets_a_limited_extension_while_other_changes_commit(self, clients: Clients) -> None:
         clients.add(Pending.of(replace(submitted("t1"), patient_until=5.0)))
         for now in (1.0, 2.5, 4.0):
             clients.on_committed(committed(change("other")), None, now)
@@ -95,7 +95,7 @@ class TestQueue:
         (answer,) = clients.fail_fast()
         assert answer.outcome.reason == "quorum not reachable (1/2): node-2 unreachable, node-3 unreachable; nothing was sent"
 
-    def test_a_request_that_failed_local_acceptance_is_retried_before_newer_requests(self, clients: Clients) -> None:
+    def test_a_request_that_was_not_accepted_locally_is_retried_before_newer_requests(self, clients: Clients) -> None:
         add(clients, "t1")
         propose(clients)
         add(clients, "t2")
@@ -119,7 +119,7 @@ class TestDoubt:
         assert told(clients.on_committed(committed(change("other")), None, 1.0)) == [("short", OutcomeKind.ABORTED)]
         assert txns(propose(clients)) == ("t1.2",)
 
-    def test_a_single_push_that_voters_refused_is_not_tried_again(self, clients: Clients) -> None:
+    def test_a_single_push_is_not_retried_after_voters_refuse_it(self, clients: Clients) -> None:
         add(clients, "t1")
         proposal = propose(clients)
         proposal.noes |= {B: "disk full", C: "disk full"}
@@ -127,7 +127,7 @@ class TestDoubt:
         (answer,) = clients.on_aborted(1.0)
         assert answer.outcome.reason == "quorum not reached (1/2): node-2 refused: disk full, node-3 refused: disk full"
 
-    def test_a_batch_that_voters_refused_is_tried_again_one_by_one(self, clients: Clients) -> None:
+    def test_a_refused_batch_is_retried_one_request_at_a_time(self, clients: Clients) -> None:
         add(clients, "t1", "t2")
         proposal = propose(clients)
         proposal.noes[B] = proposal.noes[C] = "disk full"
@@ -137,7 +137,7 @@ class TestDoubt:
 
 
 class TestDecided:
-    def test_the_answer_waits_briefly_and_includes_late_votes(self, clients: Clients, reach: Reach) -> None:
+    def test_the_answer_is_delayed_briefly_to_include_late_votes(self, clients: Clients, reach: Reach) -> None:
         add(clients, "t1")
         proposal = propose(clients)
         assert proposal.change is not None

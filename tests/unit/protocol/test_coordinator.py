@@ -27,7 +27,7 @@ def told(effects: list[Effect]) -> list[tuple[str, OutcomeKind]]:
 
 
 def owning() -> Harness:
-    """Returns a coordinator that owns round 1 and has no change in flight, because its first push was rejected as stale."""
+    """Returns an idle coordinator that owns round 1. Its first push was rejected as stale, so no change is in flight."""
     harness = coordinator_harness()
     harness.feed(submitted("t0", old="x"))
     harness.receive(promise())
@@ -44,7 +44,7 @@ def preparing(txn: str = "t1", deadline_at: float = DEADLINE) -> Harness:
 
 
 def found(record: AcceptorRecord | None = None) -> Harness:
-    """Returns a coordinator that found another node's change while claiming a round, and is now preparing that change."""
+    """Returns a coordinator that is preparing another node's change, which it found while claiming a round."""
     harness = coordinator_harness()
     harness.feed(SettleNow(BASE.version))
     harness.feed(submitted("mine", 9.0))
@@ -79,12 +79,12 @@ class TestTable:
         assert reached == set(State)
 
     @pytest.mark.parametrize("here", State)
-    def test_ownership_can_be_lost_and_an_alarm_raised_in_every_state(self, here: State) -> None:
+    def test_every_state_handles_lost_ownership_and_alarms(self, here: State) -> None:
         assert {Trigger.LOST, Trigger.ALARM} <= set(TRANSITIONS[here])
 
 
 class TestGroupCommit:
-    def test_c1_requests_that_arrive_during_a_change_are_batched_into_the_next_change(self) -> None:
+    def test_c1_requests_are_batched_while_another_change_is_in_flight(self) -> None:
         harness = preparing()
         assert sent(harness.feed(submitted("t2")) + harness.feed(submitted("t3"))) == []
         harness.receive(vote(change("t1")))
@@ -96,7 +96,7 @@ class TestGroupCommit:
         out = harness.feed(submitted("t1", old="x"))
         assert (told(out), sent(out), state(harness)) == ([("t1", OutcomeKind.REJECTED)], [], State.OWNING)
 
-    def test_c1_after_a_rejecting_vote_the_batch_is_retried_one_request_at_a_time(self) -> None:
+    def test_c1_a_rejected_batch_is_retried_one_request_at_a_time(self) -> None:
         harness = preparing("t0x")
         harness.feed(submitted("t1"))
         harness.feed(submitted("t2"))
@@ -120,7 +120,7 @@ class TestOwning:
         assert sent(harness.write()) == [("claim", B), ("claim", C)]
         assert harness.record.promised == ballot(1, A, 0)
 
-    def test_c2_after_a_restart_a_higher_round_is_claimed(self) -> None:
+    def test_c2_a_restarted_coordinator_claims_a_higher_round(self) -> None:
         harness = coordinator_harness(accepted(7, A, "t9"))
         harness.feed(submitted("t1"))
         assert harness.record.promised == ballot(8, A, 0)
@@ -132,7 +132,7 @@ class TestOwning:
         harness.receive(promise())
         assert state(harness) is State.PREPARING
 
-    def test_c2_two_promises_of_five_do_not_win_the_round(self) -> None:
+    def test_c2_two_promises_from_five_voters_do_not_win_the_round(self) -> None:
         five = VoterSet.of(NodeId(f"node-{n}") for n in range(1, 6))
         harness = Harness(Coordinator(A, RECORD, replace(REGISTER, voters=five), TIMING), RECORD)
         harness.feed(submitted("t1"))
@@ -205,7 +205,7 @@ class TestAfterAClaim:
         assert harness.record.in_doubt is not None
         assert harness.record.in_doubt.txns == ("mine",)
 
-    def test_c3_nothing_is_proposed_if_the_objects_of_a_found_change_are_unavailable(self) -> None:
+    def test_c3_nothing_is_proposed_if_an_adopted_change_lacks_its_objects(self) -> None:
         harness = coordinator_harness()
         harness.feed(submitted("mine", 9.0))
         harness.receive(promise(accepted(1, B, "lost")))
@@ -220,20 +220,20 @@ class TestAfterAClaim:
         assert my_change(harness) == change("high")
 
     @pytest.mark.parametrize("now", [DEADLINE + 1, 60.0])
-    def test_c3_a_found_change_is_never_aborted_even_after_the_deadline(self, now: float) -> None:
+    def test_c3_an_adopted_change_is_never_aborted_even_after_the_deadline(self, now: float) -> None:
         harness = found()
         out = harness.tick(now)
         assert (state(harness), sent(out)) == (State.PREPARING, [("prepare", B), ("prepare", C)])
         assert my_change(harness) == change("lost")
 
-    def test_c3_a_found_change_is_kept_even_if_rejecting_votes_rule_out_a_quorum(self) -> None:
+    def test_c3_an_adopted_change_is_kept_even_if_too_many_voters_reject_it(self) -> None:
         harness = found()
         for peer in (B, C):
             harness.receive(vote(change("lost"), kind=VoteKind.NO, reason="objects"), peer)
         assert (state(harness), my_change(harness)) == (State.PREPARING, change("lost"))
         assert sent(harness.tick(TIMING.resend_s)) == [("prepare", B), ("prepare", C)]
 
-    def test_c3_a_found_change_is_kept_even_if_this_node_first_proposed_it(self) -> None:
+    def test_c3_an_adopted_change_is_kept_even_if_this_node_first_proposed_it(self) -> None:
         harness = preparing("mine", 9.0)
         harness.receive(refused(1, 1, 5, C), C)
         mine = harness.record.accepted
@@ -243,7 +243,7 @@ class TestAfterAClaim:
         harness.tick(60.0)
         assert (state(harness), my_change(harness)) == (State.PREPARING, change("mine"))
 
-    def test_c3_an_abort_is_proposed_if_the_only_change_found_has_a_lower_ballot(self) -> None:
+    def test_c3_an_abort_is_proposed_if_an_accepted_abort_outranks_the_only_change(self) -> None:
         harness = coordinator_harness(accepted(1, A, "low"))
         harness.feed(submitted("mine", 9.0))
         out = harness.receive(promise(accepted(1, C, None), 2))
@@ -331,7 +331,7 @@ class TestDecision:
 
 
 class TestAbort:
-    def test_c5_a_new_change_past_its_deadline_is_aborted_at_the_next_attempt(self) -> None:
+    def test_c5_an_expired_new_change_is_aborted_at_the_next_attempt(self) -> None:
         harness = preparing()
         out = harness.tick(DEADLINE)
         assert (state(harness), sent(out)) == (State.ABORTING, [("abort", B), ("abort", C)])
@@ -345,19 +345,19 @@ class TestAbort:
         out = harness.receive(vote(None, attempt=2))
         assert "node-2 refused: disk full" in only(Answer, out)[0].outcome.reason
 
-    def test_c5_an_abort_is_certain_only_with_a_blocking_set(self) -> None:
+    def test_c5_an_abort_is_final_only_when_a_blocking_set_accepts_it(self) -> None:
         harness = preparing()
         assert told(harness.tick(DEADLINE)) == []
         assert told(harness.receive(vote(None, attempt=2))) == [("t1", OutcomeKind.ABORTED)]
 
-    def test_c5_one_of_two_voters_can_abort_a_change_alone(self) -> None:
+    def test_c5_with_two_voters_either_voter_can_abort_a_change_alone(self) -> None:
         two = VoterSet.of([A, B])
         harness = Harness(Coordinator(A, RECORD, replace(REGISTER, voters=two), TIMING), RECORD)
         harness.feed(submitted("t1"))
         harness.receive(replace(promise(), voters=two.digest))
         assert told(harness.tick(DEADLINE)) == [("t1", OutcomeKind.ABORTED)]
 
-    def test_c5_without_a_blocking_set_the_outcome_is_unknown_and_settled_later(self) -> None:
+    def test_c5_the_outcome_stays_unknown_until_a_blocking_set_accepts_the_abort(self) -> None:
         harness = preparing()
         harness.tick(DEADLINE)
         assert told(harness.tick(DEADLINE + TIMING.abort_s)) == [("t1", OutcomeKind.UNKNOWN)]
@@ -387,12 +387,12 @@ class TestOwnershipLost:
         assert (state(harness), sent(out), told(out)) == (State.WAITING, [], [])
         assert only(Decide, harness.receive(vote(change("t1")))) == []
 
-    def test_c6_ownership_is_lost_when_the_local_voter_promises_to_another_node(self) -> None:
+    def test_c6_ownership_is_lost_when_the_local_voter_sends_another_node_a_promise(self) -> None:
         harness = preparing()
         harness.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
         assert state(harness) is State.WAITING
 
-    def test_c6_a_refusal_caused_by_a_later_attempt_of_the_same_coordinator_is_ignored(self) -> None:
+    def test_c6_a_coordinator_ignores_a_refusal_caused_by_its_own_later_attempt(self) -> None:
         harness = preparing()
         harness.receive(refused(1, 1, 1, A, 2), C)
         assert state(harness) is State.PREPARING
@@ -416,14 +416,14 @@ class TestOwnershipLost:
         harness.receive(refused(1, 1, 5, C), C)
         assert told(harness.tick(DEADLINE + TIMING.abort_s)) == [("t1", OutcomeKind.UNKNOWN)]
 
-    def test_c6_the_coordinator_finishes_its_own_undecided_change_if_it_finds_it_again(self) -> None:
+    def test_c6_the_coordinator_finishes_its_own_undecided_change_after_finding_it_in_a_promise(self) -> None:
         harness = preparing()
         harness.receive(refused(1, 1, 5, C), C)
         harness.tick(1.0)
         harness.receive(promise(round_=7))
         assert state(harness) is State.STAGING
 
-    def test_c6_the_coordinator_reports_its_own_change_as_aborted_if_an_abort_superseded_it(self) -> None:
+    def test_c6_a_change_superseded_by_an_abort_is_reported_as_aborted(self) -> None:
         harness = preparing()
         harness.receive(refused(1, 1, 5, C), C)
         harness.tick(1.0)
@@ -440,7 +440,7 @@ class TestOwnershipLost:
         assert told(out) == []
         assert told(harness.tick(DEADLINE + TIMING.abort_s)) == [("t1", OutcomeKind.UNKNOWN)]
 
-    def test_an_acceptance_that_was_refused_because_of_a_higher_promise_is_retried(self) -> None:
+    def test_an_acceptance_is_retried_if_a_higher_promise_blocked_it(self) -> None:
         harness = owning()
         harness.slow = True
         harness.feed(submitted("t1", 9.0))
@@ -477,7 +477,7 @@ class TestTurns:
         self.proposes(harness, whose)
         assert state(harness) is then
 
-    def test_c7_a_rivals_turn_lasts_until_the_decision_if_all_votes_are_required(self) -> None:
+    def test_c7_a_rival_keeps_its_turn_until_the_decision_if_all_votes_are_required(self) -> None:
         harness = coordinator_harness(quorum="all")
         harness.feed(submitted("t1", 9.0))
         harness.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
@@ -486,7 +486,7 @@ class TestTurns:
         harness.learn(harness.record.in_doubt)  # type: ignore[arg-type]
         assert state(harness) is State.CLAIMING
 
-    def test_c7_a_node_without_a_majority_does_not_spin_after_the_turn_ends(self) -> None:
+    def test_c7_a_node_without_a_majority_does_not_busy_loop_after_a_turn_ends(self) -> None:
         harness = self.overtaken()
         harness.feed(Suspected(frozenset({B, C})))
         self.proposes(harness, C)
@@ -532,7 +532,7 @@ class TestSettling:
         harness = coordinator_harness(accepted(1, C, "t9"))
         assert sent(harness.feed(SettleNow())) == [("claim", B), ("claim", C)]
 
-    def test_r5_a_coordinator_that_owns_the_round_still_settles_a_change_reported_by_a_reader(self) -> None:
+    def test_r5_the_round_owner_still_settles_a_change_reported_by_a_reader(self) -> None:
         harness = owning()
         assert sent(harness.feed(SettleNow(BASE.version))) == [("abort", B), ("abort", C)]
         harness = coordinator_harness()

@@ -28,7 +28,7 @@ EPOCH = JournalEpoch(2, "journal", 5, "mine", 100, writes_at_boot=97)
         (replace(EPOCH, incarnation=1, writes=9999, lost=True), ""),
     ],
 )
-def test_an_epoch_is_behind_if_peers_have_seen_a_later_one(seen: JournalEpoch, reason: str) -> None:
+def test_an_epoch_is_outdated_if_peers_have_seen_a_later_epoch(seen: JournalEpoch, reason: str) -> None:
     assert reason in EPOCH.behind(seen)
     assert bool(EPOCH.behind(seen)) == bool(reason)
 
@@ -44,7 +44,7 @@ EARLIER = replace(EPOCH, boot=4, boot_id="before", writes=98, writes_at_boot=90)
 
 @pytest.mark.parametrize(("first", "second"), [(EPOCH, EARLIER), (EARLIER, EPOCH)])
 def test_a_node_that_lost_writes_across_a_restart_is_never_trusted(first: JournalEpoch, second: JournalEpoch) -> None:
-    """The two messages may arrive in either order. Together they prove that writes were lost, and the second is ignored."""
+    """The two messages may arrive in either order. Together they prove lost writes, so the second to arrive is ignored."""
     counts, known = merge_epochs(None, first)
     assert counts
     counts, known = merge_epochs(known, second)

@@ -1,4 +1,4 @@
-"""When a node with a new journal founds a cluster, and how two separately founded clusters are distinguished."""
+"""Tests when a node with a new journal founds a cluster, and how separately founded clusters are distinguished."""
 
 from collections.abc import Mapping
 
@@ -37,7 +37,7 @@ def test_founding_a_cluster_requires_all_members(
     assert isinstance(decided, Lost) or decided == verdict
 
 
-def test_a_cluster_of_one_is_founded_at_once() -> None:
+def test_a_single_node_cluster_is_founded_immediately() -> None:
     assert founding("a", (), (), {}) == Found(("a",))
 
 

@@ -24,7 +24,7 @@ REPLACE = Handover(ABC, ABC.successor("abd", 7))
 
 
 def formed(register, kind, listed=None, **fields):
-    """Returns the change formed from a request, or the reason for its rejection."""
+    """Returns the change built from a request, or the reason why the request was rejected."""
     name = REPOSITORY if kind is ChangeKind.CREATE else ""
     batch = form(register, [Pending.of(Submitted(kind, Request("t", "alice", "a", 0, **fields), 1, name=name, listed=listed))])
     return batch.change or batch.rejected[0][1]
@@ -102,7 +102,7 @@ def test_only_a_handover_can_carry_new_voters():
         formed(CREATED, ChangeKind.UPDATE, handover=REPLACE)
 
 
-def test_a_numeric_quorum_stays_reachable_for_any_number_of_voters():
+def test_a_numeric_quorum_is_attainable_with_any_number_of_voters():
     assert [VoterSet.of(nodes).quorum("2") for nodes in ("a", "abd", "abcd")] == [1, 2, 3]
 
 

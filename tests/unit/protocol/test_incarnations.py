@@ -1,4 +1,4 @@
-"""Answers from a superseded incarnation are ignored wherever answers are counted (R4)."""
+"""Answers from a superseded incarnation never count (R4)."""
 
 from dataclasses import replace
 
@@ -41,7 +41,7 @@ def test_a_read_ignores_answers_from_an_outdated_incarnation() -> None:
     assert set(fresh(answers, ((A, 2),))) == {B, C}, "the own answer is a member's too"
 
 
-def test_a_vote_from_an_old_incarnation_is_ignored_once_a_newer_incarnation_is_stored() -> None:
+def test_a_vote_is_ignored_once_a_newer_incarnation_of_its_sender_is_stored() -> None:
     harness = coordinator_harness()
     harness.feed(submitted("t1"))
     harness.receive(promise())
@@ -59,7 +59,7 @@ def test_a_counted_vote_is_dropped_when_its_sender_turns_out_to_be_superseded() 
     assert len(only(Decide, harness.receive(replace(YES, incarnation=2), B))) == 1
 
 
-def test_a_voter_whose_old_vote_was_dropped_is_asked_again() -> None:
+def test_a_voter_is_asked_again_after_its_old_vote_is_dropped() -> None:
     harness = preparing()
     harness.receive(YES, B)
     harness.feed(Enrolled(B, 2))
@@ -77,7 +77,7 @@ def test_a_promise_of_an_old_incarnation_does_not_count_towards_a_majority() -> 
     assert state(harness) is State.PREPARING
 
 
-def test_a_superseded_node_does_not_count_even_its_own_answers() -> None:
+def test_a_superseded_node_ignores_even_its_own_answers() -> None:
     harness = coordinator_harness()
     harness.feed(submitted("t1"))
     harness.receive(promise(), B, known=((A, 2),))

@@ -1,4 +1,4 @@
-"""What a garbage collection mark changes in the register, and which changes are refused after it (K3)."""
+"""Tests how a garbage collection mark changes the register, and which later changes are refused (K3)."""
 
 from dataclasses import replace
 
@@ -29,7 +29,7 @@ def replacing(on: Register, kind: ChangeKind, *packs: PackRef, marked: int = 4) 
 
 @pytest.fixture
 def marked() -> Register:
-    """Returns a register in which packs a and b were marked at version 4, and c and d were added later."""
+    """Returns a register with four packs. Packs a and b were marked at version 4. Packs c and d were added later."""
     register = Register(REPOSITORY, VOTERS).applied(creation(VOTERS))
     for word in "ab":
         register = register.applied(push(register, word, 0))
@@ -47,7 +47,7 @@ def test_a_voter_refuses_a_change_that_was_validated_before_the_mark(marked: Reg
     assert marked.refuses(change(marked, ChangeKind.UPDATE, replace(ASKED, head=update("b", "-", "b").ref))) is None
 
 
-def test_a_repack_skips_marked_packs_and_a_sweep_replaces_exactly_the_marked_packs(marked: Register) -> None:
+def test_marked_packs_are_skipped_by_a_repack_and_replaced_by_a_sweep(marked: Register) -> None:
     a, b, c, d = map(pack, "abcd")
     assert marked.refuses(replacing(marked, ChangeKind.PACK, c, d)) is None
     assert marked.refuses(replacing(marked, ChangeKind.PACK, a, c))

@@ -66,7 +66,7 @@ def test_invalid_repository_names_are_refused(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["a/b.", "a./b"])
-def test_a_trailing_dot_is_refused_in_new_names_but_accepted_in_old_ones(text: str) -> None:
+def test_a_trailing_dot_is_allowed_only_in_existing_names(text: str) -> None:
     assert check_repo_id(text) == text
     with pytest.raises(BadRepositoryName, match="must not end in a dot"):
         RepositoryName.new(text)
@@ -78,7 +78,7 @@ def test_names_that_differ_only_by_case_share_one_register() -> None:
         check_repo_id("Alice/Project")
 
 
-def test_owner_names_follow_the_same_rules_as_in_repository_names() -> None:
+def test_an_owner_name_is_validated_like_the_owner_part_of_a_repository_name() -> None:
     assert check_owner("acme-2") == "acme-2"
     for text in ("", "acme/web", "a b", "acme.git", "acme.", "Acme"):
         with pytest.raises(BadRepositoryName):

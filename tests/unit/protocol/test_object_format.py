@@ -1,4 +1,4 @@
-"""A repository has one object format, which its creation or its first push chooses."""
+"""A repository has one object format, which is set at creation or by the first push."""
 
 import msgspec
 import pytest
@@ -68,7 +68,7 @@ def test_a_push_without_a_pack_cannot_add_a_ref_in_another_format(own, other):
         assert bool(batch.rejected) == (object_format is other)
 
 
-def test_an_empty_sha256_repository_names_its_format_in_protocol_v0():
+def test_an_empty_sha256_repository_advertises_its_format_in_protocol_v0():
     assert b"".join(upload_pack_v0(created())) == b"0000"
     advertised = b"".join(upload_pack_v0(created(object_format=SHA256)))
     assert advertised[4:].startswith(b"0" * 64 + b" capabilities^{}\0")

@@ -1,4 +1,4 @@
-"""What a coordinator concludes from a majority's promises (C3)."""
+"""Tests how a coordinator interprets the promises from a majority (C3)."""
 
 from dataclasses import replace
 
@@ -38,7 +38,7 @@ def test_the_highest_ballot_wins_over_the_most_common_change() -> None:
     assert set(promises.changes_on(HERE)) == {often, once}
 
 
-def test_an_abort_at_the_highest_ballot_does_not_hide_a_change_at_a_lower_ballot() -> None:
+def test_a_change_is_still_reported_if_an_abort_has_a_higher_ballot() -> None:
     """The lower-ballot change must not be committed. Other voters may still store it, so an abort is proposed (C3)."""
     lower = change("lower", HERE)
     promises = gathered(

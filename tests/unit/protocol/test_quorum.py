@@ -46,12 +46,12 @@ def test_quorum_can_be_raised(rule: str, needed: int) -> None:
 
 
 @pytest.mark.parametrize("rule", ["2", "0", "6", "-3", "most", ""])
-def test_an_invalid_quorum_or_one_below_a_majority_is_refused(rule: str) -> None:
+def test_an_invalid_or_too_small_quorum_is_refused(rule: str) -> None:
     with pytest.raises(QuorumRefused):
         quorum(5, rule)
 
 
-def test_voter_set_is_sorted_without_duplicates_and_not_empty() -> None:
+def test_a_voter_set_is_sorted_and_unique_and_never_empty() -> None:
     assert VoterSet.of([NODES[1], NODES[0], NODES[1]]).nodes == (NODES[0], NODES[1])
     for bad in ((), (NODES[1], NODES[0]), (NODES[0], NODES[0])):
         with pytest.raises(ValueError):

@@ -1,4 +1,4 @@
-"""Which changes a register refuses (using git's messages), and how it applies the other changes."""
+"""Tests how a register applies valid changes, and how it refuses invalid ones with git's messages."""
 
 from dataclasses import replace
 
@@ -62,7 +62,7 @@ def test_a_change_applies_only_to_its_base() -> None:
         FULL.applied(change("t1"))
 
 
-def test_a_deletion_creates_a_version_and_keeps_the_voter_set() -> None:
+def test_a_deletion_adds_a_version_and_preserves_the_voters() -> None:
     gone = REGISTER.applied(DELETION)
     assert (gone.exists, gone.position.version, gone.deleted_at_version, gone.voters) == (False, 2, 2, VOTERS)
     assert gone.refuses(pushed(update("main", "-", "a"), register=gone)) == "repository does not exist"

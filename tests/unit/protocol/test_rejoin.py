@@ -1,4 +1,4 @@
-"""The rejoin state machine, rule by rule (docs/rules.md, R4): events in, effects out, without clocks or randomness."""
+"""Tests the rejoin state machine rule by rule (docs/rules.md, R4). The machine uses no clocks or randomness."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -90,7 +90,7 @@ def asked(effects: Sequence[RejoinEffect]) -> list[tuple[NodeId, object]]:
     return [(effect.to, effect.message) for effect in only(Ask, effects)]  # type: ignore[arg-type]
 
 
-def test_the_new_incarnation_is_higher_than_all_known_or_attempted_incarnations() -> None:
+def test_the_new_incarnation_is_higher_than_any_known_or_attempted_one() -> None:
     harness = Harness(tried=4)
     assert asked(harness.feed(Begin())) == [(A, Enrol(0, "")), (C, Enrol(0, ""))]
     harness.answer(A, 3)
@@ -149,7 +149,7 @@ def test_an_unanswered_attempt_is_retried_with_a_higher_incarnation() -> None:
     assert only(Keep, harness.answer(C)) == [Keep(3)]
 
 
-def test_lists_arrive_in_pages_and_are_reassembled() -> None:
+def test_paginated_record_lists_are_reassembled() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     first, second = replace(HELD, repository=RepoId("a/a")), replace(HELD, repository=RepoId("b/b"))
@@ -172,7 +172,7 @@ def test_the_highest_value_of_each_field_is_restored() -> None:
 
 
 @pytest.mark.parametrize("version", [BASE.version, BASE.version + 1])
-def test_set_aside_sources_provide_acceptances_but_not_history(version: int) -> None:
+def test_a_set_aside_source_supplies_its_accepted_change_but_not_its_history(version: int) -> None:
     wrong = Position(version, Digest("f" * 64))
     accepted = Accepted(ballot(3), BASE, change("t1"))
     harness = Harness()
@@ -218,7 +218,7 @@ EPOCH = JournalEpoch(1, "journal", 3, "boot id", 90, writes_at_boot=90)
     ("seen", "counts"),
     [
         (EPOCH, True),
-        (replace(EPOCH, writes=95), True),  # this epoch was seen just after the source had answered
+        (replace(EPOCH, writes=95), True),  # this epoch was seen just after the source answered
         (replace(EPOCH, boot=2, boot_id="before", writes=90), True),
         (replace(EPOCH, boot=2, boot_id="before", writes=91), False),
         (replace(EPOCH, boot_id="of the true disk"), False),
@@ -266,7 +266,7 @@ def test_an_attempt_is_abandoned_if_a_source_has_not_stored_the_new_incarnation(
     assert harness.step is RejoinStep.WAITING
 
 
-def test_the_sources_must_include_a_majority_of_the_voters_of_each_repository() -> None:
+def test_each_repository_needs_a_majority_of_its_voters_as_sources() -> None:
     """The cluster has five members, but the repository was created when it had three."""
     harness = Harness(FIVE)
     four, five = NodeId("node-4"), NodeId("node-5")

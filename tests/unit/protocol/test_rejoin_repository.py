@@ -1,4 +1,4 @@
-"""When a node that is no longer a voter counts as restored (P14)."""
+"""Tests when a former voter counts as restored (P14)."""
 
 import pytest
 
@@ -37,5 +37,5 @@ def test_a_replaced_voter_waits_until_a_majority_of_the_new_voters_has_the_hando
     assert isinstance(decide("c", "alice/r", OLD, pages, accept_loss=True), Restore)
 
 
-def test_a_new_voter_does_not_wait_because_it_restores_the_handover_itself():
+def test_a_new_voter_restores_the_handover_without_waiting():
     assert isinstance(decide("d", "alice/r", OLD, {"a": page(NEW), "b": page(OLD)}), Restore)

@@ -32,7 +32,7 @@ def test_an_idle_repository_is_repacked_if_it_has_more_than_twenty_packs() -> No
     assert sizes(*[2000] * 21, quiet=True) == [2000] * 21
 
 
-def test_a_pack_twice_the_total_size_of_all_smaller_packs_is_not_repacked() -> None:
+def test_a_pack_is_not_repacked_if_it_is_twice_as_large_as_all_smaller_packs_combined() -> None:
     assert sizes(*[2000] * 128, 511_999, 100 * MIB)[-1] == 511_999
     assert sizes(*[2000] * 128, 512_000, 100 * MIB)[-1] == 2000
 
@@ -63,7 +63,7 @@ def test_repacking_stays_efficient_over_ten_thousand_pushes() -> None:
     assert written < 8 * pushed
 
 
-def test_a_busy_repository_with_large_packs_is_repacked_before_it_has_too_many_to_fork() -> None:
+def test_large_packs_are_repacked_before_they_become_too_many_for_a_fork() -> None:
     assert sizes(*[100 * MIB] * (CROWDED_PACKS - 1)) == []
     assert sizes(*[100 * MIB] * CROWDED_PACKS) == [100 * MIB] * 20
     assert sizes(100 * MIB, 900 * MIB, *[1500 * MIB] * CROWDED_PACKS) == [100 * MIB, 900 * MIB]

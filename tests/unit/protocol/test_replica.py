@@ -16,8 +16,8 @@ DIGEST = change("t1").position.digest
 
 
 class FakeMachine:
-    """A fake voter or coordinator that records events in a shared list. For each event, it returns the effects that
-    ``effects_for`` specifies."""
+    """A fake voter or coordinator that records events in a shared list. For each event, it returns the effects configured in
+    ``effects_for``."""
 
     def __init__(self, name: str, received: list[tuple[str, str]]) -> None:
         self.name = name
@@ -61,7 +61,7 @@ def test_each_event_is_routed_to_the_correct_state_machine(event: Event, who: li
     assert harness.received == [(name, type(event).__name__) for name in who]
 
 
-def test_a_commit_reaches_both_state_machines_before_the_result_of_the_write() -> None:
+def test_both_state_machines_get_a_commit_before_they_get_the_write_result() -> None:
     harness, one = Harness(), change("t1")
     harness.voter.effects_for[Committed] = [Note("first")]
     effects = harness.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord()))
@@ -126,7 +126,7 @@ def test_a_replica_is_set_aside_once_and_keeps_the_first_reason() -> None:
     assert harness.replica.aside == SetAside(Cause.DAMAGED, "a pack")
 
 
-def test_one_wake_up_is_scheduled_and_reaches_only_the_state_machine_that_requested_it() -> None:
+def test_a_wake_up_reaches_only_the_state_machine_that_requested_it() -> None:
     harness = Harness()
     harness.voter.effects_for[ObjectsStaged] = [Wake(5.0)]
     harness.coordinator.effects_for[ObjectsStaged] = [Wake(3.0)]

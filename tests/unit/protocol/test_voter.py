@@ -78,7 +78,7 @@ class TestClaims:
         assert reply.accepted is not None
         assert (reply.accepted.change, reply.committed) == (ONE, BASE)
 
-    def test_c7_a_recent_change_delays_a_claim_from_another_node_once(self) -> None:
+    def test_c7_a_claim_from_another_node_is_delayed_once_after_a_recent_change(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         assert replies(harness.request(claim(2, C), C, now=0.1)) == []
@@ -132,7 +132,7 @@ class TestPrepares:
         assert only(Alarm, out)[0].set_aside
         assert isinstance(replies(out)[0], Refused)
 
-    def test_v2_a_prepare_is_refused_if_a_higher_claim_arrives_during_the_wait_for_objects(self) -> None:
+    def test_v2_a_prepare_waiting_for_objects_is_refused_if_a_higher_claim_arrives(self) -> None:
         harness = voter_harness()
         harness.request(prepare(PACKED))
         harness.request(claim(4, C), C)
@@ -166,7 +166,7 @@ class TestPrepares:
         assert one_vote(harness, prepare(TWO, attempt=2)).kind is VoteKind.YES
         assert harness.register.position == ONE.position
 
-    def test_v2_a_prepare_with_a_different_base_digest_does_not_commit_the_accepted_change(self) -> None:
+    def test_v2_a_prepare_on_a_different_base_digest_does_not_trigger_a_commit(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         other = change("other")
@@ -182,7 +182,7 @@ class TestPrepares:
         assert isinstance(reply, Vote)
         assert reply.kind is VoteKind.YES
 
-    def test_v2_a_voter_still_behind_at_the_deadline_reports_that_it_is_lagging(self) -> None:
+    def test_v2_a_voter_reports_its_lag_if_it_is_still_behind_at_the_deadline(self) -> None:
         harness = voter_harness()
         out = harness.request(prepare(TWO, deadline_s=1.0))
         assert 1.0 in wake_times(out)
@@ -235,7 +235,7 @@ class TestPrepares:
         assert isinstance(reply, Vote)
         assert reply.kind is VoteKind.BEHIND_COORDINATOR
 
-    def test_a_voter_whose_journal_fails_votes_no_and_does_not_retry_at_once(self) -> None:
+    def test_a_voter_votes_no_and_backs_off_if_its_journal_fails(self) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(ONE))
@@ -274,7 +274,7 @@ class TestCommits:
         assert not only(CatchUp, harness.request(commit(ONE)) + harness.write())
         assert harness.record.committed == ONE.position
 
-    def test_v3_history_is_fetched_if_the_acceptance_is_refused_after_the_commit_arrived(self) -> None:
+    def test_v3_history_is_fetched_if_a_committed_change_was_not_accepted_locally(self) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(ONE))
@@ -289,7 +289,7 @@ class TestCommits:
         assert isinstance(replies(harness.request(prepare(TWO)))[0], Refused)
         assert isinstance(replies(harness.request(claim(9)))[0], Refused)
 
-    def test_v3_a_commit_message_for_another_change_does_not_commit_the_accepted_change(self) -> None:
+    def test_v3_an_accepted_change_is_not_committed_by_a_message_for_another_change(self) -> None:
         harness = voter_harness(in_doubt())
         out = harness.request(commit(change("other")))
         assert (harness.record.committed, len(only(CatchUp, out))) == (BASE, 1)

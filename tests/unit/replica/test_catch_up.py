@@ -95,7 +95,7 @@ async def test_packs_beyond_the_inline_limit_of_a_page_are_downloaded() -> None:
 
 
 @simulated
-async def test_a_pack_not_listed_in_its_change_is_refused_and_another_peer_is_asked() -> None:
+async def test_catch_up_asks_another_peer_if_the_first_sends_a_corrupt_pack() -> None:
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 5)
 
@@ -217,7 +217,7 @@ async def test_catch_up_switches_to_another_peer_if_the_first_does_not_respond()
 
 @simulated
 async def test_applied_changes_are_synced_during_a_long_catch_up() -> None:
-    """Staged copies of large packs expire a minute after the packs are written, so the sync must run during a long catch-up."""
+    """Staged copies of large packs expire a minute after the packs are written, so a long catch-up must sync as it goes."""
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 20)
         await cluster[C].start()

@@ -1,4 +1,4 @@
-"""If a change is committed but not applied (a gap), no later change is served. A repair starts from durable state."""
+"""A gap is a change that is committed but not applied. No later change is served. A repair starts from durable state."""
 
 import asyncio
 from collections.abc import Sequence
@@ -23,7 +23,7 @@ COMMITTED = OutcomeKind.COMMITTED
 
 
 async def gapped(cluster: InProcessCluster) -> None:
-    """Leaves B with version 2 committed but not applied, and its pack missing from B's disk."""
+    """Creates a gap on B: version 2 is committed but not applied, and its pack is missing from B's disk."""
     await cluster.create()
     await cluster.settle(3)
     cluster[B].store.failures["apply"] = DiskFull("disk full")
@@ -36,7 +36,7 @@ async def gapped(cluster: InProcessCluster) -> None:
 
 
 @simulated
-async def test_lost_objects_of_a_committed_change_are_fetched_before_later_changes_apply() -> None:
+async def test_the_lost_objects_of_a_change_are_fetched_before_later_changes_are_applied() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         await cluster[B].start()
@@ -61,7 +61,7 @@ async def test_the_scrub_closes_a_gap_in_an_idle_repository() -> None:
 
 
 @simulated
-async def test_nothing_after_a_gap_is_served_while_its_objects_are_unavailable() -> None:
+async def test_no_later_change_is_served_while_the_objects_of_a_gap_are_unavailable() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         kept = {}
@@ -83,7 +83,7 @@ async def test_nothing_after_a_gap_is_served_while_its_objects_are_unavailable()
 
 
 async def stage_lost(cluster: InProcessCluster) -> None:
-    """Deletes B's staged packs after B has voted, just before it applies a large pack."""
+    """Deletes B's staged packs after B has voted, just before B applies a large pack."""
     await cluster.create()
     await cluster.settle(3)
     store = cluster[B].store
@@ -145,7 +145,7 @@ async def test_a_deletion_ends_the_search_for_unavailable_objects(update_first: 
 
 @simulated
 async def test_a_gap_survives_a_rejoin_and_is_closed_afterwards() -> None:
-    """A later page of history must not close the gap, or linearizable reads would be served without its objects."""
+    """A later page of history must not close the gap. Otherwise linearizable reads would be served with objects missing."""
     async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         pushes = 300  # three pages of history
@@ -164,7 +164,7 @@ async def test_a_gap_survives_a_rejoin_and_is_closed_afterwards() -> None:
 
 
 @simulated
-async def test_a_reloaded_replica_also_rewrites_the_files_of_a_failed_sync() -> None:
+async def test_a_reloaded_replica_rewrites_its_files_after_a_failed_sync() -> None:
     """A rejoin reloads the replica. After a failed fsync, the files are durable only if they are rewritten and synced again."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
@@ -197,7 +197,7 @@ async def test_a_reloaded_replica_also_rewrites_the_files_of_a_failed_sync() -> 
 
 
 @simulated
-async def test_after_a_full_disk_a_deletion_is_not_reapplied_over_later_changes() -> None:
+async def test_a_deletion_is_not_reapplied_over_later_changes_after_a_full_disk() -> None:
     """Reapplying the deletion would discard the only local copy of later packs, and stop reads and syncs."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
@@ -301,7 +301,7 @@ async def test_a_replica_stays_set_aside_despite_a_concurrent_load() -> None:
 
 
 @simulated
-async def test_a_repair_rewrites_its_files_after_an_fsync_failed_on_a_full_disk() -> None:
+async def test_a_repair_rewrites_its_files_if_a_full_disk_caused_a_failed_fsync() -> None:
     """The files are readable, but a second fsync would find no dirty pages and would not make the files durable."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
@@ -334,7 +334,7 @@ async def test_a_repair_rewrites_its_files_after_an_fsync_failed_on_a_full_disk(
 
 
 @simulated
-async def test_a_failed_fsync_in_a_repair_stops_the_node_from_voting_and_is_not_retried() -> None:
+async def test_a_failed_fsync_during_a_repair_stops_voting_and_is_not_retried() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED

@@ -1,4 +1,4 @@
-"""At a busy repository, nodes hand their pushes to the owner of the round (C9–C11)."""
+"""When a repository is busy, nodes hand off their pushes to the owner of the round (C9–C11)."""
 
 import asyncio
 
@@ -38,12 +38,12 @@ def handed(cluster):
 
 
 async def committed(box):
-    """Returns the first ID of every push in the node's history."""
+    """Returns the original transaction ID of every push in the node's history."""
     return [first_try(txn) for entry in await box.journal.history(NAME.key, 1, 999) for txn in entry.change.txns]
 
 
 @simulated
-async def test_concurrent_pushes_are_handed_off_and_recorded_once_at_the_receiving_node():
+async def test_concurrent_pushes_are_handed_off_and_recorded_only_on_their_original_node():
     async with InProcessCluster() as cluster:
         pushes = await crowd(cluster)
         assert {outcome.kind for _, outcome in pushes} == {OutcomeKind.COMMITTED}
@@ -62,8 +62,8 @@ async def test_concurrent_pushes_are_handed_off_and_recorded_once_at_the_receivi
 
 @pytest.mark.parametrize(("fault", "sent"), [("dies", True), ("freezes", False)])
 @simulated
-async def test_a_push_commits_once_and_soon_if_the_owner_fails_after_accepting_it(fault, sent):
-    """With ``sent``, the owner's prepare reaches the other voters, so the recall finds the push."""
+async def test_a_handed_off_push_commits_exactly_once_if_the_owner_fails(fault, sent):
+    """If ``sent`` is set, the owner's prepare reaches the other voters, so the sender finds the push when recalling it."""
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1)
@@ -75,7 +75,7 @@ async def test_a_push_commits_once_and_soon_if_the_owner_fails_after_accepting_i
         txn, began_at, failed = cluster[B].next_txn, cluster[B].clock.now(), asyncio.Event()
 
         def rule(source, to, message):
-            """From the prepare of the handed push on, the owner's messages wait for three seconds in both directions."""
+            """Once the owner proposes the handed-off push, delays messages to and from the owner by three seconds."""
             if isinstance(message, Prepare) and source == A and txn in message.change.txns:
                 failed.set()
                 return HOP_S if sent else 3.0
@@ -93,7 +93,7 @@ async def test_a_push_commits_once_and_soon_if_the_owner_fails_after_accepting_i
         assert (outcome.kind, outcome.txn) == (OutcomeKind.COMMITTED, txn if sent else f"{txn}.2")
         assert cluster[B].clock.now() - began_at < Timing().recall_s + Timing().hold_s + 15 * HOP_S
 
-        await cluster.push(B, 0, 7, ref=RefName("refs/heads/topic"))  # the push would now be valid a second time
+        await cluster.push(B, 0, 7, ref=RefName("refs/heads/topic"))  # a duplicate of the push would now be valid
         cluster.network.rule = lambda *_: HOP_S
         if fault == "dies":
             await cluster[A].start()
@@ -106,7 +106,7 @@ async def test_a_push_commits_once_and_soon_if_the_owner_fails_after_accepting_i
 
 
 @pytest.mark.parametrize(("deadline_s", "recall_s"), [(1, 0.3), (2, 0.3), (6, 0.9)])
-def test_a_raised_deadline_delays_recalls_in_proportion(deadline_s, recall_s):
+def test_the_recall_delay_scales_with_the_deadline(deadline_s, recall_s):
     assert InProcessCluster(prepare_timeout_s=deadline_s).config(A).timing.recall_s == pytest.approx(recall_s)
 
 

@@ -1,4 +1,4 @@
-"""Any voter resolves the ``unknown`` outcome of a handed push, even after the sender has lost its disk (C12)."""
+"""Any voter can resolve the ``unknown`` outcome of a handed-off push, even after the sender has lost its disk (C12)."""
 
 import asyncio
 from dataclasses import replace
@@ -20,7 +20,7 @@ HOP_S = 0.01
 
 
 async def handed_and_lost(cluster):
-    """B hands a push to A at version 2, and loses its disk. Returns B's answer and the hand-off, which has not arrived."""
+    """B hands off a push to A at version 2, then loses its disk. Returns B's answer and the undelivered hand-off message."""
     await cluster.create()
     await cluster.push(A, 1)
     await cluster.settle(1)
@@ -45,7 +45,7 @@ async def deliver(cluster, hand_off):
 @pytest.mark.parametrize("busy", [False, True], ids=["idle", "busy"])
 @pytest.mark.parametrize("node", [A, C], ids=["owner", "other"])
 @simulated
-async def test_a_handed_push_that_is_reported_as_aborted_cannot_commit_later(node, busy):
+async def test_a_handed_off_push_reported_as_aborted_cannot_commit_later(node, busy):
     async def client(number):
         ref, tip = RefName(f"refs/heads/b{number}"), 0
         while not asking.done():
@@ -64,7 +64,7 @@ async def test_a_handed_push_that_is_reported_as_aborted_cannot_commit_later(nod
 
 
 @simulated
-async def test_a_handed_push_is_found_at_a_later_version_with_or_without_the_number_of_its_try():
+async def test_a_retried_hand_off_can_be_found_by_its_original_or_its_retry_id():
     async with InProcessCluster() as cluster:
         told, hand_off = await handed_and_lost(cluster)
         await cluster.push(A, 3, 2)
@@ -76,7 +76,7 @@ async def test_a_handed_push_is_found_at_a_later_version_with_or_without_the_num
 
 
 @simulated
-async def test_a_lookup_waits_for_the_outcome_of_a_handed_push_that_the_owner_is_still_proposing():
+async def test_a_lookup_waits_while_the_owner_is_still_proposing_a_handed_off_push():
     async with InProcessCluster() as cluster:
         told, hand_off = await handed_and_lost(cluster)
         owner = await cluster[A].replica()
@@ -89,7 +89,7 @@ async def test_a_lookup_waits_for_the_outcome_of_a_handed_push_that_the_owner_is
 
 
 @simulated
-async def test_a_handed_push_stays_unknown_without_write_access_complete_history_or_a_majority(monkeypatch):
+async def test_a_handed_off_push_stays_unknown_if_the_lookup_cannot_settle_it(monkeypatch):
     async def skipped(_):
         return gap
 
@@ -109,7 +109,7 @@ async def test_a_handed_push_stays_unknown_without_write_access_complete_history
 
 
 @simulated
-async def test_concurrent_lookups_of_a_handed_push_share_their_claims():
+async def test_concurrent_lookups_of_a_handed_off_push_share_their_claims():
     async with InProcessCluster() as cluster:
         told, _ = await handed_and_lost(cluster)
         began_at = cluster[C].clock.now()

@@ -1,4 +1,4 @@
-"""Running nodes during a handover: what is copied, whose vote counts, and when an old copy may be removed."""
+"""Tests handovers on running nodes: what is copied, whose vote counts, and when an old copy may be removed."""
 
 import asyncio
 
@@ -57,7 +57,7 @@ async def hand_over(cluster):
 
 
 @simulated
-async def test_only_voters_receive_objects_and_compare_a_repository():
+async def test_only_voters_receive_objects_and_take_part_in_anti_entropy():
     async with Placed(anti_entropy_interval_s=2) as cluster:
         await upload(cluster, cluster.first, LOGO)
         await cluster.settle(5)
@@ -120,7 +120,7 @@ async def test_a_node_does_not_become_a_voter_before_its_copy_is_complete(monkey
 
 
 @simulated
-async def test_no_handover_is_proposed_until_a_majority_of_the_new_voters_confirms_its_base():
+async def test_a_handover_waits_until_a_majority_of_the_new_voters_confirms_its_base():
     async with Placed() as cluster:
         cluster.lose(lambda _, to, message: about(message, CheckCopy))
         with pytest.raises(NotMoved, match=r"too few of the new voters have caught up \(1/2\)"):
@@ -143,7 +143,7 @@ async def test_a_replaced_copy_is_kept_until_every_voter_has_a_complete_copy():
 
 
 @simulated
-async def test_a_former_voter_does_not_answer_as_a_voter_while_copying_the_repository_back():
+async def test_a_former_voter_does_not_act_as_a_voter_while_it_receives_a_new_copy():
     async with Placed() as cluster:
         old, leaver = cluster.voters(), cluster[cluster.leaver]
 
@@ -221,7 +221,7 @@ async def test_a_replaced_voter_learns_of_the_handover_even_if_the_other_old_vot
 
 
 @simulated
-async def test_a_wiped_former_voter_is_not_restored_while_only_one_node_knows_of_the_handover():
+async def test_a_wiped_former_voter_waits_if_only_one_node_knows_of_the_handover():
     async with Placed() as cluster:
         behind, box = (cluster.second, cluster.spare), cluster[cluster.leaver]
         version = (await box.replica()).register.position.version
@@ -276,7 +276,7 @@ async def test_a_moved_fork_links_to_the_packs_of_its_parent(monkeypatch, far):
 
 
 @simulated
-async def test_a_repository_moves_although_one_of_its_large_files_is_lost_everywhere():
+async def test_a_repository_can_be_moved_even_if_a_large_file_is_lost_on_all_nodes():
     async with Placed() as cluster:
         await upload(cluster, cluster.first, LOGO)
         await cluster.settle(1)

@@ -1,4 +1,4 @@
-"""If a bug raises an exception in a replica's state machine, all waiting requests are answered and no resource leaks."""
+"""If a replica's state machine raises an exception, all waiting requests are still answered and no resources leak."""
 
 import asyncio
 from collections.abc import Sequence
@@ -52,7 +52,7 @@ def test_a_request_is_answered_even_if_it_caused_an_exception_in_the_voter(also:
 @pytest.mark.parametrize("also", [Tick, SetAside])
 @pytest.mark.parametrize("event", [Submitted, Received])
 def test_a_client_gets_an_unknown_outcome_if_its_coordinator_raises(event: type, also: type) -> None:
-    """The client must not wait for ever, and a change that may have been sent must not be reported as aborted."""
+    """The client must not wait for ever. The change may have been sent, so it must not be reported as aborted."""
 
     @simulated
     async def answered() -> None:

@@ -1,4 +1,4 @@
-"""What a replica sends to the other voters, and which of their messages it accepts. The node is a stub."""
+"""Tests the messages that a replica exchanges with the other voters. The node is a stub."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -19,7 +19,7 @@ SMALL = InlinePack(pack("t1").sha256, b"pack", b"index")
 
 
 class Node:
-    """A stub of the node context that ``Messaging`` uses. Records what is sent."""
+    """A stub node context for ``Messaging``. It records the sent messages."""
 
     def __init__(self) -> None:
         self.sent: list[tuple[NodeId, TransportRequest]] = []

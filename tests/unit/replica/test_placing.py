@@ -1,4 +1,4 @@
-"""A commit takes effect before it is written, and the repository on disk is updated later (J1–J3, F1–F3)."""
+"""A commit takes effect before it is journaled. The repository on disk is updated later (J1–J3, F1–F3)."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -69,7 +69,7 @@ async def test_j1_consecutive_pushes_cost_each_node_one_transaction() -> None:
 
 
 @simulated
-async def test_j1_an_acknowledged_push_survives_a_crash_of_all_nodes_before_the_commit_is_written() -> None:
+async def test_j1_an_acknowledged_push_survives_if_all_nodes_crash_before_writing_its_commit() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
@@ -126,7 +126,7 @@ async def test_j2_a_replica_stops_voting_if_a_commit_fails_with_a_storage_error(
 
 
 @simulated
-async def test_j3_a_peer_can_fetch_all_history_that_was_announced_to_it() -> None:
+async def test_j3_a_peer_can_fetch_all_announced_history() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
@@ -157,7 +157,7 @@ async def test_f2_files_are_written_while_a_client_reads_the_refs() -> None:
 
 
 @simulated
-async def test_f2_a_fetch_whose_files_cannot_be_written_is_refused() -> None:
+async def test_f2_a_fetch_is_refused_if_the_repository_files_cannot_be_written() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         cluster[B].store.failures["apply"] = DiskFull("disk full")
@@ -197,7 +197,7 @@ async def test_f1_objects_of_a_change_in_doubt_are_not_written_out() -> None:
 
 
 @simulated
-async def test_f3_pushes_are_written_in_batches_and_their_journaled_packs_are_deleted_after_the_sync() -> None:
+async def test_f3_pushes_are_written_in_batches_and_journaled_packs_are_deleted_after_a_sync() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         store, apply, runs = cluster[B].store, cluster[B].store.apply, []
@@ -228,7 +228,7 @@ async def test_a_stopping_node_leaves_its_repositories_up_to_date_for_stock_git(
 
 
 @simulated
-async def test_a_pack_checked_against_a_deleted_repository_is_not_added_to_the_recreated_one() -> None:
+async def test_a_pack_checked_against_a_deleted_repository_is_not_added_to_its_successor() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")

@@ -1,4 +1,4 @@
-"""A read that begins after a push was acknowledged sees it, on every node and despite network faults (R5)."""
+"""Once a push is acknowledged, every later read sees it on every node, despite network faults (R5)."""
 
 import asyncio
 import contextlib
@@ -67,7 +67,7 @@ async def test_a_node_that_missed_everything_serves_no_stale_data() -> None:
 @pytest.mark.parametrize("frozen", [B, C])
 @simulated
 async def test_a_lagging_node_catches_up_from_the_peer_that_answered(frozen: NodeId) -> None:
-    """A push waits only briefly for this read. Asking the frozen peer first would time out, and git would see stale refs."""
+    """A push waits only briefly for this read. If the frozen peer were asked first, the read would time out with stale refs."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -143,7 +143,7 @@ async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None
 
 
 @simulated
-async def test_a_reading_node_settles_a_change_in_doubt_if_the_accepting_node_cannot() -> None:
+async def test_a_reader_settles_a_change_in_doubt_if_the_voter_that_accepted_it_cannot() -> None:
     """B has accepted the change, but cannot send anything through its broker. The reader's node settles the change (C3)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -194,7 +194,7 @@ async def test_reads_continue_while_the_broker_is_down() -> None:
 
 
 @simulated
-async def test_a_node_without_its_broker_refuses_writes_at_once_and_delays_no_other_node() -> None:
+async def test_a_node_cut_off_from_the_broker_refuses_writes_without_delaying_other_nodes() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.without_broker(C)
@@ -280,7 +280,7 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
 
 @simulated
 async def test_a_read_queries_a_second_peer_only_if_the_first_is_slow() -> None:
-    """A query is never shared with a later read. The slower answer is neither cancelled nor awaited (R5)."""
+    """A later read never reuses the query. The query to the slower peer is neither cancelled nor awaited (R5)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -393,7 +393,7 @@ async def test_a_local_read_with_a_minimum_version_triggers_catch_up_after_a_par
 
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
-async def test_a_version_unknown_to_a_majority_is_refused_after_a_single_query(consistency: Consistency) -> None:
+async def test_a_read_of_a_version_unknown_to_a_majority_is_refused_after_one_query(consistency: Consistency) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -468,7 +468,7 @@ async def test_a_replica_that_is_set_aside_serves_no_reads(consistency: Consiste
 
 
 @simulated
-async def test_a_reader_that_waits_is_told_when_its_replica_is_set_aside() -> None:
+async def test_a_waiting_reader_is_notified_when_its_replica_is_set_aside() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -520,7 +520,7 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
         ended = asyncio.Event()
 
         async def answered(ask: Callable[[NodeId], Coroutine[Any, Any, Got]]) -> Got | None:
-            """Returns the answer of a random running node, or None if it fails, is killed or times out."""
+            """Queries a random running node. Returns None if the node fails, is killed or times out."""
             node = chance.choice([node for node in (A, B, C) if cluster[node].up])
             task = asyncio.ensure_future(ask(node))
             await asyncio.wait({task}, timeout=5)
@@ -592,7 +592,7 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
 
 @simulated
 async def test_a_suspended_node_serves_immediately_when_it_is_resumed() -> None:
-    """After SIGSTOP, the node's own heartbeats have expired. It must not suspect every peer and refuse reads."""
+    """After SIGSTOP, the node's heartbeat timers have expired. The node must not suspect all its peers and refuse reads."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -609,7 +609,7 @@ async def test_a_suspended_node_serves_immediately_when_it_is_resumed() -> None:
         cluster.network.rule = lost(Pong)
         await cluster.settle(0.7)
         stand_still(10.0)
-        await cluster.settle(2)  # after the pause, one more missed heartbeat makes a peer suspected
+        await cluster.settle(2)  # after the pause, a peer is suspected if it misses one more heartbeat
         assert {peer.state for peer in cluster[A].service.status.state().peers} == {"suspected"}
 
 

@@ -1,4 +1,4 @@
-"""What each node reports about a transaction that is running, unknown or settled, including after a crash."""
+"""Tests how each node reports running, unknown and settled transactions, before and after a crash."""
 
 import asyncio
 
@@ -96,7 +96,7 @@ async def test_a_push_with_an_unknown_outcome_is_settled_on_the_node_that_receiv
 
 
 @simulated
-async def test_a_push_whose_coordinator_died_after_the_votes_is_committed_everywhere() -> None:
+async def test_a_push_commits_everywhere_if_its_coordinator_dies_after_the_votes() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if to == A else QUICK
@@ -118,7 +118,7 @@ async def test_a_push_whose_coordinator_died_after_the_votes_is_committed_everyw
 
 
 @simulated
-async def test_a_push_accepted_only_by_a_dead_coordinator_is_not_prematurely_reported_as_aborted() -> None:
+async def test_a_push_is_not_reported_as_aborted_while_only_its_dead_coordinator_has_it() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -167,7 +167,7 @@ async def test_a_restarted_coordinator_learns_the_outcome_settled_by_other_nodes
 
 @simulated
 async def test_an_abort_can_be_looked_up_while_the_original_node_is_down() -> None:
-    """C accepted the change, and B accepted an abort at a higher ballot. Only B and C know the outcome that they settle."""
+    """C accepted the change, and B accepted an abort at a higher ballot. B and C settle the outcome, and only they know it."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -197,7 +197,7 @@ async def test_an_abort_can_be_looked_up_while_the_original_node_is_down() -> No
 
 
 @simulated
-async def test_a_push_interrupted_by_a_crash_before_its_proposal_is_reported_as_unknown() -> None:
+async def test_a_push_is_reported_as_unknown_if_its_node_crashed_before_proposing_it() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -276,7 +276,7 @@ async def test_a_retried_push_can_be_looked_up_by_its_first_id_after_a_crash(mon
 
 
 @simulated
-async def test_a_late_answer_from_the_coordinator_does_not_overwrite_who_settled_a_change() -> None:
+async def test_a_late_answer_from_the_coordinator_does_not_overwrite_the_settling_node() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)

@@ -1,4 +1,4 @@
-"""Every ``unknown`` outcome can be resolved, even if the coordinator loses its disk. ``aborted`` is always certain."""
+"""Every ``unknown`` outcome can be resolved, even if the coordinator loses its disk. An ``aborted`` outcome is final."""
 
 import asyncio
 import random
@@ -38,7 +38,7 @@ async def lose_disk(cluster: InProcessCluster, node: NodeId) -> None:
 
 
 async def unknown_that_nobody_got(cluster: InProcessCluster) -> Outcome:
-    """Makes a push through A that reaches no peer, then wipes A's disk. Returns the unknown outcome."""
+    """Pushes through A while no peer is reachable, then wipes A's disk. Returns the unknown outcome."""
     lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
     told = await cluster.push(A, 1, content=b"x")
     assert told.kind is UNKNOWN
@@ -87,7 +87,7 @@ async def test_without_a_majority_the_outcome_stays_unknown() -> None:
 
 
 @simulated
-async def test_a_push_that_one_voter_accepted_is_finished_and_reported_as_committed() -> None:
+async def test_a_push_accepted_by_one_voter_is_completed_and_reported_as_committed() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -101,7 +101,7 @@ async def test_a_push_that_one_voter_accepted_is_finished_and_reported_as_commit
 
 @simulated
 async def test_an_earlier_abort_does_not_prove_that_a_push_was_aborted() -> None:
-    """B and C accepted an earlier abort on the same base. The push survives on A, which is down, and is committed later."""
+    """B and C accepted an earlier abort on the same base. A is down but still has the push, which is committed later."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)

@@ -1,4 +1,4 @@
-"""Lagging nodes catch up from snapshots (K9), and then download the history that they skipped (K10)."""
+"""Lagging nodes catch up from snapshots (K9), and then download the skipped history (K10)."""
 
 import asyncio
 from dataclasses import replace
@@ -37,7 +37,7 @@ def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def asked(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
-    """Records the history, snapshot and download requests that node-3 sends."""
+    """Records node-3's requests for history, snapshots and downloads."""
     questions: list[Any] = []
 
     def noting(plain: Any) -> Any:
@@ -77,7 +77,7 @@ async def away(cluster: InProcessCluster, missed: int) -> None:
 
 
 async def replace_packs(cluster: InProcessCluster) -> None:
-    """Replaces all packs with one, and deletes the old ones from the running nodes."""
+    """Replaces all packs with a single pack, and deletes the old packs from the running nodes."""
     old = (await cluster[A].replica()).register.needs(0).packs
     joined = await cluster[A].store.receive(NAME, "t", b"joined")
     await cluster[A].store.stage_inline(zip(joined.packs, joined.inline, strict=True))
@@ -172,7 +172,7 @@ async def test_a_damaged_replica_is_readmitted_when_its_pack_was_replaced() -> N
 
 @pytest.mark.parametrize("name", [NAME, RepositoryName("alice", "Project")])
 @simulated
-async def test_a_snapshot_across_a_deletion_leaves_no_data_of_the_old_repository(name: RepositoryName) -> None:
+async def test_a_snapshot_of_a_recreated_repository_removes_the_data_of_its_predecessor(name: RepositoryName) -> None:
     """The new repository shares the old repository's first pack, but not its second."""
     async with InProcessCluster() as cluster:
         await away(cluster, FAR)
@@ -186,7 +186,7 @@ async def test_a_snapshot_across_a_deletion_leaves_no_data_of_the_old_repository
 
 @simulated
 async def test_a_paginated_rejoin_removes_all_data_of_a_deleted_repository(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The old folder has a pack in common with the snapshot. If it were reused, git would see objects that peers lack."""
+    """The old folder shares a pack with the snapshot. Reusing the folder would expose objects that no peer has."""
     monkeypatch.setattr(catch_up, "HISTORY_PAGE", 3)
     async with InProcessCluster() as cluster:
         await away(cluster, 0)

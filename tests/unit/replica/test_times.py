@@ -22,7 +22,7 @@ QUICK = 0.001
 
 
 async def shown(cluster: InProcessCluster, outcome: Outcome) -> dict[str, Any]:
-    """Returns the transaction as another node's API reports it."""
+    """Returns the transaction record from another node's API."""
     return state_of(await cluster[B].service.outcomes.transaction(outcome.txn, by=Credential())).model_dump()
 
 
@@ -76,7 +76,7 @@ async def test_the_phase_durations_add_up_to_the_total() -> None:
 
 
 @simulated
-async def test_the_voter_that_completed_the_quorum_is_identified_as_the_slow_one() -> None:
+async def test_the_voter_that_completed_the_quorum_is_reported_as_the_slow_voter() -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[B].journal.write_s, cluster[C].journal.write_s = 0.4, 0.9
@@ -144,7 +144,7 @@ async def test_a_lost_prepare_counts_as_network_time() -> None:
 
 
 @simulated
-async def test_only_the_total_time_is_shown_for_a_voter_that_runs_an_older_release(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_the_total_time_is_shown_for_a_voter_on_an_older_release(monkeypatch: pytest.MonkeyPatch) -> None:
     complete = Messaging._complete_vote
 
     def older(messages: Messaging, vote: Vote, request: Any) -> Vote:

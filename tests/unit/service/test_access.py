@@ -51,7 +51,7 @@ async def answer(cluster: InProcessCluster, node: Any, secret: str, right: Right
 
 
 @simulated
-async def test_grants_apply_immediately_and_revocations_apply_after_a_short_delay() -> None:
+async def test_grants_apply_immediately_and_revocations_apply_within_a_short_delay() -> None:
     async with closed() as cluster:
         assert await answer(cluster, A, "ada-all") is Ruling.UNIDENTIFIED
         await edit(cluster, ADA)
@@ -85,7 +85,7 @@ async def test_a_partitioned_node_stops_trusting_cached_rights_after_ten_seconds
 
 
 @simulated
-async def test_a_process_that_was_frozen_does_not_use_stale_rights() -> None:
+async def test_a_node_does_not_use_stale_rights_after_being_frozen() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
         cluster.network.down |= {B, C}
@@ -221,7 +221,7 @@ async def make(cluster: InProcessCluster, text: str, secret: str, node: Any = A)
 
 
 @simulated
-async def test_creating_a_name_that_differs_only_in_case_keeps_the_existing_settings() -> None:
+async def test_creating_a_duplicate_name_in_different_case_keeps_the_existing_settings() -> None:
     async with closed() as cluster:
         await edit(cluster, {"ada": user("ada"), "bob": user("bob")})
         await make(cluster, "ada/Web", "ada-all")
@@ -236,7 +236,7 @@ async def test_a_new_repository_inherits_no_settings_despite_concurrent_edits() 
         await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
         await make(cluster, "ada/web", "ada-all")
         await edit(cluster, {"ada/web": {"grants": {"eve": "admin"}}}, by=Credential.of("ada-all"))
-        await cluster[A].service.writes.delete(named("ada/web"), by=Credential.of("ada-all"), key=None)  # leaves the record
+        await cluster[A].service.writes.delete(named("ada/web"), by=Credential.of("ada-all"), key=None)  # the record remains
 
         async def keep_busy() -> None:
             for number in range(10):
@@ -366,7 +366,7 @@ async def test_an_unfinished_push_reveals_nothing_after_its_user_is_disabled(fai
 
 
 @simulated
-async def test_a_node_whose_access_records_are_set_aside_keeps_running_and_logs_once() -> None:
+async def test_a_node_keeps_running_and_logs_once_if_its_access_records_are_set_aside() -> None:
     """The task that watches the access records must not busy-loop and starve the node's other tasks."""
     async with closed() as cluster:
         await edit(cluster, ADA)
@@ -428,7 +428,7 @@ async def test_deleting_a_repository_revokes_its_tokens() -> None:
 
 
 @simulated
-async def test_a_deletion_is_committed_though_its_record_cannot_be_removed() -> None:
+async def test_a_deletion_commits_even_if_the_access_record_cannot_be_removed() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
         await make(cluster, "ada/web", "ada-all")
@@ -460,7 +460,7 @@ async def test_a_restricted_token_can_only_revoke_itself() -> None:
 
 
 @simulated
-async def test_a_queued_self_revocation_does_not_affect_the_replacement_token() -> None:
+async def test_a_queued_request_to_revoke_a_token_does_not_affect_its_replacement() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
         await cluster[A].service.access.try_refresh()
@@ -499,8 +499,8 @@ async def test_refusing_a_private_repository_takes_as_long_as_refusing_an_absent
 
 
 @simulated
-async def test_records_left_unwritten_by_a_full_disk_are_not_treated_as_damaged() -> None:
-    """Treating unwritten records as empty would disable all tokens of those accounts on that node (F2)."""
+async def test_records_not_yet_written_because_of_a_full_disk_are_not_treated_as_damaged() -> None:
+    """If unwritten records were treated as empty, that node would reject all tokens of the affected accounts (F2)."""
     async with closed() as cluster:
         await edit(cluster, ADA)
         await cluster.settle(3)

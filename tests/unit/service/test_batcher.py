@@ -9,7 +9,7 @@ from tests.support.in_process.runtime import simulated
 
 
 async def write(batcher: Batcher, comes_s: float, takes_s: float) -> float:
-    """Simulates a write that arrives after ``comes_s`` and lasts ``takes_s``. Returns the time at which it was submitted."""
+    """Simulates a write that arrives after ``comes_s`` seconds and takes ``takes_s`` seconds. Returns its submission time."""
     loop = asyncio.get_running_loop()
     began = loop.time()
     await asyncio.sleep(comes_s)

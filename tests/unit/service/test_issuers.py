@@ -49,7 +49,7 @@ class Node:
         return await self._issuers.credential(secret, NOW_S)
 
     async def answer(self, secret: str) -> Ruling:
-        """Authenticates with the secret, and returns the ruling on acting as bob."""
+        """Authenticates with the secret, and returns the ruling on whether the caller may act as bob."""
         return decide(WORLD, await self.shown(secret), NOW, Right.ADMIN, OwnerId("bob")).answer
 
 
@@ -62,7 +62,7 @@ async def node() -> AsyncIterator[Node]:
 
 
 def by_hand(header: dict[str, Any], payload: dict[str, Any], sign: Callable[[bytes], bytes]) -> str:
-    """Builds a JWT by hand, so that tests can create malformed tokens that no library would produce."""
+    """Builds a JWT without a library, so that tests can create malformed tokens."""
     parts = b".".join(urlsafe_b64encode(json.dumps(part).encode()).rstrip(b"=") for part in (header, payload))
     return (parts + b"." + urlsafe_b64encode(sign(parts)).rstrip(b"=")).decode()
 
@@ -159,7 +159,7 @@ async def test_an_unknown_key_causes_at_most_one_request_per_minute(node: Node) 
     assert node.corp.asked == 2
 
 
-async def test_keys_are_cached_for_ten_minutes_and_up_to_a_day_during_an_outage(node: Node) -> None:
+async def test_keys_are_cached_for_ten_minutes_or_up_to_a_day_during_an_outage(node: Node) -> None:
     secret = node.corp.signs()
     assert await node.answer(secret) is Ruling.ALLOWED
     node.corp.answer = web.Response(status=503)
@@ -191,7 +191,7 @@ async def test_a_token_of_an_entra_managed_identity_is_accepted(node):
     ("claim", "rule", "allowed"),
     [(42, "42", True), ("42", "42", True), (421, "42", False), (True, "true", True), (True, "1", False), (None, "null", False)],
 )
-async def test_job_rules_match_subjects_containing_ids_and_non_string_claims(node, claim, rule, allowed):
+async def test_job_rules_can_match_subjects_with_ids_and_claims_that_are_not_strings(node, claim, rule, allowed):
     subject = "repo:octo@123/web@456:ref:refs/heads/main"
     job = {"issuer": "corp", "sub": subject, "claims": {"runner_id": rule}}
     world = access({"bob": user("bob"), "bob/web": {"jobs": {"ci": job}}})

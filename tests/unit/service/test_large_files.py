@@ -45,7 +45,7 @@ async def test_uploads_that_finish_together_share_a_change() -> None:
 
 
 @simulated
-async def test_a_voter_that_lost_a_staged_file_votes_no() -> None:
+async def test_a_voter_votes_no_if_it_has_lost_a_staged_file() -> None:
     """A voter accepts a change only if it has the change's files on its own disk (L1)."""
     async with InProcessCluster() as cluster:
         await cluster.create()
@@ -62,7 +62,7 @@ async def test_a_voter_that_lost_a_staged_file_votes_no() -> None:
 
 
 @simulated
-async def test_a_node_that_lacks_a_file_applies_the_change_and_reports_the_missing_file() -> None:
+async def test_a_node_applies_a_change_despite_a_missing_file_and_reports_the_file() -> None:
     """The node fetches the file afterwards (L1), and counts it as missing until the download completes (L6)."""
     async with InProcessCluster() as cluster:
         await cluster.create()
@@ -79,7 +79,7 @@ async def test_a_node_that_lacks_a_file_applies_the_change_and_reports_the_missi
 
 @simulated
 async def test_a_file_counts_as_missing_while_it_is_being_fetched() -> None:
-    """A node that has lost its disk reports a file as missing until its download is complete (L6)."""
+    """After a disk loss, the node reports each file as missing until it is fully downloaded (L6)."""
     async with InProcessCluster() as cluster:
         await cluster.create()
         await upload(cluster, A, LOGO)
@@ -120,7 +120,7 @@ async def test_an_upload_is_throttled_to_the_speed_of_its_replication(monkeypatc
 
 
 @simulated
-async def test_an_upload_that_no_peer_stores_is_refused_and_names_the_peers() -> None:
+async def test_an_upload_is_refused_with_a_list_of_peers_if_no_peer_stores_it() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster[B].store.files.failure = DiskFull("disk full")
@@ -135,7 +135,7 @@ async def test_an_upload_that_no_peer_stores_is_refused_and_names_the_peers() ->
 
 
 @simulated
-async def test_the_other_nodes_finish_the_upload_of_a_coordinator_that_dies() -> None:
+async def test_other_nodes_finish_an_upload_if_its_coordinator_dies() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster[C].store.files.failure = DiskFull("disk full")
@@ -202,7 +202,7 @@ async def test_an_uploaded_file_is_deleted_if_its_change_was_never_voted_on() ->
 
 
 @simulated
-async def test_files_left_by_another_journal_are_rescued() -> None:
+async def test_files_unknown_to_the_journal_are_rescued() -> None:
     async with InProcessCluster() as cluster:
         await cluster[A].crash()
         cluster[A].store.files.whole[file_of(LOGO).sha256] = LOGO
@@ -212,7 +212,7 @@ async def test_files_left_by_another_journal_are_rescued() -> None:
 
 
 @simulated
-async def test_a_file_that_all_nodes_have_lost_can_be_sent_again() -> None:
+async def test_a_file_lost_on_all_nodes_can_be_uploaded_again() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await upload(cluster, A, LOGO)

@@ -1,4 +1,4 @@
-"""Who can write the cluster's lists, and which information renames and invitations disclose."""
+"""Tests who can write the cluster's lists, and what is disclosed by renames and invitations."""
 
 import pytest
 
@@ -37,7 +37,7 @@ async def test_clients_of_an_open_cluster_cannot_write_the_lists():
 
 @pytest.mark.parametrize(("keep_access", "shown"), [(False, WEB), (True, "sales/secret")])
 @simulated
-async def test_a_hook_follows_a_transfer_only_if_its_creator_can_still_read(keep_access, shown):
+async def test_a_hook_survives_a_transfer_only_if_its_creator_keeps_read_access(keep_access, shown):
     async with with_web(access="tokens", hook_targets=[TARGET]) as (cluster, client):
         bob = await account(cluster, "bob")
         await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}}})
@@ -47,7 +47,7 @@ async def test_a_hook_follows_a_transfer_only_if_its_creator_can_still_read(keep
 
 
 @pytest.mark.parametrize(("issuer", "shared"), [(AUTHORITY_NAME, True), ("our authority", False)])
-async def test_an_invitation_shares_only_the_clusters_own_ca(tmp_path, monkeypatch, issuer, shared):
+async def test_an_invitation_shares_a_ca_only_if_the_cluster_owns_it(tmp_path, monkeypatch, issuer, shared):
     monkeypatch.setattr("node.crypto.authority.AUTHORITY_NAME", issuer)
     authority.create(tmp_path)
     authority.issue(tmp_path, ["localhost"])

@@ -49,7 +49,7 @@ async def holder(cluster, name, may="write"):
 
 
 def hide_list(cluster, node):
-    """Drops all messages to and from the node that concern ``gitquorum/access``."""
+    """Drops the node's incoming and outgoing messages about ``gitquorum/access``."""
     cluster.network.rule = lambda sender, to, message: (
         None if node in (sender, to) and getattr(message, "repository", "") == REGISTER.key else LATENCY_S
     )
@@ -205,7 +205,7 @@ async def test_a_node_with_a_stale_list_never_commits_a_push_to_the_wrong_reposi
 
 
 @simulated
-async def test_a_node_that_learns_of_a_rename_during_a_push_asks_whether_the_name_has_been_reused():
+async def test_a_push_that_overlaps_a_rename_checks_whether_the_name_was_reused():
     async with with_web() as (cluster, client):
         hide_list(cluster, C)
         stale, newest = Client(cluster, C), cluster[A].runtime.cluster.catalog
@@ -241,7 +241,7 @@ async def test_a_push_that_encounters_a_newer_label_is_checked_again_and_commits
 
 
 @simulated
-async def test_the_trash_frees_the_name_and_keeps_content_and_settings():
+async def test_moving_a_repository_to_the_trash_frees_its_name_and_keeps_its_data():
     async with with_web(access="tokens") as (cluster, client):
         deployer, eve = await holder(cluster, WEB), await account(cluster, "eve")
         first = committed(await client.delete(WEB, key="once"))
@@ -274,7 +274,7 @@ async def test_the_trash_is_emptied_when_its_retention_period_ends(monkeypatch):
 
 
 @simulated
-async def test_only_the_first_of_a_concurrent_undelete_and_purge_succeeds():
+async def test_only_the_first_request_succeeds_if_an_undelete_races_with_a_purge():
     async with with_web() as (cluster, client):
         other = Client(cluster, B)
         committed(await client.delete(WEB))
@@ -289,7 +289,7 @@ async def test_only_the_first_of_a_concurrent_undelete_and_purge_succeeds():
 
 
 @simulated
-async def test_a_delayed_deletion_does_not_delete_a_repository_that_was_recreated_meanwhile(monkeypatch):
+async def test_a_delayed_deletion_does_not_delete_a_recreated_repository(monkeypatch):
     async with with_web() as (cluster, client):
         submit, held, go = client.service.writes.submit, asyncio.Event(), asyncio.Event()
 
@@ -311,7 +311,7 @@ async def test_a_delayed_deletion_does_not_delete_a_repository_that_was_recreate
 
 
 @simulated
-async def test_other_nodes_finish_a_rename_whose_node_has_died():
+async def test_other_nodes_finish_a_rename_if_the_renaming_node_dies():
     async with with_web() as (cluster, client):
         cluster.network.rule = lambda sender, to, message: (
             None if sender == A and isinstance(message, Prepare) and message.repository == WEB else LATENCY_S
@@ -327,7 +327,7 @@ async def test_other_nodes_finish_a_rename_whose_node_has_died():
 
 
 @simulated
-async def test_initial_voters_follow_placement_and_a_fork_gets_the_voters_of_its_parent():
+async def test_new_repositories_get_voters_by_placement_but_forks_inherit_them():
     async with InProcessCluster((A, B, C, "node-4", "node-5"), replicas=3) as cluster:
         client = Client(cluster)
         sets = {committed(await client.create(f"acme/r{n}")).change.voters.nodes for n in range(6)}
@@ -343,7 +343,7 @@ async def test_initial_voters_follow_placement_and_a_fork_gets_the_voters_of_its
 
 
 @simulated
-async def test_a_hook_follows_a_rename_and_reports_moves_to_and_from_the_trash():
+async def test_a_hook_survives_a_rename_and_reports_deletions_and_undeletions():
     async with with_web(access="tokens", hook_targets=[TARGET]) as (cluster, client):
         await client.service.hooks.add(OPERATOR, "ci", TARGET, [WEB])
         for step in (client.rename(WEB, SITE), client.delete(SITE), client.undelete(WEB), client.push(SITE, 2, 1)):

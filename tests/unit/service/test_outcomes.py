@@ -1,4 +1,4 @@
-"""Who may look up an unknown outcome, and who may make a node settle it."""
+"""Tests who may look up an unknown outcome, and who may trigger its resolution."""
 
 import pytest
 

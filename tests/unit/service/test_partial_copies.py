@@ -26,7 +26,7 @@ parse = RepositoryName.parse
 
 
 class Placed(InProcessCluster):
-    """A cluster with placement. Its helpers take repository names and act through a voter."""
+    """A cluster with replica placement. Its helpers take repository names, and send requests to a voter."""
 
     def __init__(self, count=6):
         nodes = tuple(f"node-{number + 1}" for number in range(count))
@@ -126,7 +126,7 @@ async def test_a_hook_follows_a_repository_through_renames_and_the_trash():
 
 @pytest.mark.slow
 @simulated
-async def test_an_owners_quota_covers_remote_repositories_transfers_and_the_trash(monkeypatch):
+async def test_a_quota_counts_every_repository_of_its_owner_including_the_trash(monkeypatch):
     monkeypatch.setattr("node.service.write.quotas.PAGE", 1)
     async with Placed() as cluster:
         names = [f"bob/r{number}" for number in range(4)]
@@ -171,7 +171,7 @@ async def test_the_backup_list_is_complete_despite_concurrent_creations(monkeypa
 @pytest.mark.slow
 @simulated
 async def test_the_bucket_sweep_keeps_a_file_that_moves_between_repositories(monkeypatch):
-    """Just before the sweep queries each node, the file moves to a repository that the queried node does not store."""
+    """Just before the sweep queries a node, the file moves to a repository stored only on other nodes."""
     file, garbage = (replace(file_of(b"logo"), upload=upload) for upload in ("tx-1", "tx-2"))
 
     async def older(prefix, before_ms):

@@ -1,4 +1,4 @@
-"""Reads whose replica is reloaded or set aside while they wait for a slot or a version."""
+"""Tests what happens if a replica is reloaded or set aside while a read is waiting for a slot or a version."""
 
 import asyncio
 
@@ -49,7 +49,7 @@ async def _outcome(cluster: InProcessCluster, look: bool) -> int:
 
 
 @pytest.mark.parametrize("consistency", list(Consistency))
-def test_a_read_that_waited_for_a_version_is_not_served_by_a_set_aside_replica(
+def test_a_waiting_read_is_not_served_once_its_replica_is_set_aside(
     consistency: Consistency,
 ) -> None:
     """The version and the alarm arrive in the same iteration of the event loop."""

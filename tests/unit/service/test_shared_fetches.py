@@ -58,7 +58,7 @@ def whole(git: Git) -> bytes:
 
 
 class Node(FakeObjects):
-    """A fake store whose fetches record the spools that they create."""
+    """A fake store that records the spools created by fetches."""
 
     def __init__(self, turns: int, room: int = 1 << 40) -> None:
         super().__init__()
@@ -215,7 +215,7 @@ async def test_a_stalled_reader_cannot_monopolize_spool_space(monkeypatch: pytes
 
 
 @simulated
-async def test_a_full_disk_makes_responses_slower_but_not_wrong(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_disk_slows_responses_down_but_does_not_corrupt_them(monkeypatch: pytest.MonkeyPatch) -> None:
     git = Git(MANY)
     for node in (Node(turns=1, room=0), Node(turns=1)):
         monkeypatch.setattr(node, "spool", FullSpool)
@@ -321,7 +321,7 @@ async def test_a_stopping_node_terminates_every_git_process() -> None:
 
 
 @simulated
-async def test_a_clone_does_not_queue_behind_every_fetch_of_a_build_farm() -> None:
+async def test_a_clone_does_not_wait_for_all_queued_fetches_of_a_build_farm() -> None:
     node, done = Node(turns=2), list[str]()
 
     async def clone(client: str, key: str) -> None:
@@ -400,7 +400,7 @@ async def test_a_slow_reader_keeps_its_slot_while_other_fetches_wait_only_briefl
 
 
 @simulated
-async def test_a_fast_reader_keeps_its_slot_however_long_others_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_fast_reader_keeps_its_slot_no_matter_how_long_others_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared_fetches, "STRICTER_S", 1.0)
     node, git = Node(turns=1, room=0), Git(10 * MANY)
     quick = reading(node.fetch("quick", git), at(600))

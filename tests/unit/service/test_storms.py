@@ -1,4 +1,4 @@
-"""Two hundred concurrent pushes against small limits: all are answered, nothing leaks, and latency recovers."""
+"""Sends 200 concurrent pushes to nodes with low limits. Checks that all are answered, nothing leaks, and latency recovers."""
 
 import asyncio
 import statistics
@@ -49,7 +49,7 @@ async def latency(cluster: InProcessCluster, first: int) -> float:
 @pytest.mark.parametrize("repositories", [1, 50])
 @pytest.mark.parametrize("votes_s", [0.001, 0.7], ids=["quick votes", "slow votes"])
 @simulated
-async def test_a_burst_of_pushes_is_fully_answered_and_leaks_no_resources(repositories: int, votes_s: float) -> None:
+async def test_every_push_in_a_burst_is_answered_and_no_resources_leak(repositories: int, votes_s: float) -> None:
     async with InProcessCluster(**LIMITS) as cluster:
         await cluster.create(A)
         names = [NAME, *(repository(number) for number in range(1, repositories))]
@@ -110,7 +110,7 @@ async def test_a_burst_of_pushes_to_one_repository_does_not_block_other_reposito
 
 
 @simulated
-async def test_a_burst_of_reads_is_fully_answered() -> None:
+async def test_every_read_in_a_burst_is_answered() -> None:
     async with InProcessCluster(reads_max=8, repository_reads_max=4, reads_waiting_max=40, turn_wait_s=1.0) as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -130,7 +130,7 @@ async def test_a_burst_of_reads_is_fully_answered() -> None:
 @pytest.mark.slow
 @simulated
 async def test_retries_to_a_silent_peer_stay_within_the_budget() -> None:
-    """If 300 repositories in doubt each retried twice a second, the node would send 1,200 messages a second."""
+    """If each of 300 in-doubt repositories retried twice a second, the node would send 1,200 messages a second."""
     async with InProcessCluster(writes_max=1000) as cluster:
         names = [repository(number) for number in range(300)]
         for name in names:
@@ -165,7 +165,7 @@ async def test_a_queued_push_is_answered_even_if_its_replica_is_reloaded() -> No
 
 
 @simulated
-async def test_a_request_for_a_replica_during_a_reload_returns_the_reloaded_replica() -> None:
+async def test_requesting_a_replica_during_a_reload_returns_the_reloaded_replica() -> None:
     """If the new replica were loaded while the old one was still writing a commit, the new replica would miss that commit."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)

@@ -24,7 +24,7 @@ from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessClust
 
 COMMITTED, ABORTED, UNKNOWN, REJECTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN, OutcomeKind.REJECTED
 LONGEST_S = 2.0 + 0.6 + 0.1
-"""The longest that a write may take: the deadline, the time for an abort, and a small margin."""
+"""The maximum duration of a write: the deadline, plus the time for an abort, plus a small margin."""
 
 
 @simulated
@@ -69,7 +69,7 @@ async def test_the_old_default_branch_can_be_deleted_after_the_default_is_change
 
 
 @simulated
-async def test_nothing_is_promised_or_voted_before_it_is_durable() -> None:
+async def test_promises_and_votes_are_sent_only_after_they_are_durable() -> None:
     async with InProcessCluster() as cluster:
         broken: list[str] = []
 
@@ -174,7 +174,7 @@ FAILING = ("PromiseOp", "AcceptOp", "CommitOp")
 @pytest.mark.parametrize("op", FAILING)
 @pytest.mark.parametrize("error", [StorageError("fsync failed"), DiskRefused("disk full"), RuntimeError("a bug")])
 @simulated
-async def test_a_client_is_answered_in_time_whichever_local_write_fails(op: str, error: Exception) -> None:
+async def test_a_client_is_answered_in_time_if_any_local_write_fails(op: str, error: Exception) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(B)
         await cluster.push(B, 1, content=b"first")
@@ -197,7 +197,7 @@ async def test_a_client_is_answered_in_time_whichever_local_write_fails(op: str,
 
 @pytest.mark.parametrize("op", FAILING)
 @simulated
-async def test_a_peer_whose_journal_fails_delays_no_push(op: str) -> None:
+async def test_a_failing_journal_on_one_peer_does_not_delay_pushes(op: str) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         _fail(cluster, C, op, StorageError("fsync failed"))
@@ -211,7 +211,7 @@ async def test_a_peer_whose_journal_fails_delays_no_push(op: str) -> None:
 
 
 @simulated
-async def test_a_journal_that_fails_for_a_moment_is_used_again() -> None:
+async def test_a_journal_is_used_again_after_a_transient_failure() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle()
@@ -241,7 +241,7 @@ async def test_a_change_that_cannot_be_applied_at_once_is_applied_later() -> Non
 
 
 @simulated
-async def test_a_change_is_also_retried_after_a_bug_in_applying_it() -> None:
+async def test_applying_a_change_is_retried_after_an_internal_error() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -307,7 +307,7 @@ async def test_a_push_completes_after_its_client_disconnects() -> None:
 
 
 @simulated
-async def test_a_request_whose_record_cannot_be_stored_is_never_submitted() -> None:
+async def test_a_request_is_not_submitted_if_its_record_cannot_be_stored() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
 
@@ -356,7 +356,7 @@ async def test_names_that_differ_only_in_case_refer_to_one_repository() -> None:
 
 
 @simulated
-async def test_retries_with_one_idempotency_key_on_different_nodes_create_one_repository() -> None:
+async def test_idempotent_retries_on_different_nodes_create_only_one_repository() -> None:
     async with InProcessCluster() as cluster:
         cluster.network.rule = lambda sender, to, message: 0.01
         outcomes = await asyncio.gather(*(cluster.create(node, key="k1") for node in (A, B, C, A, B, C)))
@@ -452,7 +452,7 @@ async def test_a_local_read_never_waits() -> None:
 
 
 def _fail(cluster: InProcessCluster, node: NodeId, op: str, error: Exception) -> None:
-    """Makes every later write of the operation ``op`` fail in ``node``'s journal."""
+    """Makes all later journal writes of type ``op`` fail on ``node``."""
     journal = cluster[node].journal
     write: Any = journal.write
     kinds = {"PromiseOp": PromiseOp, "AcceptOp": AcceptOp, "CommitOp": CommitOp}

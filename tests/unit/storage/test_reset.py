@@ -48,7 +48,7 @@ def test_an_interrupted_reset_is_finished_at_the_next_start(node, monkeypatch, r
     assert DiskFolder.of_key(key).read() == (None, None)
 
 
-def test_a_damaged_record_still_shows_that_the_node_had_a_cluster(node):
+def test_a_damaged_founding_record_still_proves_earlier_cluster_membership(node):
     folder = DiskFolder.of_key(node[1])
     whole = folder.founding_file.read_bytes()
     for damaged in (b"", whole[:40], whole.replace(b"a journal", b"b journal"), b"[]", b"\xff\xfe"):

@@ -1,4 +1,4 @@
-"""The worker threads: their limit, their shutdown, and how they pass on cancellations and errors."""
+"""Tests the worker threads: the thread limit, shutdown, and the propagation of cancellations and errors."""
 
 import asyncio
 import errno
@@ -24,7 +24,7 @@ async def test_many_jobs_share_few_threads(threads: Threads) -> None:
     assert 1 <= len(set(names)) <= 2
 
 
-async def test_an_os_error_becomes_a_refusal_and_other_errors_pass_unchanged(threads: Threads) -> None:
+async def test_os_errors_are_translated_and_other_errors_propagate_unchanged(threads: Threads) -> None:
     def full() -> None:
         raise OSError(errno.ENOSPC, "no space", "/a/path")
 
@@ -34,7 +34,7 @@ async def test_an_os_error_becomes_a_refusal_and_other_errors_pass_unchanged(thr
         await threads.run(divmod, 1, 0)
 
 
-async def test_finish_defers_cancellation_until_the_work_has_ended(threads: Threads) -> None:
+async def test_cancellation_is_deferred_until_uninterruptible_work_has_ended(threads: Threads) -> None:
     go = threading.Event()
 
     async def call() -> None:

@@ -1,4 +1,4 @@
-"""The table of metrics agrees with the code that records them."""
+"""Checks that the table of metrics matches the instrumented code."""
 
 import re
 from pathlib import Path
@@ -25,7 +25,7 @@ def test_all_label_values_are_declared_in_advance() -> None:
     assert METRICS["requests_total"].labels["told"] == get_args(RequestResult)
 
 
-def test_a_node_exports_at_most_800_series_with_two_peers_and_30_per_extra_peer() -> None:
+def test_a_node_exports_at_most_800_series_plus_30_for_each_peer_beyond_two() -> None:
     def series(peers: int) -> int:
         return len(Figures(bytes(Text((), [f"node-{number}" for number in range(peers)]))).samples)
 

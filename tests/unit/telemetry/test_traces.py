@@ -60,7 +60,7 @@ def numbered(record: TransactionRecord, number: object) -> TransactionRecord:
     return replace(record, txn=TxnId(f"t{number}"))
 
 
-def test_a_record_becomes_a_tree_of_timed_spans() -> None:
+def test_a_transaction_record_is_exported_as_a_tree_of_timed_spans() -> None:
     (resource,) = parsed(json.dumps(export("test", A, spans_of(ABORTED, link_of(CLIENT)))).encode()).resource_spans
     spans = resource.scope_spans[0].spans
     names = {span.span_id: span.name for span in spans}
@@ -134,7 +134,7 @@ async def test_excess_traces_are_dropped_and_counted_while_the_receiver_hangs(ja
 
 
 @pytest.mark.parametrize("trouble", ["status 503", "status 307", "no answer"])
-async def test_traces_that_are_not_accepted_are_counted_and_logged_once(
+async def test_rejected_traces_are_counted_and_logged_once(
     jaeger: Receiver, monkeypatch: pytest.MonkeyPatch, trouble: str
 ) -> None:
     if trouble == "no answer":

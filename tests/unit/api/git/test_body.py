@@ -1,4 +1,4 @@
-"""Request bodies are decoded, and are limited in time and size whatever the client does."""
+"""Tests the decoding of request bodies, and that no client can exceed their time and size limits."""
 
 import asyncio
 import gzip
@@ -125,14 +125,14 @@ async def test_a_client_that_sends_steadily_but_too_slowly_is_disconnected() -> 
 
 
 @simulated
-async def test_server_side_delays_do_not_count_toward_the_clients_timeout() -> None:
+async def test_server_delays_do_not_count_toward_the_client_timeout() -> None:
     body = body_of([b"x"] * 4)
     async for _ in body.pieces(100, "it"):
         await asyncio.sleep(40)
 
 
 @simulated
-async def test_skipping_a_body_stops_at_its_size_and_time_limits() -> None:
+async def test_discarding_a_body_stops_at_the_size_and_time_limits() -> None:
     body = body_of([b"x" * 10] * 10)
     await body.skip(35, 1)
     early = body.ended

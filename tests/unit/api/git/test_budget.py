@@ -1,4 +1,4 @@
-"""Tests the memory budget that buffered requests share."""
+"""Tests the memory budget shared by buffered requests."""
 
 import asyncio
 
@@ -42,7 +42,7 @@ async def test_concurrent_requests_that_arrive_in_pieces_do_not_block_each_other
 
 
 @simulated
-async def test_identical_requests_share_one_buffer_until_the_last_of_them_ends() -> None:
+async def test_identical_requests_share_one_buffer_until_all_have_ended() -> None:
     budget = Budget(MOST, 1)
 
     async def gathered(share: Share, size: int) -> bytes:

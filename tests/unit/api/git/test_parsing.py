@@ -42,7 +42,7 @@ def parse(data: bytes, bytes_max: int = 1 << 20) -> tuple[PushRequest | None, by
 
 
 @given(COMMANDS, st.integers(1, 50), st.binary(max_size=100))
-def test_commands_are_parsed_however_the_input_is_split(commands: list[Command], size: int, pack: bytes) -> None:
+def test_commands_are_parsed_regardless_of_chunk_boundaries(commands: list[Command], size: int, pack: bytes) -> None:
     data = encoded(commands) + pack
     parser, request, fed = PushRequestParser(1 << 20), None, 0
     while request is None:
@@ -109,7 +109,7 @@ def test_a_malformed_push_request_is_refused(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("options", [[b"o"] * (PUSH_OPTIONS_MAX + 1), [b"o" * (PUSH_OPTION_BYTES_MAX + 1)]])
-def test_options_beyond_the_limit_are_dropped_and_the_push_is_refused(options):
+def test_a_push_with_too_many_options_is_refused_and_the_excess_is_dropped(options):
     request = PushRequestParser(10**6).feed(encoded([Command("refs/heads/a", A, B)], b"push-options", options))
     assert request.options == tuple(options[:-1])
     assert request.refusal == "at most 256 push options of 4096 bytes each"
@@ -151,7 +151,7 @@ def test_every_invalid_command_is_refused_with_its_reason() -> None:
     }
 
 
-def test_refs_beyond_the_per_request_limit_must_be_pushed_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_refs_over_the_request_limit_must_be_pushed_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.write.bad_refs.UPDATES_PER_REQUEST_MAX", 2)
     updates, refused = select([Command(f"refs/tags/{n}", ZERO_OID, A) for n in range(3)], 1)
     assert len(updates) == 2
@@ -279,10 +279,10 @@ def test_identical_requests_from_different_clients_share_a_cache_key() -> None:
     assert clone("ofs-delta", "done").same != clone("", "done").same
 
 
-def test_a_crafted_agent_cannot_poison_another_clients_cached_response() -> None:
+def test_a_crafted_agent_string_cannot_poison_the_response_cache() -> None:
     for agent in ("agent=\0", "agent=a\tno-progress"):
         assert clone(f"{agent} side-band-64k", "done").same != clone("agent=git/2 side-band-64k", "done").same
-    with pytest.raises(BadFetchRequest, match="unknown capability"):  # the server does not advertise it, and git would exit
+    with pytest.raises(BadFetchRequest, match="unknown capability"):  # git would exit on this unadvertised capability
         read_request(pkt(b"session-id=7") + FETCH, 2)
 
 

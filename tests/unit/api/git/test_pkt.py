@@ -1,4 +1,4 @@
-"""Tests that valid pkt-lines are parsed however the input is split, and that everything else is refused cheaply."""
+"""Tests that valid pkt-lines are parsed regardless of chunk boundaries, and that invalid input is refused cheaply."""
 
 import contextlib
 import itertools
@@ -30,7 +30,7 @@ def parsed(pieces: list[bytes], bytes_max: int = 1 << 30) -> tuple[list[bytes | 
 
 
 @given(LINES, st.lists(st.integers(0, 4000), max_size=6), st.binary(max_size=3))
-def test_lines_are_parsed_however_the_input_is_split(lines: list[bytes | Special], cuts: list[int], rest: bytes) -> None:
+def test_lines_are_parsed_regardless_of_chunk_boundaries(lines: list[bytes | Special], cuts: list[int], rest: bytes) -> None:
     whole = framed(lines) + rest
     marks = sorted({0, len(whole), *(cut for cut in cuts if cut < len(whole))})
     pieces = [whole[a:b] for a, b in itertools.pairwise(marks)]
@@ -40,14 +40,14 @@ def test_lines_are_parsed_however_the_input_is_split(lines: list[bytes | Special
 
 
 @given(st.binary(max_size=200))
-def test_garbage_raises_nothing_but_bad_pkt_line(garbage: bytes) -> None:
+def test_garbage_input_raises_only_the_expected_parse_error(garbage: bytes) -> None:
     for read in (lambda: parsed([garbage]), lambda: list(packets(garbage))):
         with contextlib.suppress(BadPktLine):
             read()
 
 
 @given(st.binary(max_size=2000))
-def test_the_incremental_parser_agrees_with_the_whole_body_parser(data: bytes) -> None:
+def test_incremental_parsing_gives_the_same_result_as_parsing_the_whole_body(data: bytes) -> None:
     try:
         found, rest = parsed([data])
     except BadPktLine:

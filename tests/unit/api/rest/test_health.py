@@ -1,4 +1,4 @@
-"""Health, liveness, readiness, and the sampler behind them."""
+"""Tests the health, liveness and readiness endpoints, and the sampler that collects their data."""
 
 import asyncio
 from dataclasses import replace
@@ -34,7 +34,7 @@ async def test_health_reports_the_node_its_peers_and_its_broker(app: Any) -> Non
     assert datetime.fromisoformat(health["timestamp"]).utcoffset() == timedelta(0)
 
 
-async def test_health_reports_degraded_with_status_200_when_a_peer_is_suspected(app: Any, service: FakeService) -> None:
+async def test_a_suspected_peer_makes_health_degraded_but_still_returns_200(app: Any, service: FakeService) -> None:
     peer = PeerState(SECOND, "http://127.0.0.1:3002", "suspected", "no answer for 3 s")
     service.node = replace(service.status.state(), peers=(peer,))
     answer = await ask(app, "GET", "/health")

@@ -20,7 +20,7 @@ from tests.support.fakes.service import FakeService, make_config
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    """Shares one application between the tests, because building its routes takes longer than most tests do."""
+    """Shares one application between the tests, because building its routes takes longer than running a typical test."""
     service = FakeService()
     return service, create_app(service, make_config(tmp_path_factory.mktemp("node")))
 
@@ -138,7 +138,7 @@ async def test_an_invalid_name_in_a_path_is_422_and_has_no_effect(
 @pytest.mark.parametrize(
     "head", ["main", "refs/tags/v1", "refs/heads/a..b", "refs/heads/", "refs/replace/x", 7, "refs/heads/\ud800"]
 )
-async def test_a_head_that_is_not_a_branch_is_422(app: Any, service: FakeService, head: Any) -> None:
+async def test_setting_head_to_a_non_branch_ref_is_422(app: Any, service: FakeService, head: Any) -> None:
     answer = await ask(app, "POST", "/repos", json_body={"repo_id": "a/b", "head": head})
     assert answer.status in (400, 422)
     assert service.calls == []
@@ -248,7 +248,7 @@ async def test_every_repository_response_includes_the_repository_version(app: An
     assert (answer.status, answer.headers["x-gitquorum-version"]) == (503, "2")
 
 
-async def test_a_version_that_the_node_lacks_is_503_with_retry_after(app: Any) -> None:
+async def test_requesting_a_version_missing_from_the_node_is_503_with_retry_after(app: Any) -> None:
     await create(app)
     answer = await ask(app, "GET", "/repos/alice/project", headers={"X-Gitquorum-Min-Version": "2"})
     assert (answer.status, answer.json["type"]) == (503, "/problems/version-not-reached")
@@ -374,7 +374,7 @@ async def test_an_exception_becomes_a_problem_that_does_not_leak_its_text(
     assert "retry-after" in answer.headers
 
 
-async def test_a_response_rebuilt_from_history_uses_the_certificates_votes(service: FakeService, tmp_path: Path) -> None:
+async def test_a_response_rebuilt_from_history_uses_the_certified_votes(service: FakeService, tmp_path: Path) -> None:
     app = create_app(service, make_config(tmp_path, node_id="node-3"))
     await service.names.create(RepositoryName("a", "b"), by=Credential(), head=None, key="k")
     answer = await create(app, "a/b", **{"Idempotency-Key": "k"})

@@ -20,7 +20,7 @@ BEATS = ("Ping", "Pong")
 
 
 async def furnish(cluster: InProcessCluster) -> dict[str, TxnId]:
-    """Creates transactions that eve may not see."""
+    """Creates transactions that are hidden from the user eve."""
     service = cluster[A].service
     rights = await service.edits.edit(OPERATOR, {"alice": user("alice"), "eve": user("eve")})
     private = await service.names.create(NAME, by=OPERATOR, head=None, key=None)
@@ -32,7 +32,7 @@ async def furnish(cluster: InProcessCluster) -> dict[str, TxnId]:
 
 
 async def steps(cluster: InProcessCluster, node: NodeId, txn: TxnId, base: Base | None) -> tuple[object, dict[str, int]]:
-    """Returns the result of a lookup and the number of messages of each kind that the node sent."""
+    """Looks up a transaction. Returns the result, and the node's sent messages counted by kind."""
     await cluster.settle(1)
     before = Counter(cluster.network.sent)
     record = await find(cluster[node].service, EVE, txn, base, admin=False)
@@ -62,7 +62,7 @@ async def test_a_hidden_transaction_is_looked_up_like_a_nonexistent_one(node: No
 
 
 @simulated
-async def test_without_a_majority_no_transaction_is_reported_absent() -> None:
+async def test_a_transaction_is_never_reported_as_absent_without_a_majority() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         hidden = await furnish(cluster)
         cluster.network.cut |= {frozenset((A, B)), frozenset((A, C))}
@@ -72,7 +72,7 @@ async def test_without_a_majority_no_transaction_is_reported_absent() -> None:
 
 
 @simulated
-async def test_a_grant_applies_immediately_even_on_a_node_that_missed_it() -> None:
+async def test_a_grant_applies_immediately_even_on_a_lagging_node() -> None:
     async with InProcessCluster(access="tokens", access_max_age_s=600) as cluster:
         hidden = await furnish(cluster)
         cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}

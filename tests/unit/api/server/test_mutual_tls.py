@@ -1,4 +1,4 @@
-"""Mutual TLS between nodes, on the same port that clients use. ``cluster/operations/test_machines.py`` tests real nodes."""
+"""Tests mutual TLS between nodes on the client port. ``cluster/operations/test_machines.py`` tests it with real nodes."""
 
 import asyncio
 import ssl
@@ -44,7 +44,7 @@ class Nodes:
         self.certificate = ServerCertificate(*certify(folder))
 
     def connect(self, context, server):
-        """Returns how the server classifies a client that sends seven bytes at a time."""
+        """Connects a client that sends seven bytes at a time. Returns the server's classification of that client."""
         wire, outgoing = Wire(), ssl.MemoryBIO()
         layer = TlsLayer(self.certificate.context, wire, server)
         layer.connection_made(wire)

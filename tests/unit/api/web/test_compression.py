@@ -1,4 +1,4 @@
-"""A page that reuses a body compressed for another viewer is still a single gzip stream."""
+"""Compressed page bodies are reused between viewers. Each response must still be a single gzip stream."""
 
 import gzip
 import random

@@ -39,7 +39,7 @@ WORLD: dict[str, dict[str, Any]] = {
 
 
 class Secrets:
-    """``ada`` has a token, and can also act as operator."""
+    """A credential store with a token for ``ada``, who can also act as an operator."""
 
     def secret(self, url: str) -> str:
         return "gqo_operator"
@@ -77,7 +77,7 @@ def test_a_new_account_gets_a_token_and_its_git_credentials_are_printed(node: Ac
     assert not node.record("dave").get("admin")
 
 
-def test_a_new_admin_takes_over_the_repositories_under_their_name(node: AccessNode, capsys: Capture) -> None:
+def test_a_new_admin_takes_ownership_of_existing_repositories_in_their_namespace(node: AccessNode, capsys: Capture) -> None:
     added = users.add(node.url, "carol", Output(), admin=True)
     assert node.record("carol")["admin"]
     assert added["repositories"] == ["carol/old"]
@@ -98,7 +98,7 @@ def test_an_invalid_name_is_refused_before_any_request(node: AccessNode, name: s
     assert not node.asked
 
 
-def test_disabling_a_user_lists_the_tokens_that_the_user_may_know(node: AccessNode, capsys: Capture) -> None:
+def test_disabling_a_user_lists_the_tokens_possibly_known_to_that_user(node: AccessNode, capsys: Capture) -> None:
     users.disable(node.url, "bob", Output())
     assert node.record("bob")["disabled"]
     said = capsys.readouterr().out
@@ -110,7 +110,7 @@ def test_disabling_a_user_lists_the_tokens_that_the_user_may_know(node: AccessNo
     assert "disabled" not in node.record("bob")
 
 
-def test_removing_access_from_a_user_lists_the_credentials_that_they_created(node: AccessNode, capsys: Capture) -> None:
+def test_revoking_access_lists_the_credentials_created_by_the_user(node: AccessNode, capsys: Capture) -> None:
     job = {"issuer": "github", "sub": "repo:bob/evil", "by": "bob/read"}
     change(node.url, {"alice/project": {"jobs": {"mine": job}}}, "", check_with="")
     tokens.revoke(node.url, Holder("bob"), "read", Output())
@@ -142,7 +142,7 @@ def test_removal_asks_for_confirmation_and_the_name_is_never_reused(node: Access
         users.add(node.url, "bob", Recorder(), admin=False)
 
 
-def test_the_user_list_includes_all_pages_with_states_tokens_and_groups(node: AccessNode, capsys: Capture) -> None:
+def test_the_user_list_includes_all_pages_and_the_details_of_each_user(node: AccessNode, capsys: Capture) -> None:
     users.disable(node.url, "bob", Recorder(as_json=True))
     capsys.readouterr()
     users.show_list(node.url, Output())
@@ -211,7 +211,7 @@ def test_token_creation_prints_only_the_secret_to_stdout(node: AccessNode, capsy
     assert node.record("alice/project")["tokens"]["nightly"]["may"] == "read"
 
 
-def test_tokens_default_to_the_current_user_even_when_acting_as_operator(node: AccessNode, capsys: Capture) -> None:
+def test_token_commands_default_to_the_current_user_even_for_an_operator(node: AccessNode, capsys: Capture) -> None:
     holder = whose(node.url, None, None)
     assert holder.name == "ada"
     tokens.create(node.url, holder, "laptop", Output(), may="write", days=90)
@@ -219,7 +219,7 @@ def test_tokens_default_to_the_current_user_even_when_acting_as_operator(node: A
     assert node.asked[-1].headers["Authorization"] == "Bearer gqo_operator"
 
 
-def test_a_caller_without_a_token_must_name_the_holder(node: AccessNode) -> None:
+def test_a_caller_without_a_token_must_specify_the_token_holder(node: AccessNode) -> None:
     class Operator(Secrets):
         def own(self, url: str) -> str:
             return ""
@@ -230,7 +230,7 @@ def test_a_caller_without_a_token_must_name_the_holder(node: AccessNode) -> None
         whose(node.url, "ada", "alice/project")
 
 
-def test_replacing_a_token_must_be_requested_and_preserves_its_rights(node: AccessNode) -> None:
+def test_a_token_is_replaced_only_by_rotation_and_keeps_its_rights(node: AccessNode) -> None:
     bob = Holder("bob")
     with refused(Exit.FAILED, "to replace it: gitquorum token rotate read --user bob"):
         tokens.create(node.url, bob, "read", Recorder(), may="all", days=None)
@@ -263,7 +263,7 @@ def test_revoking_a_token_also_revokes_its_predecessor(node: AccessNode) -> None
     assert "tokens" not in node.record("bob")
 
 
-def test_a_token_with_an_unknown_outcome_is_never_reported_as_created(node: AccessNode) -> None:
+def test_a_token_is_not_reported_as_created_if_the_outcome_is_unknown(node: AccessNode) -> None:
     node.answer("POST /tokens", 202, {"transaction_id": "tx-1"})
     with refused(Exit.UNKNOWN, "outcome unknown: .*gitquorum token rotate laptop --user bob"):
         tokens.create(node.url, Holder("bob"), "laptop", Recorder(), may="write", days=None)
@@ -278,7 +278,7 @@ def test_an_aborted_revocation_reports_that_the_token_is_still_valid(node: Acces
         tokens.revoke(node.url, Holder("bob"), "read", Recorder())
 
 
-def test_revoking_all_tokens_revokes_the_callers_tokens_last(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_mass_revocation_revokes_the_tokens_of_the_caller_last(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(records, "CHANGED_MAX", 1)
     monkeypatch.setattr(Secrets, "secret", Secrets.own)
     tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
@@ -299,7 +299,7 @@ def test_a_token_created_during_a_mass_revocation_is_reported(node: AccessNode, 
         tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
 
 
-def test_listing_tokens_with_a_restricted_token_explains_the_restriction(node: AccessNode) -> None:
+def test_a_restricted_token_gets_an_explanation_when_it_lists_tokens(node: AccessNode) -> None:
     node.answer("GET /access?limit=1000", 200, {"records": {}, "next": None})
     node.answer("GET /whoami", 200, {"name": "bob/write", "account": "bob"})
     with refused(Exit.FAILED, "the token bob/write may only revoke itself: .*--may all"):
@@ -323,7 +323,7 @@ def test_a_new_grant_is_listed_with_its_reason(node: AccessNode, capsys: Capture
     assert "grants" not in node.record("alice/project")
 
 
-def test_edit_sets_the_default_branch_first_and_changes_only_the_given_settings(node: AccessNode) -> None:
+def test_repo_edit_sets_the_default_branch_first_and_changes_only_the_given_settings(node: AccessNode) -> None:
     node.answer("PATCH /repos/alice/project", 200, {"version": 3})
     settings.edit(node.url, "alice/project", Recorder(), {"public": True, "about": None, "archived": None}, "develop")
     patches = [(each.path, json.loads(each.body)) for each in node.asked]
@@ -361,7 +361,7 @@ def test_admitting_a_job_again_replaces_its_claims(node: AccessNode, capsys: Cap
     assert "jobs" not in node.record(name)
 
 
-def test_a_revocation_warns_if_it_has_less_effect_than_expected(node: AccessNode) -> None:
+def test_a_revocation_warns_if_it_changes_nothing_or_leaves_other_access(node: AccessNode) -> None:
     output = Recorder()
     settings.grant(node.url, "carol/old", "bbo", "none", output)
     groups.set_member(node.url, "acme", "bbo", "none", output)
@@ -386,7 +386,7 @@ def test_a_revocation_warns_if_it_has_less_effect_than_expected(node: AccessNode
         ("release/*", False, []),
     ],
 )
-def test_another_rule_that_still_applies_is_reported(node: AccessNode, pattern: str, off: bool, said: list[str]) -> None:
+def test_overlapping_protection_rules_are_reported(node: AccessNode, pattern: str, off: bool, said: list[str]) -> None:
     node.answer("GET /repos/alice/project", 200, {"head": "refs/heads/main"})
     output = Recorder()
     settings.protect(node.url, "alice/project", pattern, output, push=(), force=() if off else ["write"], off=off)
@@ -457,7 +457,7 @@ def test_an_import_restores_what_was_exported(node: AccessNode, capsys: Capture,
 def test_importing_an_older_file_disables_users_and_skips_missing_names(
     node: AccessNode, capsys: Capture, tmp_path: Path
 ) -> None:
-    """An older file is imported after a backup is restored. A missing repository must not prevent disabling users."""
+    """After a restore, the imported file may be out of date. Users must still be disabled even if a repository is missing."""
     wanted = {
         **WORLD,
         "bob": {**user("bob"), "disabled": True},
@@ -539,5 +539,5 @@ DOCUMENTS = st.dictionaries(st.sampled_from("abc"), VALUES, max_size=3)
 
 @hypothesis.settings(deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
 @given(DOCUMENTS, DOCUMENTS)
-def test_merging_a_difference_yields_the_target_document(before: Any, after: Any) -> None:
+def test_applying_a_computed_patch_yields_the_target_document(before: Any, after: Any) -> None:
     assert merged(before, transfer.difference(before, after)) == after

@@ -1,4 +1,4 @@
-"""``gitquorum audit`` after handovers and a rename, on a founding node whose ``members`` setting lacks a node added later."""
+"""Tests ``gitquorum audit`` after handovers and a rename. The audited node's ``members`` setting omits a node added later."""
 
 import asyncio
 import json

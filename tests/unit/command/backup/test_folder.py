@@ -119,7 +119,7 @@ def test_a_forged_snapshot_is_refused_despite_correct_checksums(tmp_path: Path) 
                 saved_value(folder, NAME, add(folder, forged), SIGNERS)
 
 
-def test_nothing_is_removed_while_a_kept_backup_is_damaged(tmp_path: Path) -> None:
+def test_pruning_removes_nothing_while_a_retained_backup_is_damaged(tmp_path: Path) -> None:
     with writing(tmp_path) as folder:
         _, *kept = (file_of(add(folder, snapshot(at_ms=number)).snapshot, "snapshot") for number in range(3))
         (tmp_path / kept[0]).rename(tmp_path / "aside")
@@ -154,7 +154,7 @@ def test_the_parent_of_the_folder_need_not_be_readable(tmp_path: Path, monkeypat
         assert folder.numbers() == [1]
 
 
-def test_each_backup_has_the_format_of_its_cluster_level(tmp_path):
+def test_the_backup_format_matches_the_cluster_level(tmp_path):
     backup = Backup("now", SIGNERS, {}, {}, ())
     with writing(tmp_path) as folder:
         for level in (1, 2, 99):

@@ -1,4 +1,4 @@
-"""``gitquorum drill`` with fake nodes and faults: what it refuses, what it undoes, and how it interprets results."""
+"""Tests ``gitquorum drill`` with fake nodes and faults: its preconditions, its cleanup, and its interpretation of results."""
 
 import os
 import signal
@@ -254,7 +254,7 @@ def test_no_fault_is_injected_if_pushes_already_fail(scene: Scene) -> None:
 
 
 class Ledger:
-    """Fakes the histories and transaction outcomes that the watchers report."""
+    """Fakes the histories and transaction outcomes reported by the watchers."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.version = 5
@@ -298,7 +298,7 @@ def test_a_push_through_a_dead_node_is_resolved_once_it_can_no_longer_commit(mon
         assert doubts.all()[0].outcome == expected
 
 
-def test_a_push_that_a_dead_node_had_handed_off_is_reported_as_committed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_push_handed_off_by_a_node_that_later_died_is_reported_as_committed(monkeypatch: pytest.MonkeyPatch) -> None:
     ledger, doubts, push = Ledger(monkeypatch), Doubts(OTHERS, "a/b", "n"), pushed(fate=Fate.UNKNOWN)
     doubts.add(push)
     for version in (5, 7):
@@ -310,7 +310,7 @@ def test_a_push_that_a_dead_node_had_handed_off_is_reported_as_committed(monkeyp
     assert [doubt.outcome for doubt in doubts.close(True)] == ["committed"]
 
 
-def test_a_missing_push_counts_as_never_committed_only_if_all_replicas_are_equal(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_push_counts_as_uncommitted_only_if_all_replicas_agree(monkeypatch: pytest.MonkeyPatch) -> None:
     Ledger(monkeypatch)
     for equal, expected in ((True, "never committed"), (False, "")):
         doubts = Doubts(OTHERS, "a/b")

@@ -135,14 +135,14 @@ def test_a_broker_list_is_accepted_if_one_address_is_reachable(
         brokers.choose(home, cluster, f"amqp://a:b@127.0.0.1:{dead}/,amqp://a:b@127.0.0.1:{dead}/", Recorder())
 
 
-def test_a_broker_url_with_a_node_name_as_its_user_is_refused(
+def test_a_broker_url_is_refused_if_its_user_is_a_node_name(
     home: Home, cluster: Cluster, greeting: tuple[int, list[bytes]]
 ) -> None:
     with pytest.raises(CommandError, match="must not have the name"):
         brokers.choose(home, cluster, f"amqp://node-1:x@127.0.0.1:{greeting[0]}/", Recorder())
 
 
-def test_a_url_with_no_running_broker_is_reported_as_unavailable(home: Home, cluster: Cluster) -> None:
+def test_a_url_without_a_running_broker_is_reported_as_unavailable(home: Home, cluster: Cluster) -> None:
     port = sockets.free_ports(1)[0]
     with pytest.raises(CommandError, match=f"no AMQP broker answers at 127.0.0.1:{port}") as refused:
         brokers.choose(home, cluster, f"amqp://a:b@127.0.0.1:{port}/", Recorder())
@@ -204,7 +204,7 @@ def test_the_container_listens_on_loopback_and_loads_the_definitions(tmp_path: P
     assert "load_definitions = /etc/rabbitmq/gitquorum.json" in read["etc/rabbitmq/conf.d/90-gitquorum.conf"]
 
 
-def test_a_container_that_cannot_be_started_is_removed_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_container_is_removed_if_it_fails_to_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     calls = fake_docker(tmp_path, monkeypatch, "[ $1 != start ] || { echo 'port is already allocated' >&2; exit 1; }")
     with pytest.raises(CommandError, match="port is already allocated"):
         docker.Container(tmp_path / "broker").create({}, 5001, 5002)

@@ -1,4 +1,4 @@
-"""``gitquorum init --compose`` writes consistent files, overwrites nothing, and lets only the right users read them."""
+"""``gitquorum init --compose`` writes consistent files with restricted permissions, and overwrites nothing."""
 
 import json
 import os
@@ -39,7 +39,7 @@ def configs(project: Path) -> list[Config]:
     return [Config.from_file(project / FOLDER / f"node-{number}" / "node.toml") for number in (1, 2, 3)]
 
 
-def test_every_node_can_verify_every_other_and_log_in_to_the_broker(project: Path) -> None:
+def test_all_nodes_can_verify_each_other_and_log_in_to_the_broker(project: Path) -> None:
     made(project, name="berlin")
     words = json.loads((project / FOLDER / "passwords.json").read_text())
     described = json.loads((project / FOLDER / "broker" / "definitions.json").read_text())
@@ -51,7 +51,7 @@ def test_every_node_can_verify_every_other_and_log_in_to_the_broker(project: Pat
         Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
 
 
-def test_secrets_are_stored_in_owner_only_files_and_not_in_the_env_file(project: Path) -> None:
+def test_secrets_are_stored_in_private_files_instead_of_the_env_file(project: Path) -> None:
     made(project)
     words = json.loads((project / FOLDER / "passwords.json").read_text()).values()
     assert not any(word in (project / ".env").read_text() for word in words)
@@ -178,7 +178,7 @@ def test_a_missing_derived_file_is_regenerated(project: Path, name: str) -> None
 
 
 @pytest.mark.parametrize("name", ["node-2/key.pem", "passwords.json"])
-def test_a_lost_secret_is_not_regenerated_while_files_derived_from_it_exist(project: Path, name: str) -> None:
+def test_a_lost_secret_is_not_regenerated_while_derived_files_exist(project: Path, name: str) -> None:
     made(project)
     (project / FOLDER / name).unlink()
     before = everything(project)
@@ -241,7 +241,7 @@ def test_invalid_options_are_a_usage_error(project: Path, bad: dict[str, object]
 def test_the_command_prints_the_next_steps(
     project: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The command works in the current folder, regardless of where a local cluster is."""
+    """The command writes to the current folder, not to the folder of a local cluster."""
     monkeypatch.chdir(project)
     monkeypatch.setenv("GITQUORUM_HOME", "/nowhere/.gitquorum")
     assert command.main(["init", "--compose", "--json"]) == Exit.OK

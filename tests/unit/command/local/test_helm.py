@@ -32,7 +32,7 @@ def init(*words):
     return main(["init", "--helm", *words])
 
 
-def test_adding_nodes_preserves_existing_founders_keys_and_helm_values():
+def test_adding_nodes_preserves_the_existing_keys_and_helm_values():
     assert init("dev/git", "--url", "https://git.example.org/") == Exit.OK
     before, ca = {**json.loads(VALUES.read_text()), "mesh": "istio"}, Path("git-helm/keys/ca.pem").read_bytes()
     VALUES.write_text(json.dumps(before), encoding="utf-8-sig")
@@ -52,7 +52,7 @@ def public_key(path):
     return public_text(read_private(Path("git-helm", path)))
 
 
-def test_the_pod_of_a_removed_node_gets_a_new_name_and_key_only_once(capsys):
+def test_marking_a_node_as_removed_twice_replaces_its_name_and_key_only_once(capsys):
     init("dev/git", "--nodes", "4")
     change_values(replicaCount=3)
     first = json.loads(VALUES.read_text())["publicKeys"]
@@ -121,7 +121,7 @@ def test_the_certificate_covers_the_service_name_and_extra_configured_names():
         ("new new new", None),
     ],
 )
-def test_the_updater_restarts_no_ready_pod_while_another_is_down(pods, restarted):
+def test_the_updater_does_not_restart_a_ready_pod_while_another_pod_is_down(pods, restarted):
     updater = runpy.run_path(str(CHART / "files/updater.py"))
     listed = [updater["Pod"](number, "", "old" in word, "down" not in word) for number, word in enumerate(pods.split())]
     assert getattr(updater["next_to_restart"](listed), "name", None) == restarted

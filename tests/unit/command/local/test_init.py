@@ -23,7 +23,7 @@ def keyring(config: Config) -> Keyring:
     return Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
 
 
-def test_every_node_can_verify_every_other(home: Home) -> None:
+def test_all_nodes_can_verify_each_other(home: Home) -> None:
     cluster = init(home, nodes=3, base_port=4001)
     rings = [keyring(Config.from_file(node.config)) for node in cluster.nodes]
     for signer in rings:
@@ -47,7 +47,7 @@ def test_secrets_are_readable_by_their_owner_only(home: Home) -> None:
     assert stat.S_IMODE(node.config.stat().st_mode) == 0o600
 
 
-def test_an_existing_cluster_is_replaced_only_by_force(home: Home) -> None:
+def test_an_existing_cluster_is_replaced_only_if_forced(home: Home) -> None:
     key = init(home).nodes[0].key
     old = key.read_bytes()
     with pytest.raises(CommandError, match="already has a cluster"):
@@ -100,7 +100,7 @@ def test_concurrent_commands_run_one_after_the_other(home: Home) -> None:
     assert refused.value.code is Exit.UNAVAILABLE
 
 
-def test_thirty_nodes_share_no_port(home: Home) -> None:
+def test_thirty_nodes_all_get_distinct_ports(home: Home) -> None:
     nodes = init(home, nodes=30, base_port=4001).nodes
     settings = [read_toml(node.config) for node in nodes]
     assert len({each[name] for each in settings for name in ("port", "ssh_port", "metrics_port")}) == 90

@@ -1,4 +1,4 @@
-"""The options of ``up --regions``, the files that they produce, and the real link process. No node is started."""
+"""Tests the options of ``up --regions``, the generated files, and the real link process. No node is started."""
 
 import os
 import socket

@@ -67,7 +67,7 @@ def test_the_systemd_unit_signals_only_the_main_process_and_is_installed_by_copy
     assert page.index(f"install -d -o gitquorum -g gitquorum -m 700 {machines.NODE_FOLDER}\n") < page.index("node join")
 
 
-def test_joining_with_an_unwritable_folder_explains_how_to_create_the_folder(
+def test_joining_with_an_unwritable_folder_prints_instructions_for_creating_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def refuse(*_: object, **__: object) -> None:
@@ -144,7 +144,7 @@ def test_rerunning_completes_an_interrupted_run(tmp_path: Path, monkeypatch: pyt
             assert [member["public_keys"] for member in read_toml(folder / "node.toml")["members"]] == keys
 
 
-def test_a_key_that_exists_is_never_replaced(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_existing_key_is_never_replaced(capsys: pytest.CaptureFixture[str]) -> None:
     assert init("https://a.example:1", "https://a.example:2") == Exit.OK
     key = Path("a.example-2/key.pem").read_bytes()
     assert init("https://a.example:3", "https://a.example:2") == Exit.FAILED
@@ -153,7 +153,7 @@ def test_a_key_that_exists_is_never_replaced(capsys: pytest.CaptureFixture[str])
     assert not Path("a.example-3").exists()
 
 
-def test_a_node_with_a_loopback_address_listens_only_there(tmp_path: Path) -> None:
+def test_a_node_with_a_loopback_url_listens_only_on_that_address(tmp_path: Path) -> None:
     hosts = {"127.0.0.2": "127.0.0.2", "192.0.2.1": "0.0.0.0", "git.example.org": "0.0.0.0"}
     init_machines(tmp_path, [f"https://{name}" for name in hosts], "berlin", Output())
     for name, host in hosts.items():

@@ -1,4 +1,4 @@
-"""Tests the logs and environment of node processes, and that no unrelated process is ever signalled."""
+"""Tests the logs and environment of node processes. Also checks that unrelated processes are never signalled."""
 
 import json
 import os
@@ -61,7 +61,7 @@ def test_a_zombie_process_counts_as_not_running(node: ClusterNode) -> None:
     assert processes.wait_gone([child], 0) == []
 
 
-def test_a_node_inherits_the_environment_without_per_node_settings() -> None:
+def test_a_node_inherits_the_environment_except_for_node_specific_settings() -> None:
     environ = {"PATH": "/bin", "GITQUORUM_PORT": "1", "GITQUORUM_DATA_DIR": "/x", "GITQUORUM_PREPARE_TIMEOUT_S": "5"}
     assert processes.node_environment(environ) == {"PATH": "/bin", "GITQUORUM_PREPARE_TIMEOUT_S": "5"}
 

@@ -3,7 +3,7 @@
 from node.command.local import rabbitmq
 
 
-def test_the_server_on_the_path_is_preferred_to_the_distributions_package(tmp_path, monkeypatch):
+def test_the_server_on_the_path_is_preferred_to_the_distribution_package(tmp_path, monkeypatch):
     for name in ("erl", "rabbitmq-server", "packaged"):
         (tmp_path / name).touch(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))

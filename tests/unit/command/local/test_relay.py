@@ -87,7 +87,7 @@ async def test_connections_share_the_bandwidth(line):
     assert time.monotonic() - began >= 0.3
 
 
-async def test_a_cut_delays_data_until_the_link_is_restored(line):
+async def test_data_is_delayed_until_a_cut_link_is_restored(line):
     reader, writer = await line.established()
     line.there.set_cut(True)
     writer.write(b"late")
@@ -97,7 +97,7 @@ async def test_a_cut_delays_data_until_the_link_is_restored(line):
     assert await reader.readexactly(4) == b"late"
 
 
-async def test_a_cut_of_one_direction_leaves_the_other_open(line):
+async def test_cutting_one_direction_leaves_the_other_direction_open(line):
     reader, writer = await line.established()
     line.back.set_cut(True)
     writer.write(b"heard")
@@ -106,7 +106,7 @@ async def test_a_cut_of_one_direction_leaves_the_other_open(line):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="some kernels let only root attach the filter that drops packets")
-async def test_an_attempt_to_connect_gets_no_answer_during_a_cut(line):
+async def test_a_connection_attempt_gets_no_answer_while_the_link_is_cut(line):
     line.back.set_cut(True)
     await stays_silent(line.connect())
     line.back.set_cut(False)

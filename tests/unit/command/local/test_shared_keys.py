@@ -1,4 +1,4 @@
-"""Tests ``hook.key``, and the list of webhook targets that requires this key."""
+"""Tests ``hook.key`` and the list of webhook targets. Setting that list requires the key."""
 
 from pathlib import Path
 
@@ -34,7 +34,7 @@ def test_a_key_that_is_short_or_readable_by_others_is_refused(tmp_path: Path) ->
         read_hook_key(path)
 
 
-def test_targets_are_normalized_origins(tmp_path: Path) -> None:
+def test_webhook_targets_are_normalized_to_origins(tmp_path: Path) -> None:
     config = make_config(tmp_path, hook_targets=["https://CI.example.org:443/", "http://[::1]:8080", "https://ci.example.org"])
     assert config.hook_targets == ("http://[::1]:8080", "https://ci.example.org")
     for wrong in ("https://ci.example.org/events", "ci.example.org", "https://*.example.org"):

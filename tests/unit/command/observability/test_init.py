@@ -59,7 +59,7 @@ def test_observability_can_be_added_to_an_existing_project(shell: Shell) -> None
     assert '{"cluster": "berlin", "node": "node-3"}' in (FILES / "prometheus/prometheus.yml").read_text()
 
 
-def test_existing_profiles_in_the_env_file_are_left_for_the_user_to_edit(shell: Shell) -> None:
+def test_existing_profiles_in_the_env_file_are_not_modified(shell: Shell) -> None:
     shell("init", "--compose", "--broker-cluster")
     assert "add observability to it" in shell(*COMPOSE, code=Exit.FAILED)
     assert not FILES.exists()
@@ -127,7 +127,7 @@ def test_neither_a_comment_nor_the_watchdog_counts_as_a_receiver() -> None:
     assert not names_a_receiver(plain.replace("- name: watchdog\n", "- name: watchdog\n" + hook))
 
 
-def test_the_files_written_on_one_machine_cover_all_three_machines(shell: Shell, tmp_path: Path) -> None:
+def test_the_files_generated_on_one_machine_include_all_three_machines(shell: Shell, tmp_path: Path) -> None:
     init_machines(tmp_path, [f"https://git{number}.example.org" for number in (1, 2, 3)], "berlin", Recorder())
     here, config = ("-C", "git1.example.org"), Path("git1.example.org/node.toml")
     assert "has no metrics_port" in shell(*here, "init", "--observability", code=Exit.FAILED)

@@ -1,4 +1,4 @@
-"""A journal that cannot be marked as closed keeps its log. Otherwise the next start would treat the journal as damaged."""
+"""If a journal cannot be marked as closed, its write-ahead log is kept. Otherwise the next start would report damage."""
 
 import errno
 import sqlite3
@@ -13,7 +13,7 @@ from node.storage.journal.startup import file_check
 
 
 @pytest.mark.parametrize("fails", ["while running", "while closing"])
-async def test_the_journal_survives_a_disk_on_which_no_file_can_be_created(tmp_path, monkeypatch, fails):
+async def test_the_journal_stays_intact_if_no_new_file_can_be_created(tmp_path, monkeypatch, fails):
     journal = SqliteJournal.open(tmp_path, node="node-1", cluster="test")
     await journal.levels.raise_to(FINAL)
     with monkeypatch.context() as patch:

@@ -1,4 +1,4 @@
-"""The hash tree and the bookmarks in the journal, and the seal that allows startup to skip its checks."""
+"""Tests the journal's hash tree, bookmarks and seal. The seal lets a node skip its startup checks."""
 
 import asyncio
 import sqlite3
@@ -127,7 +127,7 @@ async def test_a_corrupt_record_in_a_sealed_file_is_never_trusted(journal: Sqlit
 async def test_shutdown_interrupts_a_scrub_query_and_seals_the_journal(
     journal: SqliteJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With a million repositories, the scrub's query takes minutes, and so does the startup check of an unsealed file."""
+    """With a million repositories, both the scrub's query and the startup check of an unsealed file take minutes."""
     begun, ended = threading.Event(), threading.Event()
 
     def long_check(db: sqlite3.Connection, rest_s: float) -> str:

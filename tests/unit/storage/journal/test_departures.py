@@ -1,4 +1,4 @@
-"""Handovers, labels and departures in the SQLite journal and in its in-memory fake."""
+"""Tests handovers, labels and departures, in both the SQLite journal and the in-memory fake."""
 
 from dataclasses import replace
 
@@ -77,7 +77,7 @@ async def test_the_stored_object_format_matches_the_register(journal):
         assert register.takes_any_format == (change.kind is ChangeKind.CREATE)
 
 
-async def test_a_departure_leaves_only_a_promise_and_the_new_voters(journal):
+async def test_only_a_promise_and_the_new_voter_set_remain_after_a_departure(journal):
     ref, inline = pack(1)
     pushed = await write(journal, update(await write(journal, create()), "push", point(), packs=(ref,)), packs=[inline])
     last = await write(journal, handover((await write(journal, upload(pushed, "upload", 1))).position, MEMBERS, WITH_ME))

@@ -50,7 +50,7 @@ def open_(data_dir: Path, **settings: Any) -> SqliteJournal:
 
 @pytest.fixture
 async def journal(tmp_path: Path) -> AsyncIterator[SqliteJournal]:
-    """Yields a journal that writes deferred notes only as part of another write."""
+    """Yields a journal that flushes deferred notes only together with another write."""
     journal = open_(tmp_path, linger_s=LONG_S)
     yield journal
     await journal.close()
@@ -62,7 +62,7 @@ async def promise_all(journal: SqliteJournal, number: int, round_: int = 1) -> l
 
 
 class ConcurrencyLimiter:
-    """A gate that blocks the writer thread until the test opens it, so that later writes queue up together."""
+    """A gate that blocks the writer thread until it is opened, so that later writes accumulate in the queue."""
 
     def __init__(self, journal: SqliteJournal) -> None:
         self._open, self.entered = threading.Event(), threading.Event()
@@ -226,7 +226,7 @@ class FailingConnection(sqlite3.Connection):
         return super().execute(sql, *parameters)
 
 
-async def test_after_a_failed_fsync_every_later_write_is_refused_with_the_reason(
+async def test_a_failed_fsync_makes_all_later_writes_fail_with_the_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     connect = sqlite3.connect
@@ -268,7 +268,7 @@ async def test_a_checkpoint_error_stops_all_writes_unless_the_disk_is_full(
     assert bool(journal.failed) is ends
 
 
-async def test_a_bug_in_a_write_fails_only_its_caller_and_the_writer_continues(journal: SqliteJournal) -> None:
+async def test_a_bug_in_one_write_does_not_affect_other_writes(journal: SqliteJournal) -> None:
     def bug(db: sqlite3.Connection) -> None:
         db.execute("INSERT INTO refs VALUES ('o/r', 'refs/heads/x', 'half', NULL, 0)")
         raise ZeroDivisionError
@@ -315,12 +315,12 @@ async def test_the_creation_of_database_and_folder_is_synced(tmp_path: Path, mon
     assert synced == [data_dir / ".journal", data_dir, tmp_path]
 
 
-async def test_a_second_open_in_the_same_process_is_refused_too(journal: SqliteJournal, tmp_path: Path) -> None:
+async def test_opening_a_journal_twice_in_one_process_is_refused(journal: SqliteJournal, tmp_path: Path) -> None:
     with pytest.raises(DataDirectoryInUse, match="by this process"):
         open_(tmp_path)
 
 
-async def test_the_lock_is_free_after_close_and_after_a_refusal(tmp_path: Path) -> None:
+async def test_the_lock_is_released_after_closing_or_after_a_refused_open(tmp_path: Path) -> None:
     await open_(tmp_path).close()
     with pytest.raises(JournalRefused):
         open_(tmp_path, node=NodeId("node-2"))
@@ -354,7 +354,7 @@ async def test_a_database_of_another_application_is_refused(tmp_path: Path) -> N
         open_(tmp_path)
 
 
-async def test_a_creation_that_was_interrupted_is_repeated(tmp_path: Path) -> None:
+async def test_an_interrupted_journal_creation_is_repeated(tmp_path: Path) -> None:
     (tmp_path / FILE).parent.mkdir()
     (tmp_path / FILE).touch()
     journal = open_(tmp_path)
@@ -502,7 +502,7 @@ async def test_a_writer_killed_with_sigkill_loses_nothing_that_was_acknowledged(
         await journal.close()
 
 
-async def test_a_second_process_is_refused_and_told_which_process_holds_the_lock(
+async def test_a_second_process_is_refused_with_an_error_naming_the_lock_holder(
     tmp_path: Path, other: subprocess.Popen[str]
 ) -> None:
     assert other.stdout
@@ -527,7 +527,7 @@ async def test_j1_a_deferred_commit_is_written_with_the_next_write(journal: Sqli
     assert (later.done(), record.committed.version, journal.commits) == (True, 1, 1)
 
 
-async def test_j1_a_deferred_commit_is_written_alone_after_a_delay_or_on_close(tmp_path: Path) -> None:
+async def test_j1_a_deferred_commit_is_flushed_after_a_delay_or_on_close(tmp_path: Path) -> None:
     journal, first = open_(tmp_path, linger_s=0.05), create()
     await asyncio.wait_for(journal.write(commit(first), at_ms=1, later=True), 5)
     await journal.close()

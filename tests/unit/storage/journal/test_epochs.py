@@ -1,4 +1,4 @@
-"""What a journal stores about its own epoch, its membership and its peers' epochs (R4), in SQLite and in memory."""
+"""Tests how the SQLite and in-memory journals store their epoch, membership and peer epochs (R4)."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -58,8 +58,8 @@ async def test_every_durable_write_of_a_record_is_counted_once(open_: Open) -> N
     assert (journal.epochs.epoch.writes, journal.epochs.epoch.writes_at_boot) == (3, 3)
 
 
-async def test_the_rejoin_mark_can_be_set_again_after_a_cancelled_attempt_to_clear_it(open_: Open) -> None:
-    """A cancelled write may still clear the mark on disk, so the mark is rewritten even if it is still set in memory."""
+async def test_the_rejoin_mark_can_be_set_again_after_clearing_it_was_cancelled(open_: Open) -> None:
+    """A cancelled write may still clear the mark on disk. So the mark is always rewritten, even if it is set in memory."""
     journal = await open_()
     await journal.mark_rejoining("lost", 6)
     await journal.epochs.keep_attempt(2)
@@ -133,7 +133,7 @@ def test_an_epoch_is_stored_with_the_field_names_of_the_journal_format() -> None
     assert (epoch_to_text(epoch), epoch_from_text(text)) == (text, epoch)
 
 
-async def test_records_are_listed_in_order_including_those_with_only_a_promise(open_: Open) -> None:
+async def test_records_are_listed_in_order_even_if_they_contain_only_a_promise(open_: Open) -> None:
     journal = await open_()
     other, third = type(REPO)("bob/a"), type(REPO)("bob/b")
     await journal.write(promise(ballot(7), third), at_ms=1)

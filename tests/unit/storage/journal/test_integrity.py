@@ -1,4 +1,4 @@
-"""Each kind of damage that the scrub finds in a journal on disk. After each repair, the journal must be intact."""
+"""Tests how the scrub finds each kind of journal damage on disk. After each repair, the journal must be intact."""
 
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -47,7 +47,7 @@ async def test_set_aside_replicas_are_listed_by_cause(journal: SqliteJournal) ->
     assert await journal.integrity.aside(Cause.DAMAGED) == []
 
 
-async def test_a_replica_is_readmitted_only_if_it_was_set_aside_for_the_expected_reason(journal: SqliteJournal) -> None:
+async def test_a_replica_is_readmitted_only_if_its_set_aside_reason_is_unchanged(journal: SqliteJournal) -> None:
     assert await journal.integrity.clear_set_aside(REPO, None) is None
     await journal.set_aside(REPO, SetAside(Cause.DAMAGED, "a pack"))
     assert await journal.integrity.clear_set_aside(REPO, None) == SetAside(Cause.DAMAGED, "a pack")
@@ -163,7 +163,7 @@ async def test_a_repair_preserves_the_reason_why_a_replica_was_set_aside(
     assert (await journal.load(REPO, MEMBERS)).aside == after
 
 
-async def test_an_unreadable_reason_is_treated_as_the_most_severe_reason(
+async def test_an_unreadable_set_aside_reason_counts_as_the_most_severe_one(
     journal: SqliteJournal,
 ) -> None:
     await damage(journal, "UPDATE registers SET aside = 'DAMAGEE', aside_detail = CAST(x'ff41' AS TEXT)")

@@ -1,4 +1,4 @@
-"""The journal's contract, tested on the SQLite journal (which is closed and reopened) and on the in-memory one."""
+"""Tests the journal's contract on both the SQLite and the in-memory journal. The SQLite journal is also closed and reopened."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -137,7 +137,7 @@ async def test_an_accepted_abort_is_stored_and_leaves_no_change_in_doubt(bench: 
     assert await bench.journal.in_doubt() == []
 
 
-async def test_an_accept_on_the_wrong_base_is_refused_as_moved_or_divergent(bench: Bench) -> None:
+async def test_accepting_a_change_on_the_wrong_base_is_refused(bench: Bench) -> None:
     change = create()
     await bench.commit_all(change)
     assert await bench.write(accept(ballot(1, 1), create("t-late"))) is MOVED
@@ -186,7 +186,7 @@ async def test_sizes_and_removals_of_large_files_are_counted(bench: Bench) -> No
     assert await bench.journal.sizes([REPO]) == {REPO: 0}
 
 
-async def test_an_out_of_order_commit_is_classified_as_repeated_moved_or_divergent(bench: Bench) -> None:
+async def test_an_out_of_order_commit_gets_the_appropriate_verdict(bench: Bench) -> None:
     first = create()
     second = update(first, "t-2", point(new=5))
     third = update(second, "t-3", point(new=6, old=5))
@@ -220,7 +220,7 @@ async def test_a_certificate_can_be_added_only_to_the_matching_change(bench: Ben
     assert [entry.certificate for entry in await bench.journal.history(REPO, 0, 10)] == [certificate(first), None]
 
 
-async def test_a_commit_with_another_changes_certificate_is_refused_and_writes_nothing(bench: Bench) -> None:
+async def test_a_commit_with_the_wrong_certificate_is_refused_and_writes_nothing(bench: Bench) -> None:
     change = create()
     with pytest.raises(StorageError, match="another change"):
         await bench.write(commit(change), certificate=certificate(create("t-other")))
@@ -244,7 +244,7 @@ async def test_a_deleted_repository_keeps_its_voters_and_can_be_created_again(be
     assert await bench.journal.repositories("", 10) == [register]
 
 
-async def test_an_accept_is_refused_if_a_higher_promise_arrives_between_check_and_write(bench: Bench) -> None:
+async def test_an_acceptance_is_refused_if_a_higher_promise_arrives_between_check_and_write(bench: Bench) -> None:
     """The record is reread inside the transaction, even if both writes share that transaction."""
     seen = (await bench.load()).record
     assert seen.promised == NO_BALLOT
@@ -256,7 +256,7 @@ async def test_an_accept_is_refused_if_a_higher_promise_arrives_between_check_an
     assert (await bench.load()).record == record
 
 
-async def test_a_second_different_change_at_the_same_ballot_is_divergent(bench: Bench) -> None:
+async def test_two_different_changes_at_one_ballot_count_as_a_divergence(bench: Bench) -> None:
     writes = [bench.journal.write(accept(ballot(1, 1), create(f"t-{n}")), at_ms=1) for n in range(2)]
     verdicts = [verdict for verdict, _ in await asyncio.gather(*writes)]
     assert verdicts == [DONE, DIVERGENT]
@@ -311,7 +311,7 @@ async def test_sync_marks_never_decrease_or_exceed_the_committed_version(bench: 
     assert await bench.journal.unsynced() == []
 
 
-async def test_repositories_are_listed_in_order_and_in_pages_without_their_refs(bench: Bench) -> None:
+async def test_repositories_are_listed_in_sorted_pages_without_refs(bench: Bench) -> None:
     names = [RepoId(f"alice/{letter}") for letter in "cab"]
     for name in names:
         first = create(f"t-{name[-1]}", repository=name)
@@ -337,7 +337,7 @@ async def test_summaries_are_paginated_and_give_the_newest_position_of_each_repo
     assert await bench.journal.summaries(40, 2) == (4, []), "a peer that remembers more than this journal has must see it"
 
 
-async def test_small_packs_stay_until_their_change_is_committed_and_synced(bench: Bench) -> None:
+async def test_small_packs_are_kept_until_their_change_is_committed_and_synced(bench: Bench) -> None:
     first = create()
     ref, inline = pack(1)
     stranger = pack(2)[1]
@@ -371,7 +371,7 @@ async def test_small_packs_are_deleted_when_their_change_is_replaced(bench: Benc
     assert await bench.journal.packs_in_use() == set()
 
 
-async def test_a_pack_shared_by_two_repositories_stays_until_both_release_it(bench: Bench) -> None:
+async def test_a_pack_shared_by_two_repositories_is_kept_until_both_release_it(bench: Bench) -> None:
     ref, inline = pack(1)
     changes = []
     for name in ("o/a", "o/b"):
@@ -387,7 +387,7 @@ async def test_a_pack_shared_by_two_repositories_stays_until_both_release_it(ben
     assert await bench.journal.inline_pack(ref) is None
 
 
-async def test_packs_that_come_with_a_commit_are_kept_too(bench: Bench) -> None:
+async def test_packs_attached_to_a_commit_are_also_kept(bench: Bench) -> None:
     """During catch-up, a node commits changes that it never accepted."""
     first = create()
     ref, inline = pack(1)
@@ -447,7 +447,7 @@ async def test_a_write_that_cannot_be_stored_does_not_fail_other_writes_in_its_b
     assert (await bench.load()).record == AcceptorRecord()
 
 
-async def test_a_page_of_large_changes_is_cut_short_but_still_ends_with_a_certificate(
+async def test_a_truncated_page_of_large_changes_still_ends_with_a_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.storage.journal.reads.HISTORY_PAGE_BYTES", 10)

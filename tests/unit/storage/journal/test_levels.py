@@ -39,7 +39,7 @@ def sql(folder, statement):
         return db.execute(statement).fetchall()
 
 
-async def test_the_format_changes_when_the_node_is_prepared_and_levels_never_decrease(tmp_path):
+async def test_preparing_a_node_changes_the_journal_format_and_levels_never_decrease(tmp_path):
     assert await reopened(tmp_path, INITIAL) == INITIAL
     assert sql(tmp_path, "SELECT schema FROM identity") == [(10,)]
     assert await reopened(tmp_path, Levels(3, 2)) == Levels(3, 2, 1, 1)

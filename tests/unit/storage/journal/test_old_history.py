@@ -109,7 +109,7 @@ async def test_large_changes_produce_short_blocks(journal: SqliteJournal, monkey
     assert await answers(journal) == before
 
 
-async def test_a_different_digest_at_a_compressed_version_is_divergent(journal: SqliteJournal) -> None:
+async def test_a_divergence_is_detected_even_at_a_compressed_version(journal: SqliteJournal) -> None:
     await compress(journal, REPO)
     assert (await journal.write(commit(CHANGES[2]), at_ms=1))[0] is WriteVerdict.REPEATED
     assert (await journal.write(commit(update(CHANGES[1], "t-other")), at_ms=1))[0] is WriteVerdict.DIVERGENT
@@ -173,7 +173,7 @@ async def test_forgetting_a_repository_deletes_its_compressed_blocks(journal: Sq
 
 
 async def test_skipped_history_is_compressed_once_it_is_downloaded(journal: SqliteJournal) -> None:
-    """History that a snapshot skipped is filled in later (K10)."""
+    """History skipped by a snapshot is downloaded later (K10)."""
     changes, register = chain(21), Register(REPO, MEMBERS)
     for change in changes:
         register = register.applied(change)

@@ -43,7 +43,7 @@ REPOSITORIES = [RepoId("o/a"), RepoId("o/b")]
 
 
 async def on_both(*checks: Check) -> None:
-    """Runs each check on a SQLite journal, which is reopened between checks, and on an in-memory one."""
+    """Runs each check on a SQLite journal and on an in-memory journal. The SQLite journal is reopened between checks."""
     memory = MemoryJournal(ME)
     with tempfile.TemporaryDirectory() as folder:
         for check in checks:
@@ -93,7 +93,7 @@ def histories(draw: st.DrawFn) -> list[Change]:
 @pytest.mark.slow
 @SLOW_DISK
 @given(history=histories())
-def test_the_loaded_value_equals_the_result_of_applying_all_committed_changes(history: list[Change]) -> None:
+def test_the_loaded_state_equals_the_result_of_applying_all_committed_changes(history: list[Change]) -> None:
     async def commit(journal: Journal) -> None:
         value = Register(RepoId("o/a"), MEMBERS)
         for change in history:

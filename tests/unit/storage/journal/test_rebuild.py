@@ -51,7 +51,7 @@ def spoil(data_dir: Path, table: str, offset: int, content: bytes) -> None:
 
 
 def repairable(data_dir: Path) -> None:
-    """Damages a page in a way that needs a rebuild. If only REINDEX ran, every scrub pass would trigger another rejoin."""
+    """Damages a page so that only a rebuild repairs it. With REINDEX alone, every scrub pass would trigger another rejoin."""
     spoil(data_dir, "transactions", 5, b"\x00\x01\xff\xff")
 
 
@@ -62,7 +62,7 @@ async def test_the_journal_is_not_sealed_if_the_node_stops_before_a_repair(tmp_p
     assert not is_sealed(tmp_path / FOLDER_NAME / FILE_NAME)
 
 
-async def test_pages_still_damaged_after_reindexing_are_rebuilt_during_a_rejoin(tmp_path: Path, journal: SqliteJournal) -> None:
+async def test_a_rejoin_rebuilds_the_journal_if_reindexing_leaves_damaged_pages(tmp_path: Path, journal: SqliteJournal) -> None:
     repairable(tmp_path)
     await journal.integrity.reindex()
     assert "page" in await journal.integrity.verify_database(0.0)
@@ -83,10 +83,10 @@ async def test_pages_still_damaged_after_reindexing_are_rebuilt_during_a_rejoin(
         await again.close()
 
 
-async def test_a_file_beyond_repair_stops_all_writes_and_is_moved_aside_at_the_next_start(
+async def test_an_unrepairable_journal_refuses_writes_and_is_moved_aside_at_the_next_start(
     tmp_path: Path, journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The startup check may miss damage that the scrub has found."""
+    """The startup check may miss damage already found by the scrub."""
     monkeypatch.setattr(journal_rebuild, "verify_database", lambda db, rest_s: "still wrong")
     await journal.mark_rejoining("damaged", 1)
     waiting = asyncio.create_task(journal.integrity.rebuild())
@@ -141,7 +141,7 @@ async def test_a_rebuild_requires_the_rejoin_mark(journal: SqliteJournal) -> Non
         await journal.integrity.rebuild()
 
 
-async def test_an_exclusive_job_runs_between_the_writes_queued_around_it(journal: SqliteJournal) -> None:
+async def test_an_exclusive_job_runs_in_queue_order(journal: SqliteJournal) -> None:
     order: list[str] = []
 
     def note(name: str) -> None:
@@ -173,8 +173,8 @@ async def test_closing_the_journal_interrupts_an_exclusive_job(
         await again.close()
 
 
-async def test_a_rebuild_still_queued_at_close_is_not_started(tmp_path: Path, journal: SqliteJournal) -> None:
-    """A rebuild first marks the file as incomplete. If it were started and then interrupted, the journal would be discarded."""
+async def test_a_queued_rebuild_is_not_started_when_the_journal_closes(tmp_path: Path, journal: SqliteJournal) -> None:
+    """A rebuild first marks the file as incomplete, so interrupting a rebuild would cause the journal to be discarded."""
     began, go_on = Event(), Event()
 
     def slow(_: sqlite3.Connection) -> None:

@@ -1,4 +1,4 @@
-"""Row checksums: the next read detects an outside change to any column of any row."""
+"""Tests row checksums. If any column of any row is modified externally, the next read detects the modification."""
 
 import asyncio
 import sqlite3
@@ -114,7 +114,7 @@ def alter(db: sqlite3.Connection, table: str, column: str) -> None:
     assert done.rowcount
 
 
-async def test_a_damaged_record_found_while_serving_a_rejoin_is_queued_for_the_scrub(tmp_path: Path) -> None:
+async def test_a_damaged_record_found_during_a_peer_rejoin_is_queued_for_the_scrub(tmp_path: Path) -> None:
     journal = await filled(tmp_path)
     try:
         await within(journal, lambda db: alter(db, "registers", "promised_round"))
@@ -148,7 +148,7 @@ async def test_a_modified_column_is_detected_as_damage(
 
 @pytest.mark.parametrize(("table", "part"), [("accepted", PART.RECORD), ("refs", PART.REFS)])
 async def test_a_deleted_row_is_detected(tmp_path: Path, table: str, part: DamagedPart) -> None:
-    """If the row of an accepted change is missing, the node must report a lost vote instead of assuming that it never voted."""
+    """If an accepted change's row is missing, the node must report a lost vote. It must not assume that it never voted."""
     journal = await filled(tmp_path)
     try:
         await damage(journal, f"DELETE FROM {table}")
@@ -201,7 +201,7 @@ async def test_invalid_utf8_text_marks_its_row_as_damaged(tmp_path: Path) -> Non
         await journal.close()
 
 
-async def test_a_wrong_digest_in_a_damaged_row_counts_as_damage_not_divergence(tmp_path: Path) -> None:
+async def test_a_wrong_digest_in_a_damaged_row_is_not_treated_as_a_divergence(tmp_path: Path) -> None:
     journal = await filled(tmp_path)
     try:
         await damage(journal, "UPDATE history SET digest = ? WHERE version = 1", "0" * 64)

@@ -1,4 +1,4 @@
-"""In the journal, a snapshot is a single write, and the history that it skips does not count as damage (K9, K10)."""
+"""The journal stores a snapshot in a single write. History skipped by the snapshot does not count as damage (K9, K10)."""
 
 from collections.abc import AsyncIterator
 from itertools import accumulate
@@ -40,7 +40,7 @@ async def skip_to(journal: Journal, version: int) -> WriteVerdict:
     return (await journal.write(op, at_ms=1, certificate=certificate(change), packs=small))[0]
 
 
-async def test_a_search_for_retries_matches_only_the_tries_of_that_transaction(journal: Journal) -> None:
+async def test_a_search_for_retries_does_not_match_other_transactions(journal: Journal) -> None:
     retry = update(CHANGES[1], "t-30.2", point(new=30))
     await journal.write(commit(retry), at_ms=1)
     found = [await journal.find(TxnId(txn), retries=True) for txn in ("t-2", "t-30", "t-3")]

@@ -35,7 +35,7 @@ async def written(data_dir: Path, round_: int = 1) -> SqliteJournal:
 
 @pytest.fixture
 async def killed(tmp_path: Path) -> Path:
-    """Returns a copy of a running journal's files, as a kill or a power cut would leave them."""
+    """Simulates a kill or power cut by copying the files of a running journal. Returns the copy."""
     running = tmp_path / "running"
     journal = await written(running)
     left = tmp_path / "left"
@@ -58,7 +58,7 @@ async def promised(data_dir: Path) -> Any:
 
 
 async def lost(data_dir: Path) -> str:
-    """Asserts that the journal was replaced by an empty one that must rejoin, and returns the reason."""
+    """Asserts that the journal was replaced by an empty one and that the node must rejoin. Returns the reason."""
     journal = open_(data_dir)
     try:
         assert journal.epochs.member_record.state is MemberState.REJOINING
@@ -99,7 +99,7 @@ async def test_the_in_use_mark_is_set_again_at_every_start(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("size", [None, 0])
-async def test_an_empty_or_missing_journal_beside_repositories_is_not_treated_as_new(tmp_path: Path, size: int | None) -> None:
+async def test_a_lost_journal_is_not_treated_as_new_if_repositories_exist(tmp_path: Path, size: int | None) -> None:
     (with_repository(tmp_path) / FILE).parent.mkdir()
     if size is not None:
         (tmp_path / FILE).touch()
@@ -152,7 +152,7 @@ async def test_a_torn_write_at_the_end_of_the_log_loses_only_unsynced_writes(tmp
     await journal.close()
 
 
-async def test_a_node_can_restart_after_being_killed_right_after_its_first_start(tmp_path: Path) -> None:
+async def test_a_node_can_restart_if_killed_right_after_its_first_start(tmp_path: Path) -> None:
     journal = open_(tmp_path / "running")
     shutil.copytree(tmp_path / "running", tmp_path / "left")
     await journal.close()
@@ -163,7 +163,7 @@ def version_in_file(path: Path) -> int:
     return int.from_bytes(path.read_bytes()[60:64])
 
 
-async def test_the_in_use_mark_is_stored_in_the_database_file_not_only_in_the_log(tmp_path: Path) -> None:
+async def test_the_in_use_mark_is_written_to_the_database_file_itself(tmp_path: Path) -> None:
     journal = open_(tmp_path)
     assert version_in_file(tmp_path / FILE) != 0
     await journal.close()

@@ -1,4 +1,4 @@
-"""A list of repositories on disk gives the same answers as one in memory (N7). Tiny limits make a short list a long one."""
+"""A repository list behaves the same on disk as in memory (N7). The size limits are lowered to keep the tests small."""
 
 import asyncio
 import random
@@ -57,7 +57,7 @@ def tiny_limits(monkeypatch):
 
 
 class Node:
-    """A real journal and index folder. ``model`` and ``lists`` are the same register and list in memory."""
+    """A real journal and index folder. ``model`` and ``lists`` are in-memory reference copies of the register and the list."""
 
     def __init__(self, folder, seed=0):
         self.folder, self.chance = folder, random.Random(seed)
@@ -110,7 +110,7 @@ class Node:
         await self.journal.write(commit(change), at_ms=1)
 
     async def receive(self, change):
-        """Stores the model as a snapshot whose list has arrived in a temporary file, and keeps using the snapshot's value."""
+        """Stores the model as a received snapshot, with the list in a temporary file. Later calls use the snapshot's state."""
         incoming, refs = await self.journal.receive_list(), self.model.refs
         await incoming.add([(tag, ref.oid, ref.peeled) for tag, ref in refs.items() if tag not in RIGHTS])
         self.register = replace(self.model, refs=incoming.with_rest({tag: refs[tag] for tag in RIGHTS if tag in refs}))
@@ -183,7 +183,7 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
             tags = chance.sample(TAGS, chance.choice([1, 2, 9]))
             if step == "write":
                 await node.write(tags)
-            elif step == "late":  # a commit takes effect before the journal has it (J1)
+            elif step == "late":  # a commit takes effect before it is journaled (J1)
                 change = node.random_change(tags)
                 node.register = node.register.applied(change)
                 node.journal.write(commit(change), at_ms=1, later=True)
@@ -209,7 +209,7 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
                 kept.clear()
                 await node.start()
             kept = [*kept[-3:], (node.register, node.model)]
-            for stored, model in kept:  # older values do not change
+            for stored, model in kept:  # earlier states must not change
                 check_refs(stored, model)
                 assert node.register.refs.keys_changed_since(stored.refs) == node.model.refs.keys_changed_since(model.refs)
             if chance.random() < 0.7:
@@ -228,7 +228,7 @@ async def test_the_list_stays_in_memory_until_level_3_is_active(tmp_path):
             assert (node.register.refs.resident is not node.register.refs) == (levels == FINAL)
 
 
-async def test_a_new_node_keeps_no_tag_of_a_received_list_in_memory(tmp_path, monkeypatch):
+async def test_a_new_node_does_not_load_a_received_list_into_memory(tmp_path, monkeypatch):
     node = Node(tmp_path)
     await node.start()
     try:
@@ -250,7 +250,7 @@ async def test_a_new_node_keeps_no_tag_of_a_received_list_in_memory(tmp_path, mo
         await node.stop()
 
 
-async def test_an_entry_whose_name_is_damaged_is_not_reported_as_absent(tmp_path):
+async def test_an_entry_with_a_damaged_name_is_not_reported_as_absent(tmp_path):
     async with node_with_stored_list(tmp_path) as node:
         tag = next(tag for tag in node.model.refs if tag not in RIGHTS)
         await insides.damage(node.journal, "UPDATE refs SET name = name || '!' WHERE name = ?", tag)
@@ -258,7 +258,7 @@ async def test_an_entry_whose_name_is_damaged_is_not_reported_as_absent(tmp_path
             node.register.refs.get(tag)
 
 
-async def test_a_start_reads_neither_all_refs_nor_all_entries(tmp_path, monkeypatch):
+async def test_startup_does_not_read_all_refs_or_all_entries(tmp_path, monkeypatch):
     async with node_with_stored_list(tmp_path) as node:
         await node.follow()
         await node.write(TAGS[:2])
@@ -271,7 +271,7 @@ async def test_a_start_reads_neither_all_refs_nor_all_entries(tmp_path, monkeypa
 
 
 async def test_a_kill_at_any_step_of_the_migration_loses_no_name(tmp_path, monkeypatch):
-    """A copy of the files between two writes is what a kill leaves behind."""
+    """Simulates a kill by copying the files between two writes."""
     images, save = [], SqliteIndexFile.save
 
     def kill():
@@ -306,7 +306,7 @@ async def test_a_kill_at_any_step_of_the_migration_loses_no_name(tmp_path, monke
             await again.stop()
 
 
-async def test_a_damaged_row_is_reported_and_its_repair_heals_existing_values(tmp_path):
+async def test_a_damaged_row_is_reported_and_becomes_readable_after_a_repair(tmp_path):
     async with node_with_stored_list(tmp_path) as node:
         tag = next(tag for tag in node.model.refs if tag not in RIGHTS)
         await insides.damage(node.journal, "UPDATE refs SET oid = ? WHERE name = ?", oid(7), tag)

@@ -21,7 +21,7 @@ async def opened(folder):
         await journal.close()
 
 
-async def test_the_list_survives_a_restart_and_a_damaged_list_makes_the_node_rejoin(tmp_path):
+async def test_the_unrestored_list_survives_a_restart_and_forces_a_rejoin_if_damaged(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.epochs.set_unrestored({"a/one", "a/two"})
         await journal.epochs.clear_rejoining(2, (), 0)

@@ -34,7 +34,7 @@ async def nothing() -> Collection[str]:
     return ()
 
 
-async def test_a_file_is_synced_while_it_arrives_and_before_it_is_renamed(
+async def test_a_file_is_synced_during_its_upload_and_before_it_is_renamed(
     files: DiskFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Syncing at intervals keeps the final sync within git-lfs's timeout (L2)."""
