@@ -37,7 +37,7 @@ class Key(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     refs: tuple[str, ...] = ()
     """The patterns of the refs that the key may write. Empty means any ref."""
     title: Annotated[str, msgspec.Meta(max_length=255)] = ""
-    """The title that a client of GitHub's API gave to the key. The field is empty if the title equals the key's name."""
+    """The key's title, as set through the GitHub-compatible API. Empty if the title equals the key's name."""
 
     def __post_init__(self) -> None:
         check_limit(self.refs, self.may)
@@ -56,7 +56,7 @@ def fingerprint_of(blob: bytes) -> str:
 
 
 def fingerprint_of_line(line: str) -> str:
-    """Returns the fingerprint of the key in a ``.pub`` line, or an empty string if it has no key."""
+    """Returns the fingerprint of the key in a ``.pub`` line, or an empty string if the line contains no key."""
     try:
         return fingerprint_of(b64decode(line.split()[1], validate=True))
     except (ValueError, IndexError):
@@ -64,7 +64,7 @@ def fingerprint_of_line(line: str) -> str:
 
 
 def public_key(text: str) -> str:
-    """Returns a ``.pub`` file's content without the comment. Raises ``ValueError``, whose message never quotes ``text``."""
+    """Returns a ``.pub`` file's content without the comment. Raises ``ValueError`` without quoting ``text``."""
     if "PRIVATE KEY" in text or text.startswith("PuTTY-User-Key-File"):
         raise ValueError("this is a private key, which you must not share: give the file whose name ends in .pub")
     if "BEGIN SSH2 PUBLIC KEY" in text:
@@ -87,7 +87,7 @@ def _check(line: str) -> None:
 
     try:
         key = load_ssh_public_key(line.encode())
-        # A key in a non-canonical encoding would get a fingerprint that differs from the one that the SSH client shows.
+        # The fingerprint of a non-canonically encoded key would not match the fingerprint shown by the SSH client.
         whole = line.startswith("sk-") or key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode() == line
     except (ValueError, UnsupportedAlgorithm, NotImplementedError):
         whole = False

@@ -45,7 +45,7 @@ def held(record: Record | None, label: str) -> Held | None:
 
 
 def expired(credential: Held, before: Record | None, after: Record | None, at: datetime) -> Token | None:
-    """Returns the token if this change removes it only because it has expired. Creating a token purges all expired tokens.
+    """Returns the token if this change merely purges it as expired. (Creating a token purges all expired tokens.)
 
     The purge uses the cluster's clock, whereas history records one node's clock. Any other removal is deliberate, and
     counts as a revocation even after the expiry."""
@@ -58,7 +58,7 @@ def expired(credential: Held, before: Record | None, after: Record | None, at: d
 
 
 def successor(credential: Held, before: Record | None, after: Record | None) -> Held | None:
-    """Returns the credential as it is after a change, or ``None`` if the change revoked it.
+    """Returns the credential's new version after a change, or ``None`` if the change revoked the credential.
 
     A second rotation replaces ``laptop~``. That does not count as a revocation, so the new ``laptop~`` token is returned."""
     if found := credential.within(after):

@@ -22,7 +22,7 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
     sha256: str
     may: Literal["read", "write", "all"] = "write"
-    """The token's scope, which never exceeds its holder's rights. ``all`` also covers settings and other tokens."""
+    """The token's scope. A token never has more rights than its holder. ``all`` also allows managing settings and tokens."""
     ends: date | None = None
     """The last day on which the token works (UTC), or ``None`` if no last day is set."""
     by: str = ""
@@ -52,7 +52,7 @@ def sha256_of(secret: str) -> str:
 
 
 def added(name: str, token: Token, old: Token | None, now: datetime) -> dict[str, object]:
-    """Returns the merge patch that adds a token. The replaced token is renamed (``laptop~``), and is valid through tomorrow."""
+    """Returns a merge patch that adds a token. A replaced token is renamed (``laptop~``) and stays valid through tomorrow."""
     tokens = {name: token}
     if old is not None:
         tomorrow = now.date() + timedelta(days=1)

@@ -1,10 +1,10 @@
-"""Finds entries of the list of repositories by something other than their key: the live names, the trash, and so on.
+"""A secondary index of the list of repositories, for finding entries by live name, by state, and so on.
 
-An index is a sorted set of *terms*. Each entry contributes a few terms, which depend on that entry alone. A term is a letter
-for its kind, a text to sort by, and the entry's key if that differs from the text. A space separates the last two, because it
-sorts before every character of a name.
+An index is a sorted set of *terms*. Each entry contributes a few terms, which depend on that entry alone. A term consists of a
+letter for its kind, a sort text, and the entry's key (omitted if it equals the text). A space separates the text from the key,
+because a space sorts before every character allowed in a name.
 
-The terms of a short list are all in memory. Those of a long list are in a file (N7), and only recent changes are in memory.
+For a short list, all terms are in memory. For a long list, the terms are in a file (N7), and only recent changes are in memory.
 """
 
 from bisect import bisect_left, bisect_right
@@ -19,18 +19,18 @@ INSERTS_MAX = 100
 """If more terms than this change at once, the terms in memory are sorted again instead of being inserted one by one."""
 
 Changes = dict[str, bool]
-"""Maps each changed term to whether the index now has it."""
+"""Maps each changed term to true if it was added to the index, or to false if it was removed."""
 
 
 class Kind(StrEnum):
-    """Which entries have a term, and the text that they are sorted by."""
+    """The kinds of index term. Each kind covers a subset of the entries and defines their sort order."""
 
     ID = "i"
     """Every repository, by its id."""
     NAME = "n"
     """Live repositories, by their name in lower case."""
     ALIAS = "a"
-    """Current and former names that differ from the id, by the id that they resolve to."""
+    """Current and former names that differ from the repository's id, sorted by that id."""
     TRASH = "t"
     """Repositories in the trash, by their id."""
     TRASH_OWNER = "w"
@@ -40,7 +40,7 @@ class Kind(StrEnum):
     PENDING = "p"
     """Repositories with an unfinished transition, by their id."""
     FIRST_VOTERS = "v"
-    """Every repository, by its first voters, which are joined by commas."""
+    """Every repository, sorted by the comma-separated list of its first voters."""
     OUTPOSTS = "o"
     """Repositories that have outposts, by their id."""
 
@@ -57,17 +57,17 @@ class Index:
 
     def __init__(self, saved: SavedTerms | None = None) -> None:
         self.unsaved: Changes = {}
-        """Overrides ``saved``."""
+        """The changes that are not in the file yet. They take precedence over the saved terms."""
         self._saved = saved
         self._added: list[str] = []
-        """The terms that ``unsaved`` maps to true, sorted."""
+        """A sorted list of the terms that were added but not yet saved."""
 
     def page(self, kind: Kind, after: str, limit: int) -> list[tuple[str, RepoId]]:
         """Returns up to ``limit`` (text, key) pairs whose text sorts after ``after``."""
         return self._between(f"{kind}{after.partition(' ')[0]}!", chr(ord(kind) + 1), limit)
 
     def having(self, kind: Kind, text: str, after: str, limit: int) -> list[RepoId]:
-        """Returns up to ``limit`` keys after ``after`` that have exactly this text. The text must differ from the keys."""
+        """Returns one page of the keys indexed under exactly this text. The text must differ from those keys."""
         return [key for _, key in self._between(f"{kind}{text} {after}", f"{kind}{text}!", limit)]
 
     def update(self, changes: Changes) -> None:
@@ -80,7 +80,7 @@ class Index:
             self._added[at : at + (self._added[at : at + 1] == [term])] = [term] * present
 
     def mark_saved(self, changes: Changes) -> None:
-        """Forgets the changes that the file now has, except for terms that have changed again."""
+        """Forgets the changes that were just written to the file. A term that has changed again stays unsaved."""
         self.unsaved = {term: present for term, present in self.unsaved.items() if changes.get(term) != present}
         self._sort()
 
@@ -101,7 +101,7 @@ class Index:
 
 
 def changes_between(before: Mapping[RepoId, Entry | None], after: Mapping[RepoId, Entry | None]) -> Changes:
-    """Returns how the terms change if the entries of ``before`` are replaced by those of ``after``."""
+    """Returns the terms to add and remove when the entries change from ``before`` to ``after``."""
     old, new = ({term for key, entry in each.items() if entry for term in terms_of(key, entry)} for each in (before, after))
     return dict.fromkeys(old - new, False) | dict.fromkeys(new - old, True)
 

@@ -54,7 +54,7 @@ def invite(nodes: NodeList, node: NodeId, invitation: Invitation, now_s: int) ->
 
 
 def activate(nodes: NodeList, node: NodeId) -> NodeList:
-    """Marks a ``joining`` or ``gone`` node as active. It is called once the other nodes have reached that node."""
+    """Marks a ``joining`` or ``gone`` node as active. Called once the other nodes can reach the node."""
     if node not in nodes.having("joining", "gone"):
         return nodes
     return replace(_in_state(nodes, node, "active"), invitations=_without(nodes.invitations, node))
@@ -78,7 +78,7 @@ def drain(nodes: NodeList, node: NodeId) -> NodeList:
 
 
 def _check_home_can_spare(nodes: NodeList, node: NodeId, change: str) -> None:
-    """Checks that the home region keeps enough nodes. Other regions may become empty: their repositories then move home."""
+    """Checks that enough nodes remain in the home region. Other regions may be emptied; their repositories move home."""
     active, needed = nodes.within(nodes.home, "active"), nodes.replicas or ACTIVE_MIN
     if node in active and len(active) <= needed:
         raise NodeChangeRefused(
@@ -94,7 +94,7 @@ def stop_draining(nodes: NodeList, node: NodeId) -> NodeList:
 
 
 def remove(nodes: NodeList, node: NodeId) -> NodeList:
-    """Removes a node, which the caller has checked is not a voter. A node that never became active is dropped from the list."""
+    """Removes a node. The caller must check that it is not a voter. A node that was never active is dropped from the list."""
     if node in nodes.invitations or node in nodes.having("joining"):
         return replace(nodes, nodes=_without(nodes.nodes, node), invitations=_without(nodes.invitations, node))
     if node in nodes.having("removed"):
@@ -127,7 +127,7 @@ def set_read_replicas(nodes: NodeList, count: int) -> NodeList:
 
 
 def set_home(nodes: NodeList, region: str) -> NodeList:
-    """Makes ``region`` the home region. In a cluster with only one region, an unknown name renames that region."""
+    """Makes ``region`` the home region. If the cluster has only one region and the name is new, that region is renamed."""
     _check_region(region)
     if region == nodes.home:
         return nodes

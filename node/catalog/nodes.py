@@ -10,7 +10,7 @@ from node.protocol.model.ids import NodeId
 from node.protocol.model.names import check_node_id
 
 CONTINUE_ADVICE = "repeat the request at once to check the others"
-"""Ends the refusal to remove a node while a long list of repositories is only partly checked."""
+"""Appended to the error message of a node removal if only part of a long repository list has been checked so far."""
 
 NODES_KEY = "nodes"
 LIST_BYTES_MAX = 60 * 1024
@@ -44,7 +44,7 @@ class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     record: NodeRecord
     """The future node's record. It has no key, because the machine generates its own."""
     public_key: str
-    """The matching private key is in the invitation text that ``node add`` prints."""
+    """The invitation's public key. The private key is part of the invitation text printed by ``node add``."""
     expires_at_s: int
 
 
@@ -82,7 +82,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         return not other.has_admitted_more(self) and (self.version > other.version or self.has_admitted_more(other))
 
     def has_admitted_more(self, other: "NodeList") -> bool:
-        """Whether this list has an admitted node that the other lacks. Only joining nodes are ever dropped from a list."""
+        """Whether this list has an admitted node that is missing from ``other``. Only joining nodes are ever dropped."""
         return not self.admitted <= other.nodes.keys()
 
     @property

@@ -1,4 +1,4 @@
-"""Changes of a repository's outposts in the list of repositories, as pure functions like those of ``repository_edits.py``.
+"""Pure functions that edit a repository's outposts in the list of repositories, in the style of ``repository_edits.py``.
 
     starting ──▶ active ──▶ removing ──▶ erased, or abandoned if an operator accepts the loss
 

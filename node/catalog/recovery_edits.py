@@ -1,4 +1,4 @@
-"""What a recovery changes in the list of repositories, as pure functions like those of ``repository_edits.py``.
+"""Pure functions that apply a recovery to the list of repositories, in the style of ``repository_edits.py``.
 
 A recovery abandons an ID. If a copy is left, the data continues under a new ID, the *successor*, which takes over the name, the
 former names, the state and the outposts in the same write. ``recovery/recoverer.py`` describes the steps before that write.

@@ -26,18 +26,18 @@ from node.protocol.model.table import Table
 ENTRY_PREFIX, CLUSTER_PREFIX = LIST_PREFIXES = "refs/tags/list/", "refs/tags/cluster/"
 
 ON_DISK_LEVEL, IN_MEMORY_MAX = 3, 5000
-"""From this cluster level on, the list is kept on disk once ``gitquorum/access`` has more refs than this (N7)."""
+"""The list is kept on disk if the cluster has reached the level and ``gitquorum/access`` exceeds the ref count (N7)."""
 
 ENABLED = "lists/enabled"
 """A cluster record with the founding members' ids. Once it exists, each repository is listed before it is created (N1)."""
 COMPLETE = "lists/complete"
-"""A cluster record. Once it exists, an id without an entry is not a repository."""
+"""A cluster record that marks the list as complete. From then on, an id without an entry does not name a repository."""
 TRASH_DAYS = "trash-days"
 
 ENABLED_TAG, COMPLETE_TAG = RefName(CLUSTER_PREFIX + ENABLED), RefName(CLUSTER_PREFIX + COMPLETE)
 
 State = Literal["live", "trash", "outpost", "erasing", "erased", "abandoned", "recovering"]
-"""A repository's state. ``recovery/recoverer.py`` explains the last two. Abandoned repositories are never moved or restored."""
+"""A repository's state. See ``recovery/recoverer.py`` for the last two. Abandoned repositories are never moved or restored."""
 Action = Literal["renamed", "trashed", "undeleted", "erased"]
 
 
@@ -94,7 +94,7 @@ class Outpost(_Strict, frozen=True):
     writes: Writes = "cut-off"
     policy: Policy = "keep-both"
     state: Literal["starting", "active", "removing"] = "starting"
-    """Clients use the outpost only while it is active: from when it has the home repository's refs until removal (H11)."""
+    """Clients use the outpost only while it is active: after it copies the home repository's refs, until its removal (H11)."""
 
 
 class Listing(_Strict, frozen=True):
@@ -103,17 +103,17 @@ class Listing(_Strict, frozen=True):
     nodes: tuple[NodeId, ...]
     """The repository's first voters."""
     name: str = ""
-    """The name as its owner spells it. It is not stored if it equals the id."""
+    """The repository's name in its original case. It is not stored if it equals the id."""
     state: State = "live"
     placed_by: str = ""
     """The id that is used to place the repository on nodes. Set only if it differs from the repository's own id."""
     home: str = ""
     """The region whose nodes vote on the repository. Set only if it differs from the cluster's home region."""
     follows: str = ""
-    """The id of the repository that previously used this repository's original name."""
+    """The id of the earlier repository with the same name, if this repository was created under a reused name."""
     last: Transition | None = None
     pending: bool = False
-    """Whether the label for ``last`` may be unwritten. The previous name stays reserved until the label is written (N5)."""
+    """True until the ``last`` transition is known to have its label. Meanwhile the previous name stays reserved (N5)."""
     settings: RepositoryRecord | None = None
     """The repository's settings, kept here while it is in the trash."""
     until_ms: int = 0
@@ -151,7 +151,7 @@ class Resolved(RepositoryName):
 
     id: RepoId
     asked: RepositoryName
-    """The name that the client gave. Errors mention only this name, because the current one may be private."""
+    """The name used in the request. Error messages mention only this name, because the current name may be private."""
     unconfirmed: bool = False
     """True if the name may now belong to another repository, because no majority was reachable to confirm the lookup."""
     has_outposts: bool = False
@@ -163,7 +163,7 @@ class Resolved(RepositoryName):
 
 
 class Entries(Protocol):
-    """The entries by key, which never change: a ``Table`` in memory, or ``StoredEntries``."""
+    """An immutable mapping from keys to entries: either a ``Table`` in memory, or ``StoredEntries``."""
 
     def get(self, key: str, default: Any = None) -> Any: ...
 
@@ -186,7 +186,7 @@ class Lists:
     complete: bool = False
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Lists":
-        """Returns a copy with the tags updated, or deleted if ``None``. Raises ``ValueError`` for an unreadable entry."""
+        """Returns a copy with these tags updated; ``None`` deletes a tag. Raises ``ValueError`` for an unreadable entry."""
         decode = cache(decode_entry)
         entries: dict[str, Entry | None] = {}
         records: dict[str, bytes | None] = {**self.cluster}
@@ -203,7 +203,7 @@ class Lists:
 
     @property
     def founders(self) -> VoterSet:
-        """The founding members. Available only if ``enabled``."""
+        """The founding members. Available only if the list is enabled."""
         return VoterSet.of(msgspec.json.decode(self.cluster[ENABLED]))
 
     @property
@@ -216,17 +216,17 @@ class Lists:
         return listing if listing is None or listing.name else replace(listing, name=repository)
 
     def id_of(self, name: str) -> RepoId:
-        """Returns the id that a current or former name resolves to. Any other name resolves to itself."""
+        """Returns the repository id for a current or former name. An unknown name is returned unchanged."""
         key = name.lower()
         return RepoId(self.entries.get(key, NO_ENTRY).leads_to or key)
 
     def name_of(self, repository: str, default: str = "") -> str:
-        """Returns the current name of the repository with this id, or the last name that it had."""
+        """Returns the current name of the repository with this id, or its last name if it was deleted."""
         listing = self.entries.get(repository, NO_ENTRY).listing if self.enabled else None
         return (listing.name or repository) if listing else (default or repository)
 
     def shown(self, register: Register) -> str:
-        """Returns the display name. ``Register.name`` is the name of the folder."""
+        """Returns the repository's display name. By contrast, ``Register.name`` is the name of its folder."""
         return self.name_of(self.home_id(register.repository), register.name)
 
     def home_id(self, repository: str) -> RepoId:
@@ -240,7 +240,7 @@ class Lists:
         return next((each for each in home.outposts if each.id == repository), None) if home else None
 
     def named(self, register: Register) -> RepositoryName:
-        """Returns what ``resolve`` would return for the repository's current name."""
+        """Returns the repository's current name in resolved form, like ``resolve``."""
         name = RepositoryName.parse(self.shown(register))
         return Resolved(name.owner, name.name, register.repository, name) if self.enabled else name
 
@@ -278,17 +278,17 @@ decode_entry = msgspec.json.Decoder(Entry).decode
 
 
 def belongs_on_disk(level: int, refs: int) -> bool:
-    """Whether the list should leave memory, at this active level and with this many refs in ``gitquorum/access``."""
+    """Whether the list should be kept on disk, given the active level and the number of refs in ``gitquorum/access``."""
     return level >= ON_DISK_LEVEL and refs > IN_MEMORY_MAX
 
 
 def requested_name(name: RepositoryName) -> RepositoryName:
-    """The name as the client gave it."""
+    """Returns the name used in the client's request, before it was resolved."""
     return name.asked if isinstance(name, Resolved) else name
 
 
 def folder_of(name: RepositoryName) -> str:
-    """Returns ``Register.name`` for a new repository. This is the id, unless the name differs from the id only in case."""
+    """Returns the folder name of a new repository: its name if that matches the id (ignoring case), otherwise the id."""
     return str(name) if str(name).lower() == name.key else name.key
 
 
@@ -304,7 +304,7 @@ def entry_tag(key: str) -> RefName:
 
 
 def key_of(tag: str) -> RepoId | None:
-    """The id or name that a tag describes; ``None`` for all other tags."""
+    """Returns the id or name in an entry's tag, or ``None`` for any other tag."""
     return RepoId(tag.removeprefix(ENTRY_PREFIX).replace("%2E", ".")) if tag.startswith(ENTRY_PREFIX) else None
 
 

@@ -1,4 +1,4 @@
-"""Changes of the list of repositories, as pure functions from one snapshot to the tags that must be written together.
+"""Pure functions that edit the list of repositories. Each takes a snapshot and returns the tags to write atomically.
 
     live ──trashed──▶ trash ──erased──▶ erasing ──▶ erased
       ▲ ◀─undeleted───┘                    ▲
@@ -43,8 +43,8 @@ class Unfinished(Exception):
 
 
 def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: str, *, reuse: bool = True) -> Tags:
-    """Adds a new repository to the list (N1), without inheriting any settings. With ``reuse``, it takes over the id, voters and
-    version of an erased repository of the same name. Raises ``NameTaken`` and ``Unfinished``."""
+    """Adds a new repository to the list (N1), without inheriting any settings. If ``reuse`` is set, the repository takes over
+    the id, voters and version of an erased repository of the same name. Raises ``NameTaken`` and ``Unfinished``."""
     lists, repository = access.lists, name.key
     _check_free(lists, name)
     reuse &= lists.home_id(name.key) == name.key
@@ -78,7 +78,7 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
 
 
 def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
-    """Trashes a repository and removes its outposts, or erases it (N6). Raises ``Unfinished`` and ``RecordRefused``."""
+    """Erases a repository, or trashes it and removes its outposts (N6). Raises ``Unfinished`` and ``RecordRefused``."""
     before = _settled(access.lists, repository)
     if before.outposts and step.action == "erased":  # the outposts' pushes must reach the home repository first (H11)
         regions = ", ".join(each.region for each in before.outposts)
@@ -111,7 +111,7 @@ def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: 
 
 
 def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:
-    """Completes ``step``, after its label is written and any data is erased. Returns no tags if another node was first."""
+    """Completes ``step`` once its label is written and any data is erased. Returns no tags if it is already complete."""
     listing = lists.get(repository)
     if listing is None or not listing.pending or listing.last != step:
         return {}
@@ -121,7 +121,7 @@ def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:
 
 
 def listed(lists: Lists, repository: RepoId, listing: Listing) -> Tags:
-    """Stores a listing. If the repository is live, its name resolves to it."""
+    """Stores a listing. For a live repository, also points the name at the repository's id."""
     stored = replace(listing, name="") if listing.name == repository else listing
     entries = {repository: replace(_next(lists, repository), listing=stored)}
     if listing.state == "live":

@@ -1,7 +1,7 @@
 """The entries of a long list of repositories, read on demand (N7).
 
-A lookup takes two steps: the register's refs give the object ID of the entry's tag, and the index file gives that blob. Neither
-answer can change, so the entries are as immutable as the register, and always have the same version as the rights (N4).
+A lookup takes two steps: it finds the object ID of the entry's tag in the register's refs, then reads that blob from the index
+file. Both are immutable, so the entries never change either, and always have the same version as the rights (N4).
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -12,7 +12,7 @@ from node.protocol.model.ids import Oid
 from node.protocol.model.refs import RefTable
 
 CACHED_MAX = 10_000
-"""How many lookups one version remembers. A full cache takes about 1 MB, and is then emptied."""
+"""The maximum number of cached lookups per list version. A full cache takes about 1 MB, and is then emptied."""
 
 
 class StoredEntries(Mapping[str, Entry]):
@@ -38,7 +38,7 @@ class StoredEntries(Mapping[str, Entry]):
     def _read(self, key: str) -> Entry | None:
         if key in self._edits:
             return self._edits[key]
-        ref = None if "%" in key else self._refs.get(entry_tag(key))  # no key contains the escape character of tags
+        ref = None if "%" in key else self._refs.get(entry_tag(key))  # "%" is the escape character in tags, never in keys
         return None if ref is None else self._entry_of(ref.oid)
 
     def __getitem__(self, key: str) -> Entry:
@@ -51,7 +51,7 @@ class StoredEntries(Mapping[str, Entry]):
         return self.get(key) is not None
 
     def __iter__(self) -> Iterator[str]:
-        """Reads the whole list. A node pages through ``Catalog`` instead."""
+        """Reads the whole list. Nodes avoid this method, and page through ``Catalog`` instead."""
         yield from (key for key in map(key_of, self._refs) if key and key not in self._edits)
         yield from (key for key, entry in self._edits.items() if entry is not None)
 

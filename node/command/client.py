@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 TIMEOUT_S = 10.0
-"""Must exceed a write's deadline plus the time to abort it, so that the node answers before the client gives up."""
+"""Must exceed the write deadline plus the time to abort a write, so that the node answers before the client times out."""
 
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 
@@ -36,7 +36,7 @@ Result = TypeVar("Result")
 
 
 class Secrets(Protocol):
-    """The secrets of the user who runs this command, by URL. An empty string means that there is none."""
+    """Provides the current user's secret for each URL, or an empty string if there is none."""
 
     def secret(self, url: str) -> str: ...
 
@@ -58,7 +58,7 @@ def acting_with(wallet: Secrets) -> Iterator[None]:
 
 
 def authorization(url: str, *, own: bool = False) -> dict[str, str]:
-    """Returns the Authorization header for ``url``. With ``own``, it uses the user's token rather than an operator's secret."""
+    """Returns the Authorization header for ``url``. If ``own`` is set, uses the user's token, never an operator's secret."""
     if not _wallet:
         return {}
     secret = _wallet[-1].own(url) if own else _wallet[-1].secret(url)
@@ -66,7 +66,7 @@ def authorization(url: str, *, own: bool = False) -> dict[str, str]:
 
 
 class NodeSilent(Exception):
-    """The node refused the connection or timed out. ``sent`` is whether it may have received the request."""
+    """The node refused the connection or timed out. ``sent`` is true if the node may have received the request."""
 
     def __init__(self, message: str, *, sent: bool) -> None:
         super().__init__(message)
@@ -74,7 +74,7 @@ class NodeSilent(Exception):
 
     @property
     def tls_failed(self) -> bool:
-        """Whether TLS failed. If so, the node is running, and starting it would not help."""
+        """Whether the failure was a TLS error. In that case the node is already running, so starting it would not help."""
         return isinstance(self.__cause__, SSLError)
 
 
@@ -183,14 +183,14 @@ def get(base_url: str, path: str, timeout_s: float = TIMEOUT_S, *, local: bool =
 
 
 def get_even_if_incomplete(base_url: str, path: str, *, local: bool = False) -> NodeAnswer:
-    """Like ``get``, but also lists the refs of a half-restored repository. ``path`` must have a query. The parameter is added
-    only after a refusal, because older nodes reject it."""
+    """Like ``get``, but also lists the refs of a half-restored repository. ``path`` must have a query string. The extra query
+    parameter is sent only after a first refusal, because older nodes reject the parameter."""
     answer = get(base_url, path, local=local)
     return get(base_url, f"{path}&incomplete=true", local=local) if answer.status == 409 else answer
 
 
 def at_once(call: Callable[[Item], Result], items: Sequence[Item]) -> list[Result]:
-    """Calls ``call`` for all items in parallel. Answers are in the order of ``items``."""
+    """Applies the function to all items in parallel, and returns the results in the order of the items."""
     if not items:
         return []
     with ThreadPoolExecutor(max_workers=min(16, len(items))) as pool:

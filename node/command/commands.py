@@ -27,7 +27,7 @@ class _BackupGroup(LazyGroup):
 
 
 def _group(help_: str, cls: type[LazyGroup] = LazyGroup, /, **commands: str) -> LazyGroup:
-    """An underscore in a command's name stands for a hyphen, except at the end."""
+    """Builds a command group. Underscores in command names become hyphens, except for a trailing underscore."""
     return cls(help=help_, commands={name.rstrip("_").replace("_", "-"): entry for name, entry in commands.items()})
 
 

@@ -26,7 +26,7 @@ RENEWED_AFTER_S = 240.0
 GIT_TIMEOUT_S = 10.0
 
 Address = tuple[str, str]
-"""Scheme, and host with port."""
+"""A pair of (scheme, host:port)."""
 
 
 class CredentialStore:
@@ -41,7 +41,7 @@ class CredentialStore:
         self._peers: dict[str, str | None] = {}
 
     def add_peer(self, url: str, entry: str | None) -> None:
-        """Registers a node found through another node. If ``entry`` is a URL, the token for ``entry`` is used for ``url``."""
+        """Registers a node discovered through another node. If ``entry`` is a URL, its token is reused for the new node."""
         self._peers[url] = entry
 
     def secret(self, url: str) -> str:
@@ -53,7 +53,7 @@ class CredentialStore:
         if cluster is None or node is None:
             return self.own(url)
         if self._home.exists and processes.running(node) is None:
-            return ""  # the node is down, so any listener there is another process
+            return ""  # the node is down, so anything listening on its port is another process
         return "" if _is_open(cluster) else self.operator(node.id) or self.own(url)
 
     def sign_in_code(self, url: str) -> str:
@@ -74,7 +74,7 @@ class CredentialStore:
             return self._own[url]
 
     def operator(self, to: str = "") -> str:
-        """Returns a secret that only the node ``to`` accepts. It is signed with the first readable node key, if any."""
+        """Returns an operator's secret that is valid only on the given node, signed with the first readable node key."""
         with self._lock:
             made_at, secret = self._signed.get(to, (float("-inf"), ""))
             if time.monotonic() - made_at > RENEWED_AFTER_S:
@@ -90,7 +90,7 @@ class CredentialStore:
 
         cluster = self._cluster()
         listed = newest_list(cluster.nodes) if cluster else None
-        removed = listed.having("removed") if listed else ()  # the other nodes refuse their keys
+        removed = listed.having("removed") if listed else ()  # the cluster refuses the keys of removed nodes
         for node in sorted(cluster.nodes, key=lambda each: each.id in removed) if cluster else ():
             if not node.key.resolve().is_relative_to(self._home.folder.resolve()):
                 continue  # an untrusted folder may contain a symlink to another cluster's key
@@ -102,7 +102,7 @@ class CredentialStore:
         return ""
 
     def _node_at(self, cluster: Cluster, url: str) -> ClusterNode | None:
-        """Finds the node at ``url``. In a local cluster, nodes of other regions are also listed under the link's addresses."""
+        """Finds the node at ``url``. In a local cluster with regions, a node can also be found by its address on the link."""
         linked = cluster.regions if cluster.regions and processes.running(LinkFiles.within(self._home.folder)) else ()
         for node in cluster.nodes:
             if _address(url) in map(_address, (node.url, *(regions.url_from(cluster, each, node) for each in linked))):
@@ -138,7 +138,7 @@ class CredentialStore:
 
 
 def clean_token(text: str, source: str) -> str:
-    """Drops the byte order mark and white space that a saved file adds."""
+    """Strips the byte order mark and whitespace that an editor may have added to a token file."""
     token = text.removeprefix("\ufeff").strip()
     if not (token.isascii() and token.isprintable()):
         raise CommandError(f"{source} is not a token: copy the token again", Exit.USAGE)

@@ -1,4 +1,4 @@
-"""Builds a ``Lists`` whose entries are in a temporary file, for commands that read ``gitquorum/access`` without a node."""
+"""Builds a ``Lists`` object backed by a temporary file, for commands that read ``gitquorum/access`` without a node."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from itertools import islice
@@ -14,7 +14,7 @@ ReadBlobs = Callable[[Collection[Oid]], Mapping[Oid, bytes]]
 
 
 def lists_of(tags: Iterable[tuple[RefName, Oid]], read: ReadBlobs) -> Lists:
-    """Reads the blobs a page at a time, and skips the tags whose blobs ``read`` does not return."""
+    """Reads the blobs one page at a time. A tag is skipped if the ``read`` callback does not return its blob."""
     lists, rest = Lists(_Entries(Entry)), iter(tags)
     while page := dict(islice(rest, PAGE)):
         blobs = read(set(page.values()))

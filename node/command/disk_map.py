@@ -27,7 +27,7 @@ _TABLE = """
 
 
 class TemporaryFileFailed(NodeError):
-    """Ends the command. It is not a ``CommandError``, which could be mistaken for the failure of one node or repository."""
+    """Aborts the command. It is not a ``CommandError``, because those may be blamed on a single node or repository."""
 
     def __init__(self, error: Exception) -> None:
         super().__init__(f"a temporary file cannot be written: {error}; set TMPDIR to a folder with more room")
@@ -52,7 +52,7 @@ class DiskMap(MutableMapping[Key, Value]):
         weakref.finalize(self, self._db.close)
         self._db.executescript(_TABLE)
         self._latest: tuple[str, list[Value]] | None = None
-        """The latest lookup and its result. Callers often ask several questions about one repository in a row."""
+        """Caches the latest lookup and its result, because callers often look up the same repository several times in a row."""
         for key, value in items:
             self[key] = value
 
@@ -74,7 +74,7 @@ class DiskMap(MutableMapping[Key, Value]):
         self._run("DELETE FROM map WHERE key = ?", key)
 
     def __len__(self) -> int:
-        """Counts the rows, so avoid it in a loop."""
+        """Counts the rows on every call, so avoid calling it in a loop."""
         return int(self._run("SELECT COUNT(*) FROM map")[0][0])
 
     def __iter__(self) -> Iterator[Key]:

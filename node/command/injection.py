@@ -43,7 +43,7 @@ def _parsed(function: Function) -> Iterator[Parameter]:
 
 
 def _call(function: Function, given: dict[str, Any], results: dict[Function, object]) -> object:
-    """Calls ``function`` and caches the result, so that all parameters of a command refer to the same node."""
+    """Calls the function and caches its result, so that all parameters of one command resolve to the same node."""
     if function not in results:
         sources = {name: _source(parameter) for name, parameter in signature(function).parameters.items()}
         values = {name: _call(source, given, results) if source else given[name] for name, source in sources.items()}

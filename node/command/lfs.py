@@ -1,4 +1,4 @@
-"""``gitquorum lfs``, and the uploads of ``restore`` and ``repo import``."""
+"""The ``gitquorum lfs`` commands, and the large-file uploads used by ``restore`` and ``repo import``."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -58,7 +58,7 @@ def prune(url: NodeUrl, output: Output, *, delete: Annotated[bool, typer.Option(
 def upload_all(
     url: str, name: str, files: Mapping[str, Path], output: Output, reached: Callable[[int], None] = lambda version: None
 ) -> None:
-    """Uploads ``files`` (by SHA-256), calling ``reached`` with each new version. Raises ``CommandError``, ``NodeSilent``."""
+    """Uploads the files, keyed by SHA-256. Passes each new version to ``reached``. Raises ``CommandError``, ``NodeSilent``."""
     reported_at = time.monotonic()
     for done, (sha256, path) in enumerate(files.items()):
         if time.monotonic() - reported_at > PROGRESS_S:

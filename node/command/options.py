@@ -1,4 +1,4 @@
-"""Defines the options that many commands share, and the values computed from them: the cluster, a node's URL, confirmation."""
+"""Defines options shared by many commands, and the values derived from them: the cluster, a node's URL, a confirmation."""
 
 import os
 import sys
@@ -120,7 +120,7 @@ NodeUrl = Annotated[str, From(url_of)]
 WholeCluster = Annotated[Home, From(_whole_cluster)]
 PartialCluster = Annotated[Home, From(_partial_cluster)]
 DefaultCluster = Annotated[Home, From(_default_cluster)]
-"""The default cluster, for commands whose ``--node`` option does not select the node to contact."""
+"""The default cluster. Used by commands in which ``--node`` means something other than the node to contact."""
 Question = Callable[[str], bool]
 
 
@@ -147,7 +147,7 @@ Confirm = Annotated[Callable[[str], None], From(_confirm_on_terminal)]
 
 
 def _prompt(question: str, action: str) -> bool:
-    """Asks for confirmation. ``action`` appears in the ``CommandError`` (USAGE) that is raised if no answer can be read."""
+    """Asks for confirmation. If no answer can be read, raises a ``CommandError`` (USAGE) that mentions the ``action``."""
     try:
         return typer.confirm(printable_lines(question), err=True)
     except typer.Abort as error:

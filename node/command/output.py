@@ -19,16 +19,16 @@ from node.common.text.printable import printable, printable_lines
 
 PIPE_WIDTH = 400
 TOKENS_PER_WRITE = 10_000
-"""Standard output may be unbuffered, and a system call for each token of JSON would take most of the time."""
+"""JSON tokens are written in batches. Standard output may be unbuffered, and one system call per token would be too slow."""
 
 
 class Exit(IntEnum):
     """The exit code of the process."""
 
     OK = 0
-    """Done, or nothing had to be done."""
+    """The command succeeded, or there was nothing to do."""
     FAILED = 1
-    """The command failed, for the reason that it printed."""
+    """The command failed and printed the reason."""
     USAGE = 2
     """The command line is wrong, or does not fit the existing cluster."""
     NOT_FOUND = 3
@@ -60,7 +60,7 @@ class Output:
     def __init__(self, as_json: bool = False) -> None:
         self.as_json = as_json
         self._err = _PlainConsole(stderr=True, highlight=False, soft_wrap=True)
-        # A pipe has no width, so rows are never wrapped there. That keeps grep working.
+        # Rows are never wrapped when the output is piped, so that grep sees whole rows.
         self._out = _PlainConsole(highlight=False, soft_wrap=True, width=None if sys.stdout.isatty() else PIPE_WIDTH)
 
     def progress(self, line: str) -> None:
@@ -91,13 +91,13 @@ class Output:
 
 
 def json_pieces(data: Any, indent: int | None = None) -> Iterator[str]:
-    """Encodes ``data`` piece by piece. The keys or values of a mapping become an array, without being loaded all at once."""
+    """Encodes JSON incrementally. A mapping's key or value view is encoded as an array, without loading it all at once."""
     tokens = json.JSONEncoder(indent=indent, default=_Array).iterencode(data)
     return iter(lambda: "".join(islice(tokens, TOKENS_PER_WRITE)), "")
 
 
 class _Array(list[Any]):
-    """Presents a view of a mapping to ``iterencode``, which only tests a list's length and iterates over it."""
+    """Wraps a mapping view as a list for ``iterencode``, which needs only ``len`` and iteration."""
 
     def __init__(self, view: Collection[Any]) -> None:
         if not isinstance(view, MappingView):

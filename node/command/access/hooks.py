@@ -13,7 +13,7 @@ from node.protocol.model.names import NameRefused
 
 LIST_COMMAND = "gitquorum hook list"
 TEST_S = 20.0
-"""Must exceed the time that a node waits for the webhook's receiver."""
+"""The timeout of a webhook test. It must exceed the node's own timeout for the receiver."""
 
 Name = Annotated[str, typer.Argument(help="Name of the hook.", metavar="NAME")]
 Url = Annotated[str, typer.Argument(help="URL of the receiver. hook_targets in node.toml must list its origin.", metavar="URL")]

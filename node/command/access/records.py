@@ -86,7 +86,7 @@ def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:
 def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
     """Returns the valid tokens, keys and CI jobs created by an account or by one of its tokens, plus a text description.
 
-    The account's own tokens are omitted. If the lookup fails, the text reports the error, so an urgent revocation goes on."""
+    The account's own tokens are omitted. A failed lookup is only reported in the text, so it cannot block a revocation."""
     try:
         everything = records(url)
     except (CommandError, NodeSilent) as error:
@@ -117,7 +117,7 @@ def _is_by(held: Record, who: str) -> bool:
 
 
 def change(url: str, patch: dict[str, Any], failed: str, *, check_with: str) -> bool:
-    """Applies a patch and returns whether anything changed. Errors quote ``failed``, and suggest the command ``check_with``."""
+    """Applies a patch and returns whether anything changed. Errors include the ``failed`` text and the ``check_with`` hint."""
     answer = write(url, "PATCH", "/access", patch, check_with=check_with)
     if answer.status == 404:
         raise CommandError(f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND)
@@ -125,7 +125,7 @@ def change(url: str, patch: dict[str, Any], failed: str, *, check_with: str) -> 
 
 
 def check_kind(url: str, name: str, kind: str) -> None:
-    """Raises ``CommandError`` if a user is mistaken for a group, or vice versa. Names that the node does not list are accepted,
+    """Raises ``CommandError`` if a user is mistaken for a group, or vice versa. Unlisted names are accepted,
     so that an unreadable record can still be removed."""
     found = records(url).get(name, {}).get("kind", kind)
     if found not in (kind, "removed"):

@@ -99,7 +99,7 @@ def edit_command(
 
 
 def edit(url: str, name: str, output: Output, settings: Mapping[str, object], default_branch: str | None) -> None:
-    """Changes only the given settings. The default branch is set first, because the node may refuse it."""
+    """Changes only the given settings. The default branch is set first, because the node may refuse that change."""
     repository = repository_name(name)
     wanted = {key: value for key, value in settings.items() if value is not None}
     if not wanted and default_branch is None:

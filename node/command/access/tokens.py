@@ -58,7 +58,7 @@ class Holder:
 
 
 def whose(url: str, user: str | None, repository: str | None, what: str = "token") -> Holder:
-    """Raises ``CommandError`` (USAGE) if no holder is named and this user has no token."""
+    """Determines the holder. Raises ``CommandError`` (USAGE) if none is specified and the caller has no token."""
     if user is not None and repository is not None:
         raise CommandError(f"--user and --repo cannot be used together: a {what} has one holder", Exit.USAGE)
     if user is not None:

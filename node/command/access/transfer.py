@@ -30,7 +30,7 @@ VALUE_LENGTH_MAX = 60
 CLOSING = (("disabled", True), ("archived", True), ("admin", None), ("public", None))
 """Patch entries that only revoke access. Most other removals widen access, such as removing a rule or a token's expiry."""
 GIVING = ("tokens", "keys", "links", "jobs", "grants", "members")
-"""Fields in which removing a whole entry only revokes access."""
+"""Removing a whole entry from one of these fields can revoke access, but never widen it."""
 
 
 def export(url: NodeUrl) -> None:
@@ -97,7 +97,7 @@ def _living(everything: dict[str, Record]) -> dict[str, Record]:
 def possible_of(
     wanted: dict[str, Record], there: AbstractSet[str], removed: AbstractSet[str]
 ) -> tuple[dict[str, Record], list[str]]:
-    """Returns the records that can be restored, and the names of those that cannot (missing repositories, removed names)."""
+    """Returns the restorable records, and the names of the skipped records (missing repositories and removed names)."""
     left_out = [name for name in wanted if name in removed or ("/" in name and name not in there)]
     return {name: _without(each, removed) for name, each in wanted.items() if name not in left_out}, left_out
 
@@ -137,7 +137,7 @@ def _revocations(patch: Record) -> Record:
 
 
 def _dry_run_steps(steps: list[Record], before: dict[str, Record]) -> None:
-    """Tries the steps on a copy, using the node's own rules, so that a mistake in the file cannot stop an import halfway."""
+    """Applies the steps to a local copy with the node's validation, so that a bad file cannot stop an import halfway."""
     copy = Snapshot().updated({tag_of(name): json.dumps(each).encode() for name, each in before.items()})
     for step in steps:
         try:
@@ -179,7 +179,7 @@ def _check_admin(url: str) -> None:
 
 
 def _leaves(name: str, patch: Any, path: str = "") -> Iterator[tuple[str, Any]]:
-    """Yields (setting, new value) for everything that one record's patch changes."""
+    """Yields (setting, new value) for each change in one record's patch."""
     if not isinstance(patch, dict) or not patch or "sha256" in patch:
         yield path, patch
         return

@@ -45,7 +45,7 @@ from node.storage.node_list import load_nodes
 from node.storage.threads import Threads
 
 PAGE = 256
-"""The number of changes whose access records are read together, by one git process."""
+"""How many changes are batched together, so that one git process reads all their access records."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,11 +55,11 @@ class AuditFilter:
     since_ms: float = float("-inf")
     until_ms: float = float("inf")
     account: str = ""
-    """Selects the changes that this account made, and the changes to this account."""
+    """Selects the changes made by this account or to this account."""
     repository: str = ""
     """Selects the changes of this repository and of its rights."""
     ids: frozenset[str] = frozenset()
-    """The ids of the repositories that have had this name."""
+    """The ids of all repositories that have ever used the selected name."""
 
     def request(self, change: Change, request: Request) -> bool:
         mine = self.account in ("", holder_of(request.actor))
@@ -115,7 +115,7 @@ def audit(
 
 
 def proofs_for(config: Config, nodes: NodeList | None, earlier: Sequence[Sequence[str]] = ()) -> Proofs:
-    """Builds the verifier. ``nodes`` may be forged, so it is used only if ``members`` does not identify the founders."""
+    """Builds the verifier. The node list may be forged, so it is used only if ``members`` does not identify the founders."""
     if nodes and config.existing_cluster:
         Output().warning(f"{config.me} has existing_cluster set, so the founders and keys in its nodes.json are trusted too")
         (proofs := Proofs(config, earlier)).trust(nodes)
@@ -163,7 +163,7 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
 
 
 def _changes_rights(change: Change) -> bool:
-    """Skips changes without a ``value``: they date from release c5eb477, in which anyone could create ``gitquorum/access``."""
+    """Whether a change affects rights. Changes without a ``value`` are ignored: release c5eb477 let anyone write them."""
     return change.repository == REGISTER.key and change.kind is ChangeKind.UPDATE and bool(change.value)
 
 

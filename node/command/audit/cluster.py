@@ -39,13 +39,13 @@ def _settings(key: str, blob: bytes | None) -> dict[str, str]:
 
 
 def elsewhere(db: sqlite3.Connection, lists: Lists) -> Iterator[str]:
-    """Yields the ids of the listed repositories, including deleted ones, whose history is not in this journal."""
+    """Yields the ids of listed repositories (even deleted ones) that have no history in this journal."""
     stored = "SELECT 1 FROM registers WHERE repository = ? AND version > 0"
     return (key for key, entry in lists.entries.items() if entry.listing and not db.execute(stored, (key,)).fetchone())
 
 
 def ids_with_name(lists: Lists, name: str) -> frozenset[str]:
-    """Returns the ids of the repository that a name resolves to, and of its predecessors."""
+    """Returns the ids of the repository with this name, and of earlier repositories that used the name."""
     found, repository = set[str](), str(lists.id_of(name))
     while repository and repository not in found:
         found.add(repository)

@@ -46,7 +46,7 @@ class Proofs:
     """Checks certificates with the public keys of a configuration, retired ones included."""
 
     def __init__(self, config: Config, earlier: Iterable[Sequence[str]] = ()) -> None:
-        """``earlier`` lists former member sets. No other voter set is trusted, or one node could claim to be a quorum."""
+        """``earlier`` lists former member sets. No other voter set is trusted; otherwise one node could pose as a quorum."""
         sets = [config.voters, *(VoterSet.of(map(NodeId, names)) for names in earlier)]
         self.lists = Lists()
         self._founders = sets
@@ -77,7 +77,7 @@ class Proofs:
         self.lists = lists_of(oids.items(), read)
 
     def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
-        """Yields the changes in the order this node learned of them, but each one after its base. Memory use is constant."""
+        """Yields the changes in order of arrival, except that a change always follows its base. Memory use is constant."""
         _unpack(db)
         return self._checked(db, db.execute(_ORDER))
 
@@ -95,7 +95,7 @@ class Proofs:
             yield Checked(repository, version, None if flaw else change, flaw)
 
     def _flaw(self, db: sqlite3.Connection, repository: str, version: int, change: Change, certificate: str | None) -> str:
-        """Returns why the change does not match what the nodes signed, or an empty string."""
+        """Checks the change against the nodes' signatures. Returns the reason for a mismatch, or an empty string."""
         if (change.repository, change.position.version) != (repository, version):
             return "it is stored under the wrong repository or version"
         listing = self.lists.get(repository)
@@ -120,7 +120,7 @@ class Proofs:
         """Proves a change that has no certificate, using the certificate of a later change that builds on it."""
         position, later = change.position, change
         for version in count(position.version + 1):
-            if handover := later.handover:  # the new voters can prove the change only if their majority is no smaller
+            if handover := later.handover:  # the new voters count as proof only if their majority is at least as large
                 if (
                     handover.old not in believed
                     or handover.objection(handover.old)
@@ -151,7 +151,7 @@ def gaps(db: sqlite3.Connection) -> Iterator[Checked]:
 
 
 def _unpack(db: sqlite3.Connection) -> None:
-    """Creates the view ``changes`` over plain and compressed history (K7) if needed. SQLite keeps it in a temporary file."""
+    """Creates the ``changes`` view over plain and compressed history (K7) if needed. SQLite backs it with a temporary file."""
     if db.execute("SELECT 1 FROM sqlite_temp_schema WHERE name = 'changes'").fetchone():
         return
     db.execute("BEGIN")

@@ -112,9 +112,9 @@ class Run:
         self.unfinished: set[RepoId] = set()
         """The repositories that were saved while they were half restored or half imported."""
         self.incomplete: dict[RepoId, Mapping[Digest, str | None]] = {}
-        """The large files that a saved repository lists, but that no node could send. No paths are recorded for these files."""
+        """For each saved repository, the listed large files that could not be downloaded. Their paths are not recorded."""
         self.never_uploaded: dict[RepoId, Mapping[Digest, str | None]] = {}
-        """The large files that a saved repository has pointers to but that were never uploaded, with one path for each file."""
+        """For each saved repository, the large files that are referenced but were never uploaded, with one path per file."""
         self.unsearched: set[RepoId] = set()
         """Repositories whose saved packs could not be searched for pointers."""
         self._source = source
@@ -231,7 +231,7 @@ class Run:
         raise CommandError(f"{name}: its packs are replaced faster than they can be copied")
 
     def _search_pointers(self, register: Register, searched: Register | None) -> bool:
-        """Reports files that were never uploaded, skipping the packs in ``searched``. Returns ``Saved.pointers_listed``."""
+        """Reports large files that were never uploaded. Skips packs searched earlier. Returns whether all were uploaded."""
         name = register.repository
         if name == REGISTER.key:
             return False
@@ -259,7 +259,7 @@ class Run:
             self._output.warning(f"and {len(lines) - FILES_SHOWN:,} more; --json lists them all")
 
     def _copy_packs(self, register: Register) -> str:
-        """Copies the missing packs. Returns the name of the first unavailable one, or an empty string."""
+        """Copies the missing packs. Returns the name of the first unavailable pack, or an empty string."""
         for pack in register.needs(0).packs:
             if self._folder.has(pack):
                 continue
@@ -271,7 +271,7 @@ class Run:
         return ""
 
     def _copy_files(self, register: Register) -> list[Digest]:
-        """Copies the missing large files, continuing past failures. Returns those that are unavailable."""
+        """Copies the missing large files, continuing past failures. Returns the files that could not be copied."""
         lacking = []
         for file in (each.file for each in register.files.values() if not self._folder.has(each.file)):
             self._progress.report(f"{register.name}: {self.files} large files copied so far, {megabytes(self.size_bytes)}")
@@ -283,7 +283,7 @@ class Run:
         return lacking
 
     def _other_cluster(self, name: RepoId) -> CommandError:
-        """Returns the error for a cluster that has no record of a saved repository, which suggests that it has lost its disks.
+        """Builds the error for a saved repository that is unknown to the cluster. The cluster has probably lost its disks.
         If such a cluster were backed up to this folder, ``--keep`` could remove the repository's last copy."""
         path = self._folder.path
         return CommandError(

@@ -79,23 +79,23 @@ class Backup:
     repositories: Mapping[RepoId, Saved]
     """The saved repositories by id."""
     missed: dict[RepoId, str]
-    """Maps each unreadable repository to its error. If it has an earlier snapshot, that snapshot stays in ``repositories``."""
+    """Maps each unreadable repository to its error. Any earlier snapshot of the repository stays in ``repositories``."""
 
     @property
     def contents(self) -> str:
-        """A human-readable summary of what a restore brings back."""
+        """A human-readable summary of the backup's contents."""
         count = sum(not self.key_of(each).startswith(f"{SYSTEM}/") for each in self.repositories if each not in self.outposts)
         return f"{count} repositor{'y' if count == 1 else 'ies'}" + " and the accounts" * (REGISTER.key in self.repositories)
 
     unsure: tuple[RepoId, ...]
     """Repositories whose access records and refs may have been saved at different times. Their records are never restored."""
     names: Mapping[RepoId, str] = field(default_factory=dict)
-    """The repository names by id. It is empty if the cluster had no list of repositories, in which case the ids are names."""
+    """The repository names by id. Empty if the cluster had no list of repositories; each id is then also the name."""
     outposts: dict[RepoId, tuple[RepoId, str]] = field(default_factory=dict)
     """Maps each saved outpost to its home repository's id and the outpost's region."""
     tables: tuple[str, str] | None = None
-    """The SHA-256 of the two files that hold ``repositories`` and ``names``, one row per line. It is ``None`` if the backup's
-    own file holds both."""
+    """The SHA-256 digests of the two table files that store the ``repositories`` and ``names`` fields, one row per line.
+    ``None`` if both fields are stored in the backup's JSON file."""
 
     def key_of(self, repository: RepoId) -> RepoId:
         """Returns the repository's name in lower case."""
@@ -164,7 +164,7 @@ class Folder:
         return self.put((msgspec.json.encode(row) + b"\n" for row in table.items()), "table")
 
     def files(self) -> Iterator[str]:
-        """Yields the files that a backup may have written. Skips symlinked folders, so ``--keep`` deletes nothing else."""
+        """Yields all files that could belong to a backup. Skips symlinked folders, so ``--keep`` deletes no foreign files."""
         found = (file for file in self.path.glob("files/*/*") if not file.parent.is_symlink())
         return filter(_FILE.fullmatch, (str(file.relative_to(self.path)) for file in found))
 
@@ -208,7 +208,7 @@ class Folder:
             backup = replace(backup, repositories=dict(backup.repositories.items()), names=dict(backup.names.items()))
         for folder in (*self.path.glob("files/*"), self.path / "files", self.path):
             fsync(folder)
-        with suppress(PermissionError):  # if the parent is unreadable, this command cannot have created the folder
+        with suppress(PermissionError):  # this command cannot have created the folder in an unreadable parent
             fsync(self.path.resolve().parent)
         number, content = max(self.numbers(), default=0) + 1, msgspec.json.encode(backup)
         self._write([msgspec.json.encode(_Sealed(sha256(content).hexdigest(), msgspec.Raw(content), level))])

@@ -1,4 +1,4 @@
-"""Decides whether a repository in the cluster is the one that a backup saved, or merely has the same name.
+"""Decides whether a repository in the cluster is the same as a backed-up repository, or merely has the same name.
 
 Neither the name nor the ID is proof. A name can be reused after a rename or a deletion, and an erased repository's ID is reused
 for the next repository with the same name. Conversely, a recovery continues a repository under a different ID.
@@ -19,7 +19,7 @@ from node.protocol.model.register import Register
 
 
 class Identity:
-    """``same_cluster`` is whether the backup is of this cluster. Methods raise ``CommandError`` and ``NodeSilent``."""
+    """``same_cluster`` is true if the backup came from this cluster. Methods raise ``CommandError`` and ``NodeSilent``."""
 
     def __init__(self, source: Source, folder: Folder, backup: Backup, *, same_cluster: bool) -> None:
         self._source = source

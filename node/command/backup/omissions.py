@@ -1,4 +1,4 @@
-"""Lists what a restore has left out, by comparing the saved access records with those that the cluster has afterwards."""
+"""Lists the items omitted by a restore, by comparing the saved access records with the cluster's records afterwards."""
 
 from collections.abc import Collection, Iterator, Mapping
 
@@ -28,7 +28,7 @@ _FLAGS = {
 def omissions(
     saved: Mapping[str, Record], present: Mapping[str, Record], repositories: Collection[str], *, accounts: bool
 ) -> Iterator[str]:
-    """Checks ``repositories`` and their webhooks. With ``accounts``, it also checks all accounts, groups and other webhooks."""
+    """Checks the repositories and their webhooks. If ``accounts`` is set, also checks all accounts, groups and other hooks."""
     patterns = {pattern for name in repositories for pattern in patterns_of(name)}
     for name, record in sorted(saved.items()):
         if name.startswith(PREFIX):

@@ -1,4 +1,4 @@
-"""Restores conflict refs, and the pushes that a repository's outposts had not yet sent home.
+"""Restores conflict refs, and outpost pushes that had not yet reached the home repository.
 
 A restore pushes as an ordinary client, which may not write conflict refs or an outpost's refs. So both go below
 ``refs/recovered/``, for a person to merge. The outposts themselves are not restored.
@@ -16,8 +16,8 @@ from node.protocol.model.register import Register
 
 
 def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
-    """Adds the unsent refs of ``outposts`` (keyed by region) to ``home``. If the receipts of home and an outpost differ, home's
-    snapshot may be outdated. In that case, every ref that differs between the outpost and home is added."""
+    """Adds the outposts' unsent refs to the home register. ``outposts`` is keyed by region. If an outpost's receipts differ
+    from the home's, the home snapshot may be outdated, so every ref that differs between the two is added."""
     refs: dict[RefName, Ref | None] = {ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES) and not is_metadata(ref)}
     refs |= {recovered_ref(ref): home.refs[ref] for ref in refs if ref.startswith(CONFLICTS_PREFIX)}
     packs, files = home.packs, home.files

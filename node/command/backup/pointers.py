@@ -1,4 +1,4 @@
-"""Finds LFS pointers in a saved repository whose large files were never uploaded. A backup cannot include such files.
+"""Searches a saved repository for LFS pointers to large files that were never uploaded. A backup cannot include such files.
 
 A repository has such pointers after ``git push --mirror`` without ``git lfs push --all``. The search needs no git-lfs.
 """
@@ -17,7 +17,7 @@ BLOBS_AT_ONCE = 10_000
 
 
 def unlisted_pointers(folder: Folder, register: Register, packs: Collection[PackRef]) -> dict[str, Digest]:
-    """Maps each pointer in ``packs``, reachable or not, to its large file, if the repository does not list that file.
+    """Finds all pointers in the packs, reachable or not, that refer to unlisted large files. Maps each pointer to its file.
 
     Raises:
         CommandError: git cannot read the packs.
@@ -36,7 +36,7 @@ def unlisted_pointers(folder: Folder, register: Register, packs: Collection[Pack
 
 
 def reached_files(folder: Folder, register: Register, pointers: dict[str, Digest]) -> dict[Digest, str]:
-    """Returns one path for each large file whose pointer is reachable from a ref. Raises ``CommandError``."""
+    """Returns one path for each large file that is reachable from a ref. Raises ``CommandError``."""
     tips = {ref.oid for ref in register.refs.values()}
     if not (pointers and tips):
         return {}

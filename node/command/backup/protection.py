@@ -24,7 +24,7 @@ class Protections:
         self._final = as_stored({name: _restrictions(record, names) for name, record in saved.items() if "/" in name})
 
     def wrote(self, name: str) -> bool:
-        """Whether the cluster's record is identical to a record that a restore would write."""
+        """Whether the cluster's record looks exactly as if a restore had written it."""
         return bool(self._final.get(name)) and self._present.get(name) in (self._interim(name), self._final[name])
 
     def begin(self, name: str, *, created: bool) -> None:

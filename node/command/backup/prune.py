@@ -8,7 +8,7 @@ from node.storage.files import fsync
 
 
 def prune(folder: Folder, keep: int) -> list[int]:
-    """Removes old backups and returns their numbers. Removes nothing if it cannot tell which files the other backups need."""
+    """Removes old backups and returns their numbers. Removes nothing if the remaining backups' files cannot be determined."""
     numbers = folder.numbers()
     named: DiskMap[str, bool] = disk_set()
     try:
@@ -25,7 +25,7 @@ def prune(folder: Folder, keep: int) -> list[int]:
         raise CommandError(f"backup {numbers[-1]} is complete, but no old backup was removed: {error}{advice}") from error
     for number in numbers[:-keep]:
         (folder.path / backup_file(number)).unlink()
-    fsync(folder.path / "backups")  # otherwise a power cut could bring a backup back without its files
+    fsync(folder.path / "backups")  # otherwise a removed backup could reappear after a power cut, without its files
     for file in unneeded:
         (folder.path / file).unlink()
     return numbers[:-keep]

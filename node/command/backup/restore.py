@@ -7,7 +7,7 @@ it. A retry adds only refs that have not been modified in the meantime. It never
 A repository that needs several requests has temporary refs until the last one (``repo/importing/pieces.py``). While they exist,
 the nodes refuse to let clients fetch it.
 
-If a different repository now has a saved repository's name (``identity.py``), the saved one is skipped and the command fails.
+If a saved repository's name now belongs to a different repository (``identity.py``), it is skipped and the command fails.
 """
 
 import secrets
@@ -137,7 +137,7 @@ def _is_system(name: str) -> bool:
 
 
 def _named(changes: Iterable[Change]) -> set[str]:
-    """The refs and large files that these changes have written."""
+    """Returns the refs and large files written by these changes."""
     named: set[str] = set()
     for each in (each for change in changes for each in change.requests):
         named.update((update.ref for update in each.updates), (file.sha256 for file in (each.lfs.adds if each.lfs else ())))
@@ -145,7 +145,7 @@ def _named(changes: Iterable[Change]) -> set[str]:
 
 
 def _temporary(refs: Iterable[str], saved: Register) -> list[str]:
-    """Returns the temporary refs that this restore added. Temporary refs that are part of the backup itself are excluded."""
+    """Returns the temporary refs added by this restore, excluding any that were already in the backup."""
     own = tuple(f"{prefix}restore/" for prefix in INCOMPLETE_PREFIXES)
     return [ref for ref in refs if ref.startswith(own) and ref not in saved.refs]
 
@@ -188,7 +188,7 @@ class Run:
         return self._begun - self.failed.keys()
 
     def other(self) -> str:
-        """The first name in the cluster that does not come from the backup, or an empty string."""
+        """The name of the first repository in the cluster that is not from the backup, or an empty string."""
         names = (
             (name, each) for each, name in self._source.names().items() if name not in self._begun and not _is_system(name)
         )
@@ -217,7 +217,7 @@ class Run:
         named: set[str] = set()
         if found is not None:
             changes = self._source.changes(found.repository, found.deleted_at_version, found.position.version)
-            creation = next(change for change in changes if change.kind is ChangeKind.CREATE)  # a handover may precede it
+            creation = next(change for change in changes if change.kind is ChangeKind.CREATE)  # a handover may come first
             if not (key := creation.requests[0].key or "").startswith(mark):
                 self._keep(name, found, key)
                 return False
@@ -257,7 +257,7 @@ class Run:
             sender.missing_files = True  # the large files follow the refs
             if refs and size >= LARGE_BYTES:
                 sender.mark()
-            # Statuses and releases come first, so that no new status is written to a ref that is still to be restored.
+            # Restore statuses and releases first, so that a new status cannot be written to a ref before that ref is restored.
             sender.write({ref: refs.pop(ref) for ref in list(filter(is_metadata, refs))}, None)
             sender.write({ref: oid for ref, oid in refs.items() if ref not in sender.refs}, wanted.head, unfinished=bool(files))
         whole = {str(sha256): self._folder.path / file for sha256, file in files.items() if self._is_intact(name, file)}
@@ -267,7 +267,7 @@ class Run:
         return True
 
     def _keep(self, name: RepoId, found: Register, creation_key: str) -> None:
-        """Leaves an existing repository unchanged. Raises ``CommandError`` unless it is the repository that was saved."""
+        """Leaves an existing repository unchanged. Raises ``CommandError`` if it is not the backed-up repository."""
         saved_id = self.ids[name]
         if self._new_name:
             raise CommandError("this name is in use: choose another name for --as")

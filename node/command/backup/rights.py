@@ -65,7 +65,7 @@ class Rights:
             for name, record in self._present.items()
             if record != self._wanted.get(name) and not self.protections.wrote(name)
         }
-        """The cluster's records that were not written by an earlier attempt at this restore."""
+        """The cluster's own records, excluding any written by an earlier attempt at this restore."""
 
     @property
     def _is_new(self) -> bool:
@@ -77,7 +77,7 @@ class Rights:
         return self._same
 
     def stranger(self, repository: str) -> str:
-        """Returns the account or group that would own the repository here, if it might differ from the original owner."""
+        """Returns the repository's owner on this cluster, if that account or group might not be the original owner."""
         owner = repository.partition("/")[0]
         record = self._present.get(owner)
         harmless = self._same or self._is_new or record is None or record.get("admin") or record["kind"] == "removed"
@@ -137,9 +137,9 @@ class Rights:
         return said
 
     def _named(self) -> set[str]:
-        """Returns the records that must not be written: an admin may have changed or removed them since the last run.
+        """Returns the names of records to leave untouched, because an admin may have changed or removed them meanwhile.
 
-        These are all records that the cluster has ever had, except those that only ``Protections`` has written (at most twice).
+        This covers every record in the cluster's history, unless it was written only by ``Protections`` (at most twice).
         """
         found = self._source.snapshot(REGISTER.key)
         changes = self._source.changes(REGISTER.key, found[0].deleted_at_version, found[0].position.version) if found else ()
@@ -158,7 +158,7 @@ def _saved(folder: Folder, backup: Backup) -> dict[str, Record]:
 
 
 def _is_same(source: Source, backup: Backup) -> bool:
-    """Whether the cluster's records descend from the saved records. A matching name and keys prove nothing after disk loss."""
+    """Whether the cluster's records descend from the saved records. After a disk loss, equal names and keys prove nothing."""
     saved, found = backup.repositories.get(REGISTER.key), source.snapshot(REGISTER.key)
     if saved is None or found is None or found[0].position.version < (version := saved.position.version):
         return False

@@ -39,11 +39,11 @@ Got = TypeVar("Got")
 
 
 class Source:
-    """The node to back up or restore to. Methods raise ``CommandError`` on a refusal, and ``NodeSilent`` if no answer comes."""
+    """A client for the node used in a backup or restore. Raises ``CommandError`` if refused, ``NodeSilent`` if unanswered."""
 
     def __init__(self, url: str, *, local: bool = False, with_list: bool = False) -> None:
-        """With ``local``, reads the node's own copies, however stale they are. Without ``with_list``, the register of
-        ``gitquorum/access`` lacks the list of repositories (``proof.py``)."""
+        """If ``local`` is set, reads the node's own copies, even if stale. Unless ``with_list`` is set, the list of
+        repositories is omitted from the register of ``gitquorum/access`` (see ``proof.py``)."""
         self._with_list = with_list
         self._received = SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)  # noqa: SIM115
         self.url = url
@@ -61,11 +61,11 @@ class Source:
 
     def close(self) -> None:
         self._connection.close()
-        with suppress(OSError):  # a write that has failed fails again here
+        with suppress(OSError):  # closing retries any failed write, which fails again
             self._received.close()
 
     def level(self) -> int:
-        """The highest cluster level of anything that the node has served so far."""
+        """The highest cluster level seen in the node's responses so far."""
         return int(msgspec.json.decode(self._get("", "cannot read the cluster level", self._all)).get("level", LOWEST))
 
     def repositories(self) -> Iterator[RepoId]:
@@ -96,7 +96,7 @@ class Source:
             since, more = page.sequence, len(page.summaries) == SUMMARY_PAGE
 
     def names(self) -> Mapping[RepoId, RepoId]:
-        """Maps the ID of each repository that may exist to its lower-case name."""
+        """Maps repository IDs to lower-case names, for every repository that may exist."""
         if (listed := all_copies(self.url, fresh=True)) is None:
             return {each: each for each in self.repositories()}
         return DiskMap(RepoId, ((each.id, RepoId(each.name.lower())) for each in listed if each.state == "live"))
@@ -109,8 +109,8 @@ class Source:
         return found[0] if found else None
 
     def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, Iterable[bytes]] | None:
-        """Returns the verified register and its lines, or ``None`` if the repository does not exist. The next call
-        overwrites the lines. If the register still equals ``unless``, no lines are returned."""
+        """Returns the verified register and the snapshot's lines, or ``None`` if the repository does not exist. The next call
+        overwrites the lines. No lines are returned if the register equals the ``unless`` argument."""
         try:
             query = f"?unless={unless.position.digest}" if unless else ""
             size = self._get(f"/{repository}{query}", repository, self._receive)
@@ -134,7 +134,7 @@ class Source:
             self._received.seek(0)
             while piece := self._network_call(partial(answer.read, PIECE_BYTES)):
                 self._received.write(piece)
-            if answer.length:  # a read with a size does not report that the body is shorter than announced
+            if answer.length:  # read(size) does not raise if the body is truncated
                 raise silence(self.url, IncompleteRead(b"", answer.length), sent=True)
             self._received.truncate()
         return self._received.tell()
@@ -147,7 +147,7 @@ class Source:
         return value_in(self._lines(), repository, self.signers, with_list=self._with_list)
 
     def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
-        """Yields the changes after version ``since`` up to version ``until``, which this node must already have reported."""
+        """Yields the changes from version ``since`` (exclusive) to ``until``. The node must already have reported ``until``."""
         while since < until:
             lines = self._get(f"/{repository}/changes?since={since}&limit={min(16, until - since)}", repository, self._all)
             if not lines:
@@ -216,7 +216,7 @@ class Source:
             size -= len(piece)
 
     def _network_call(self, call: Callable[[], Got]) -> Got:
-        """Converts network errors to ``NodeSilent``, to distinguish them from disk errors: both are ``OSError``."""
+        """Converts network errors to ``NodeSilent``. They would otherwise look like disk errors, as both are ``OSError``."""
         try:
             return call()
         except (OSError, HTTPException) as error:

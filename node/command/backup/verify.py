@@ -18,7 +18,7 @@ from node.protocol.model.ids import RepoId
 
 @dataclass(slots=True)
 class Damage:
-    """The damage to one file, and the backups and repositories that need the file."""
+    """Describes one damaged file, and lists the backups and repositories affected."""
 
     flaw: str
     backups: set[int] = field(default_factory=set)
@@ -54,10 +54,10 @@ class _Verification:
         self._folder = folder
         self._progress = progress
         self._needs: DiskMap[str, list[str]] = DiskMap(list[str])
-        """The damaged files that each pair of a repository and a snapshot needs."""
+        """Caches the list of damaged files for each (repository, snapshot) pair."""
 
     def all_files(self) -> None:
-        """Checks all files, including those that no backup refers to, because the next backup would reuse them."""
+        """Checks all files, even unreferenced ones, because the next backup would reuse them."""
         for done, file in enumerate(self._folder.files()):
             self._progress.report(f"{done} files read, {megabytes(self.size_bytes)}")
             try:

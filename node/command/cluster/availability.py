@@ -1,6 +1,6 @@
-"""Determines which nodes of a cluster are working, and which operations the failed nodes block.
+"""Determines which nodes of a cluster are working, and which operations are blocked by failed nodes.
 
-``doctor`` builds its advice on this, and a waiting command uses it to detect that waiting will not help.
+``doctor`` bases its advice on the result. Commands that wait use the result to detect that waiting will not help.
 """
 
 from collections.abc import Mapping
@@ -31,7 +31,7 @@ class Availability:
         self.working = sorted(self._standing("member"), key=lambda name: not self._health[name].get("write_ready"))
         """The members that answer, with the writable members listed first."""
         self.is_sampled = False
-        """Whether ``stranded`` has stopped before the end of the list of repositories."""
+        """True if the search for stranded repositories stopped before the end of the list."""
 
     @classmethod
     def of(cls, home: Home) -> "Availability":
@@ -57,7 +57,7 @@ class Availability:
 
     @property
     def silent(self) -> list[str]:
-        """The members that neither this command nor the other nodes can reach."""
+        """The members that are unreachable both from this command and from the other nodes."""
         return [
             name
             for name, each in self.members.items()
@@ -96,13 +96,13 @@ class Availability:
         return [each for each in found if len(self.intact(each)) < majority(len(each.voters))]
 
     def intact(self, repository: Stored) -> list[str]:
-        """The repository's voters that answer and still have its data. The voter list may be stale and name removed nodes."""
+        """The repository's reachable voters that still have its data. The voter list may be stale and include removed nodes."""
         missing = {*self.silent, *self.rejoining, *repository.unrestored}
         return [node for node in repository.voters if node in self.members and node not in missing]
 
     @property
     def has_majority(self) -> bool:
-        """Whether the list of nodes can be changed."""
+        """Whether a majority is available, so that the list of nodes can be changed."""
         if not (self.listed and self.listed["version"]):
             return not self.silent
         return all(each.id != REGISTER.key for each in self.stranded)

@@ -27,7 +27,7 @@ SURVEY_TIMEOUT_S = 30.0
 JOIN_TIMEOUT_S = 120.0
 POLL_S = 0.5
 STUCK_S = 30.0
-"""Must exceed the time that a node takes to restart."""
+"""How long to tolerate a lack of progress. It must exceed a node's restart time."""
 ADD_TRIES = 5
 
 Listed = dict[str, Any]
@@ -41,7 +41,7 @@ Watch = Annotated[bool, typer.Option("--watch", help="Show progress until the re
 
 
 def _other_node(context: typer.Context, name: NodeName, node: At) -> str:
-    """Returns the URL to contact. It prefers a node other than the one that the command is about."""
+    """Returns the URL to contact, preferring any node other than the one being changed."""
     home = home_of(context)
     if node is not None or not (home.exists or home.config.is_file()):
         return url_of(context, node)
@@ -214,7 +214,7 @@ def set_home(
 
 
 def warn_of_small_region(listed: Listed, drained: str, output: Output) -> None:
-    """Warns if draining a node leaves its region with fewer nodes than replicas. The home region refuses such a drain."""
+    """Warns if a drain leaves a region with fewer nodes than replicas. In the home region, such a drain is refused."""
     region = next(each["region"] for each in listed["nodes"] if each["node_id"] == drained)
     members = [each for each in listed["nodes"] if each["region"] == region]
     left = len([each for each in members if each["state"] == "active"])
@@ -241,7 +241,7 @@ def wait_active(url: str, names: Collection[str], output: Output) -> Listed:
 
 
 def watch(url: str, output: Output) -> Listed:
-    """Returns when nothing is left to move. Interrupting it does not stop the moves.
+    """Waits until all repositories have moved. Interrupting the wait does not stop the moves.
 
     Raises:
         CommandError: UNAVAILABLE if nothing has moved for a while and the remaining moves are blocked.
@@ -265,8 +265,8 @@ def watch(url: str, output: Output) -> Listed:
 
 
 def _obstacle(url: str, listed: Listed) -> str:
-    """Returns what blocks the moves, or an empty string if a large repository may still be in transit. A draining node
-    that is down does not count as an obstacle."""
+    """Returns the reason why the moves are blocked, or an empty string if a large repository may still be in transit. A
+    draining node does not count as an obstacle, even if it is down."""
     with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list stranded repositories
         all_work = all(each["reachable"] and not each["problem"] for each in listed["nodes"])
         if lost := in_order(islice(stranded_pages(url), HEALTHY_PAGES_MAX if all_work else None)):

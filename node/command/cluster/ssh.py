@@ -15,7 +15,7 @@ def _urls(context: typer.Context, node: At) -> list[str]:
 
 
 def known_hosts(urls: Annotated[list[str], From(_urls)], output: Output) -> None:
-    """Print the lines for ~/.ssh/known_hosts: of all nodes, or of one."""
+    """Print the ~/.ssh/known_hosts lines for all nodes, or for the node given by --node."""
     lines: dict[str, None] = {}
     answers = at_once(_fetch_lines, urls)
     for url, answer in zip(urls, answers, strict=True):

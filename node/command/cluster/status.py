@@ -24,7 +24,7 @@ from node.command.repo.repositories import counted, list_repos
 REQUEST_TIMEOUT_S = 3.0
 REPOSITORIES_MAX = 50
 COLUMNS_MAX = 15
-"""A cluster with more nodes does not get a column for each of them."""
+"""If the cluster has more nodes than this, the table does not show one column per node."""
 
 
 def status(home: PartialCluster, output: Output) -> dict[str, Any]:
@@ -54,7 +54,7 @@ def status(home: PartialCluster, output: Output) -> dict[str, Any]:
 
 
 def node_statuses(home: Home) -> list[dict[str, Any]]:
-    """Returns each node's status. If a remote user cannot reach a member, ``seen_by`` names a node that can reach it."""
+    """Returns each node's status. If a member is unreachable from a remote machine, ``seen_by`` names a peer that sees it."""
     nodes = at_once(node_status, home.load().nodes)
     if isinstance(home, RemoteHome):
         links = [(node["id"], peer) for node in nodes for peer in (node["health"] or {}).get("peers", ())]

@@ -16,7 +16,7 @@ from node.recovery.reports import Stored, StoredPage
 TIMEOUT_S = 120.0
 """The timeout is long because one page may have to wait for several nodes that have just stopped answering."""
 HEALTHY_PAGES_MAX = 20
-"""If every member works, only this many pages of the list are searched for repositories without a majority."""
+"""If all members are working, the search for repositories without a majority stops after this many pages."""
 
 
 def stored(url: str, repository: str) -> Stored:
@@ -31,7 +31,7 @@ def stored(url: str, repository: str) -> Stored:
 
 
 def stranded(url: str, voter: str = "") -> list[Stored]:
-    """Returns the repositories that have lost their majority or have ``voter`` as a voter, in the order to recover them."""
+    """Returns, in recovery order, the repositories that have lost their majority or are stored on the given voter."""
     return in_order(stranded_pages(url, voter))
 
 

@@ -1,4 +1,4 @@
-"""``gitquorum tx show``: the outcome of a push, each node's vote, where its time went, and which node settled it.
+"""``gitquorum tx show``: shows a push's outcome, each node's vote, a breakdown of its duration, and which node settled it.
 
 Any node can answer, because it queries the others.
 """
@@ -34,7 +34,7 @@ def show(
     ] = None,
 ) -> dict[str, Any]:
     """Show the outcome of a transaction, its votes, its timing, and the node that settled it."""
-    # Only the URL's id, repository and base are used. The node in the URL may be gone, and is never sent a token.
+    # Only the id, repository and base are taken from the URL. The URL's node may be gone, so it is never sent a token.
     txn, repo, base = _parts(transaction, repo, base) if "/transactions/" in transaction else (transaction, repo, base)
     try:
         check_txn_id(txn)

@@ -63,7 +63,7 @@ def finalize(urls: Annotated[Sequence[str], From(_urls)], output: Output, confir
 
 
 def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
-    """Fetches the upgrade state, preferably from a node as new as this program. Older nodes lack the route or the new level."""
+    """Fetches the upgrade state, preferably from an up-to-date node. Older nodes may not know the route or the new level."""
     failures, code = [], Exit.UNAVAILABLE
     older = []
     for url in urls:
@@ -89,7 +89,7 @@ def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
 
 
 def _corrected(state: dict[str, Any]) -> dict[str, Any]:
-    """Corrects the report of an old node, which reports "finalized" even if other nodes support a higher level than it does."""
+    """Corrects an old node's report. Old nodes report "finalized" even if other nodes support a higher level."""
     level = max(member["supported_level"] or LOWEST for member in state["members"])
     if state["state"] != "finalized" or level <= state["supported_level"]:
         return state
@@ -119,7 +119,7 @@ class Summary(NamedTuple):
 
 
 def summarize(reports: Iterable[Mapping[str, Any] | None]) -> Summary | None:
-    """Summarizes the nodes' ``/health`` reports. Returns ``None`` if no node shows its version, which only admins may see."""
+    """Summarizes the nodes' ``/health`` reports. Returns ``None`` if no report has a version (only admins see versions)."""
     nodes = [{"level": LOWEST, "supported_level": LOWEST, **report} for report in reports if report and report.get("version")]
     if not nodes:
         return None

@@ -1,4 +1,4 @@
-"""Waits until a node serves. Reports what the node is waiting for, and fails early if an operator has to step in."""
+"""Waits until a node serves requests. Reports the reason for any delay, and fails early if an operator must intervene."""
 
 import time
 from collections.abc import Callable
@@ -10,7 +10,7 @@ from node.command.output import CommandError, Exit, Output
 
 POLL_S = 0.1
 NEWS_TIMEOUT_S = 30.0
-"""The wait fails if the node gives the same reason for not being ready for this long. Rejoin progress changes the reason."""
+"""The wait fails if the node's reason for being unready stays the same this long. Progress in a rejoin changes the reason."""
 WAIT_S_MAX = 600.0
 PROGRESS_S = 15.0
 """How often to print the reason for waiting during a long wait."""
@@ -20,7 +20,7 @@ DOCTOR = "for a fix, run: gitquorum doctor"
 
 
 def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] = str) -> None:
-    """``obstacle`` returns why the node cannot become ready, or an empty string. Raises ``CommandError``."""
+    """Waits for the node. The ``obstacle`` callback returns why waiting is futile, or "". Raises ``CommandError``."""
     began_at = news_at = reported_at = examined_at = time.monotonic()
     reason, reasons = "", set[str]()
     while True:
@@ -28,7 +28,7 @@ def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] 
             ready = get(node.url, "/readyz", timeout_s=3.0)
             if ready.ok or ready.body.get("type") == "/problems/access-unknown":  # the other nodes may start later
                 return
-            if (reason := f": {ready.reason}") not in reasons:  # a failing node repeats reasons, which is not progress
+            if (reason := f": {ready.reason}") not in reasons:  # a repeated reason does not count as progress
                 reasons.add(reason)
                 news_at = time.monotonic()
         except NodeSilent:

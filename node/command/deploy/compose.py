@@ -77,7 +77,7 @@ class ComposeOptions:
 
 
 def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict[str, list[str]]:
-    """Makes what is missing in ``project``, the folder of ``compose.yaml``. Prints and returns what was made or extended.
+    """Creates the missing files in the folder of ``compose.yaml``. Prints and returns the files created or extended.
 
     Raises:
         CommandError: USAGE for invalid options; FAILED if other files were derived from a source file that is missing.
@@ -168,7 +168,7 @@ class _Project:
     # ------------------------------------------------------------ existing files
 
     def _check_links(self) -> None:
-        """Refuses a symbolic link in place of any file that this command reads, writes or changes the owner of."""
+        """Refuses to continue if any file to be read, written or chowned is a symbolic link."""
         folder = self._home.folder
         files = [self._env, self._home.passwords, folder / "lock"]
         files += [self._broker, *(self._broker / name for name in ("definitions.json", "rabbitmq.conf", "erlang.cookie"))]
@@ -180,7 +180,7 @@ class _Project:
                 raise CommandError(f"{path} is a symbolic link; replace it with a regular file or folder")
 
     def _check_env(self) -> None:
-        """Rejects empty or wrong values in ``.env``. Compose would advise rerunning this command, which would not fix them."""
+        """Rejects empty or invalid values in ``.env``. Compose would only advise rerunning this command, which cannot help."""
         there = self._settings()
         uid, secrets_in = there.get("GITQUORUM_UID"), there.get("GITQUORUM_SECRETS")
         if uid is not None and not re.fullmatch(r"[0-9]{1,10}", uid):
@@ -342,7 +342,7 @@ def _brokers(kind: Kind) -> tuple[str, ...]:
 
 
 def rabbitmq_conf(kind: Kind) -> Iterator[str]:
-    """``rabbitmq.conf``, in addition to the image's own, for RabbitMQ 3.10 and 4.x."""
+    """Yields the lines of ``rabbitmq.conf``, which supplements the image's own configuration on RabbitMQ 3.10 and 4.x."""
     yield "# Made by gitquorum init --compose. Definitions are loaded at every start; with them there is no user guest."
     yield "load_definitions = /etc/rabbitmq/gitquorum.json"
     yield "log.console = true"
@@ -355,7 +355,7 @@ def rabbitmq_conf(kind: Kind) -> Iterator[str]:
 
 
 def _not_permitted(path: Path) -> str:
-    """Returns a permission error that names the folder's owner, because a common cause is that root created the folder."""
+    """Returns a permission error message. It names the folder's owner, because the folder was often created by root."""
     existing = next((each for each in (path, *path.parents) if _owner(each) is not None), path)
     owner = "root" if _owner(existing) == 0 else f"user {_owner(existing)}"
     return (

@@ -43,11 +43,11 @@ class Values(BaseModel):
     removed_keys: dict[str, list[str]] = Field(default={}, alias="removedKeys")
 
     def added(self, name: str) -> str:
-        """A value that the user has added, or an empty string."""
+        """Returns a user-added value by name, or an empty string."""
         return str((self.model_extra or {}).get(name) or "")
 
     def nodes_of(self, pod: str) -> list[str]:
-        """Returns the names of all nodes that the pod has run, as the chart derives them. The last is the current one."""
+        """Returns the pod's past and current node names, derived as in the chart. The last name is the current one."""
         return [pod, *(f"{pod}-{number + 2}" for number in range(len(self.removed_keys.get(pod, ()))))]
 
 
@@ -105,7 +105,7 @@ def _begin(folder: Path) -> Path:
 
 
 def _write(values: Values, folder: Path, release: str, pods: int, hosts: list[str]) -> None:
-    """Writes the keys, and then the values. If an interrupted run has left a key for a new pod, that key is kept."""
+    """Writes the keys, and then the values. Keeps any key that an interrupted run already wrote for a new pod."""
     keys = folder / "keys"
     if authority.in_use(keys) or not (keys / authority.CERTIFICATE).exists():
         authority.issue(keys, hosts)
@@ -115,7 +115,7 @@ def _write(values: Values, folder: Path, release: str, pods: int, hosts: list[st
 
 
 def _hosts(values: Values, namespace: str, release: str) -> list[str]:
-    """Returns the host names for the certificate: those of the pods and the Service, and those that the user has set."""
+    """Returns the certificate's host names: the pod names, the Service names, and any names configured by the user."""
     try:
         extra = tomllib.loads(values.added("extraConfig")).get("host_names", [])
     except tomllib.TOMLDecodeError as error:

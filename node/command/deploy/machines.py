@@ -115,7 +115,7 @@ def listen_host(url: str) -> str:
 
 
 def make_node_folder(folder: Path, output: Output) -> None:
-    """Makes sure that this user can write the folder of a joining node. Raises ``CommandError``."""
+    """Ensures that the current user can write to a joining node's folder. Raises ``CommandError``."""
     quoted = shlex.quote(str(folder))
     with suppress(PermissionError):
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -127,7 +127,7 @@ def make_node_folder(folder: Path, output: Output) -> None:
 
 
 def start_commands(folder: Path) -> list[str]:
-    """Returns the root commands that start the node. They copy the unit file, as ``systemctl enable PATH`` would link it."""
+    """Returns the root commands to start the node. They copy the unit file; ``systemctl enable PATH`` would only link it."""
     return [f"install -m 644 {shlex.quote(str(folder / UNIT_FILE))} {UNITS}/", "systemctl enable --now gitquorum"]
 
 

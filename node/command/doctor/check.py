@@ -1,4 +1,4 @@
-"""The result of a check, and the node statuses that checks compare."""
+"""Data types for ``doctor``: the result of a check, and the node statuses used as input."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ Statuses = Mapping[ClusterNode, Mapping[str, Any]]
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """The pushes to one repository that a suggested command may discard."""
+    """The pushes to one repository that may be lost by running a suggested command."""
 
     id: str
     name: str
@@ -36,15 +36,15 @@ class Check:
     """``ok``, ``note`` (it works, but deserves attention) or ``problem``."""
     detail: str
     fix: str = ""
-    """Advice on what to do, in words."""
+    """A human-readable description of the fix."""
     commands: tuple[str, ...] = ()
     """The commands that apply the fix, in order. Each can be pasted into a shell as it is."""
     may_lose: tuple[Loss, ...] = ()
-    """The data that the commands may discard. It must be set if the commands include ``--accept-loss``."""
+    """The data that may be lost by running the commands. Required if the commands include ``--accept-loss``."""
 
 
 def by_answer(statuses: Statuses, field: str) -> dict[Any, str]:
-    """Groups the nodes by their value of a health field. A node shows these fields only to cluster admins."""
+    """Groups the nodes by the value of one field in their health reports. Only cluster admins can see these fields."""
     found: dict[Any, list[str]] = {}
     for node, state in statuses.items():
         if field in (state["health"] or {}):

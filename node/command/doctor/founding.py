@@ -1,4 +1,4 @@
-"""Checks that all nodes belong to one cluster, and that its data directories are in place."""
+"""Checks that all nodes belong to the same cluster, and that their data directories are in place."""
 
 import math
 from collections.abc import Iterable, Mapping
@@ -31,7 +31,7 @@ def one_cluster(statuses: Statuses) -> list[Check]:
 
 
 def data_kept_aside(cluster: Cluster) -> list[Check]:
-    """Reports pushes that a node accepted for the wrong cluster or history. They are kept until deleted by hand."""
+    """Reports pushes accepted for the wrong cluster or history. Their data is kept until an operator deletes it."""
     fix = f"fetch what you need, and then delete it ({MANUAL}, Data that was kept aside)"
     return [
         Check("kept aside", "note", f"{folder} holds repositories that {node.id} no longer serves", fix)

@@ -1,4 +1,4 @@
-"""Finds the repositories that a restore or an import has not finished writing. Clients cannot fetch them."""
+"""Finds repositories left incomplete by a restore or an import. Clients cannot fetch such repositories."""
 
 import time
 from contextlib import suppress
@@ -18,7 +18,7 @@ REPOSITORIES_SHOWN = 50
 
 def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Check]:
     """Reports incomplete repositories as notes, since the restore or import may still be running. Needs all nodes ready.
-    Unless ``every`` is set, the search stops after ``LIST_MAX`` repositories or ``SEARCH_S``."""
+    Unless ``every`` is set, the search stops after ``LIST_MAX`` repositories or ``SEARCH_S`` seconds."""
     if not statuses or not all(state["ready"] for state in statuses.values()):
         return []
     url = next(iter(statuses)).url

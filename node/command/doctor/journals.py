@@ -1,4 +1,4 @@
-"""Finds intact journals that release bc91165 moved aside because SQLite was older than 3.37."""
+"""Finds intact journals that were moved aside by release bc91165 on machines with SQLite older than 3.37."""
 
 import sqlite3
 from pathlib import Path
@@ -34,7 +34,7 @@ def sound_journals(data: Path) -> list[Check]:
 
 
 def _has_rejoined(data: Path) -> bool:
-    """A node that has recovered from its peers has no use for an earlier journal."""
+    """Whether the node has rejoined. If so, it has recovered its data from its peers and no longer needs the old journal."""
     try:
         with copied(data) as db:
             return bool(db.execute("SELECT 1 FROM identity WHERE incarnation > ?", (FIRST,)).fetchone())

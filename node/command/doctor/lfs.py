@@ -68,8 +68,8 @@ def _missing_in(url: str, deadline_at: float, name: str) -> dict[str, Any]:
 
 
 def _never_uploaded(found: dict[str, Any]) -> Check:
-    """Reports missing uploads as a note, not a problem, because any client with push access can cause them. They also keep
-    recurring if a repository stores its large files on another server, even after the loss is accepted."""
+    """Reports missing uploads as a note, not a problem, because any client with push access can cause them. Also, if a
+    repository stores its large files on another server, new missing uploads appear even after the loss is accepted."""
     name = repository_name(found["repo_id"])
     detail = f"{name} lacks {counted(found['count'], 'large file')} that its commits point to"
     if found["obstacle"]:
@@ -85,7 +85,7 @@ def bucket_works(statuses: Statuses) -> list[Check]:
 
 
 def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
-    """Detects a proxy that refuses large requests, as nginx does above 1 MB. The error shows whether the proxy refused."""
+    """Detects a proxy that refuses large requests, as nginx does above 1 MB. The probe looks for status 413."""
     urls: set[str | None] = {home.url} if isinstance(home, RemoteHome) else set()
     for node in cluster.nodes:
         with suppress(ValueError, OSError):  # ``configurations`` reports these errors

@@ -8,7 +8,7 @@ from node.command.local.home import Home
 
 
 def peers_connected(statuses: Statuses) -> list[Check]:
-    """Checks that the nodes can reach each other, not just that they answer this command. Other checks report stopped nodes."""
+    """Checks that the nodes can reach each other. Stopped nodes are reported by other checks."""
     serving = {node.id: node for node, state in statuses.items() if state["serving"] or state.get("seen_by")}
     links = [(node.id, peer) for node, state in statuses.items() for peer in (state["health"] or {}).get("peers", ())]
     named = {peer["node_id"] for _, peer in links}
@@ -32,7 +32,7 @@ def peers_connected(statuses: Statuses) -> list[Check]:
 
 
 def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
-    """Detects that this machine's node was removed. The node may not know of its removal, because no peer contacts it."""
+    """Detects whether this machine's node was removed from the cluster. The node may not know, as no peer contacts it."""
     own = next((node for node in statuses if node.folder == home.folder), None)
     peers = [node for node, state in statuses.items() if node != own and state["serving"]]
     if own is None or not peers or any("node_id" in (statuses[node]["health"] or {}) for node in peers):
@@ -46,7 +46,7 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
 
 
 def identities(statuses: Statuses) -> list[Check]:
-    """Checks each node's identity and that it sends its full health report, which only cluster admins get."""
+    """Checks that each node has the expected identity and sends its full health report. Only cluster admins get that report."""
     checks = []
     for node, state in statuses.items():
         health = state["health"] or {}

@@ -9,7 +9,7 @@ from node.command.local.home import ClusterNode
 
 
 def nodes_reachable(statuses: Statuses) -> list[Check]:
-    """Checks that each node is ready. Other checks report stopped nodes of this machine, and full disks."""
+    """Checks that each node is ready. Full disks and stopped local nodes are reported by other checks."""
     found = []
     for node, state in statuses.items():
         if (not state["running"] and not node.address) or is_full(state):
@@ -34,7 +34,7 @@ def nodes_reachable(statuses: Statuses) -> list[Check]:
 
 
 def history(statuses: Statuses) -> list[Check]:
-    """Reports incomplete history. A node becomes ready before it has downloaded the history that it skipped (K10)."""
+    """Reports incomplete history. A node can become ready while it is still downloading older history (K10)."""
     members = {node: state for node, state in statuses.items() if (state["health"] or {}).get("standing") == "member"}
     if not (nodes := by_answer(members, "history_whole").get(False)):
         return []
@@ -47,14 +47,14 @@ def is_full(state: Mapping[str, Any]) -> bool:
 
 
 def removed(node: ClusterNode, *, healthy: bool) -> Check:
-    """Reports a removed node that is still in a local cluster's folder. The fix stops it, and needs a majority."""
+    """Reports a removed node that is still in a local cluster's folder. The suggested fix stops it and needs a majority."""
     detail = f"{node.id} was removed from the cluster, but is still set up here"
     command = f"gitquorum node remove {node.id} --yes"
     return Check("removed", "problem", detail, *((command, (command,)) if healthy else ("solve the other problems first", ())))
 
 
 def _not_ready(node: ClusterNode, state: Mapping[str, Any]) -> Check:
-    """Reports a node that serves but accepts no writes."""
+    """Reports a node that is serving requests but refuses writes."""
     said, standing = state["reason"].lower(), (state["health"] or {}).get("standing")
     problem = partial(Check, "nodes", "problem", f"{node.id} cannot write: {state['reason']}")
     restart = " && ".join(_restart(node)) or f"restart {node.id}"

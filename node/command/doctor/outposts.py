@@ -1,4 +1,4 @@
-"""Checks for outposts whose pushes do not reach home, or whose start or removal is stuck.
+"""Checks for outposts that fail to send their pushes home, or are stuck while starting or being removed.
 
 An outpost that has lost its majority is reported by the recovery check, along with the commands that accept the loss.
 """
@@ -34,7 +34,7 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
             views.setdefault(outpost["id"], {})[node] = outpost
     found = []
     for _, seen in sorted(views.items()):
-        # Prefer reports from the outpost's own nodes, which are the newest. If its region has no nodes, use the other reports.
+        # Prefer reports from the outpost's own region, because they are the newest. If there are none, use the other reports.
         nodes = [node for node, view in seen.items() if regions[node] == view["region"]] or list(seen)
         outpost = max((seen[node] for node in nodes), key=_weight)
         found += _findings(outpost, max((view["state"] for view in seen.values()), key=_STATES.index), nodes)
@@ -49,7 +49,7 @@ def _listed(node: ClusterNode) -> list[Shown]:
 
 
 def _weight(view: Shown) -> tuple[int, ...]:
-    """Ranks a node's report on an outpost. Reports with more findings rank higher, so an uninformed node hides no problem."""
+    """Ranks a node's report on an outpost by its findings, so that an outdated, clean report cannot hide a problem."""
     return view["reachable"], bool(view["problem"]), view["unsent_refs"], view["conflicts"]
 
 
@@ -77,7 +77,7 @@ def _findings(outpost: Shown, state: str, nodes: Sequence[ClusterNode]) -> list[
 
 
 def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[ClusterNode]) -> Check:
-    """Advises raising the limit on all nodes of the region, as any of them may reconcile. Only release 0.3.0 needs this."""
+    """Advises raising the limit on every node in the region, since any may be the reconciler. Needed only for release 0.3.0."""
     fix = f"set pack_bytes_max = {needed_bytes} on the nodes of {region}, and restart them; it can be lowered again afterwards"
     if any(node.address for node in nodes):
         return _check("problem", detail, fix)
@@ -97,7 +97,7 @@ def _unreachable(outpost: Shown, name: str, state: str) -> Check:
 
 
 def _conflicts(outpost: Shown, name: str) -> list[Check]:
-    """With the policy ``manual``, a branch in conflict accepts no pushes at the outpost until a person merges it."""
+    """Reports conflicts. Under the ``manual`` policy, the outpost refuses pushes to a conflicting branch until it is merged."""
     if not outpost["conflicts"]:
         return []
     held = outpost["policy"] == "manual"

@@ -32,7 +32,7 @@ AGAIN = "then run doctor again"
 
 
 def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
-    """``blocked`` means that fixing another finding may bring a node back. If so, no command that loses data is proposed."""
+    """Suggests the next recovery step. If ``blocked`` is set, another fix may revive a node, so no lossy step is suggested."""
     if not cluster.members:
         return []
     lost = [name for name in cluster.silent if not _can_start(cluster, name)]
@@ -64,7 +64,7 @@ def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
 
 
 def full_disk(cluster: Availability, name: str, reason: str, *, may_drain: bool) -> Check:
-    """``may_drain`` means that nothing else is wrong, so the repositories could be moved to other nodes."""
+    """Suggests a fix for a full disk. ``may_drain`` is true if nothing else is wrong, so the repositories can be moved."""
     place = cluster.by_id[name]
     detail = f"{name} cannot write: {reason}"
     fix = f"free space in {'its data directory' if place.address else place.data}, and the node resumes by itself"
@@ -193,7 +193,7 @@ def _stranded(cluster: Availability) -> str:
 
 
 def _lost_history(cluster: Availability) -> list[Check]:
-    """Reports lost history. All members are up, so if no voter can download some history, it no longer exists on any disk."""
+    """Reports lost history. Since all members are up, history that cannot be downloaded no longer exists on any disk."""
     lacking: dict[str, dict[str, Copy]] = {}
     for name in cluster.lacking_history:
         with suppress(CommandError, NodeSilent):

@@ -39,7 +39,7 @@ def _check(progress: Progress) -> Check | None:
 
 
 def _disagreement(progress: Progress, command: str) -> Check:
-    """Proposes the keys that most nodes have. Nodes with outdated keys, after downtime or a restore, are usually a minority."""
+    """Suggests the keys used by most nodes. Nodes with outdated keys (after downtime or a restore) are usually a minority."""
     detail = f"the nodes disagree about the {TITLES[progress.kind]}: {progress.differences}"
     most, *others = sorted((nodes for keys, nodes in progress.groups.items() if keys), key=len, reverse=True)
     if others and len(others[0]) == len(most):

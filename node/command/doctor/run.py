@@ -146,7 +146,7 @@ def _without_removed(cluster: Cluster) -> tuple[Cluster, list[ClusterNode]]:
 
 
 def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: bool = False) -> list[Check]:
-    """Runs the checks that query the nodes. The recovery advice depends on the findings before it."""
+    """Runs the checks that query the nodes. The recovery advice depends on the earlier findings."""
     link_down = any(each.check == "link" for each in earlier)
     statuses = _statuses(home, cluster, link_down=link_down)
     if removed := network.key_accepted(home, statuses):
@@ -166,7 +166,7 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: 
     if available.is_sampled:
         detail = "all nodes work, so only the first repositories were checked for a majority"
         found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))
-    return found + lfs.never_uploaded(statuses) + webhooks.secrets_readable(statuses)  # these must not delay a recovery
+    return found + lfs.never_uploaded(statuses) + webhooks.secrets_readable(statuses)  # run last: they must not delay recovery
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:

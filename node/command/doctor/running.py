@@ -6,7 +6,7 @@ from node.command.local.home import Cluster, ClusterNode, Home
 
 
 def stale_pids(home: Home, cluster: Cluster) -> list[Check]:
-    """If a node's recorded process is gone, the node crashed or the machine rebooted. Nodes with data are listed first."""
+    """Reports nodes whose recorded process is gone after a crash or a reboot. Nodes with data are listed first."""
     down = [node for node in cluster.nodes if processes.running(node) is None]
     if not down:
         return [Check("processes", "ok", f"{len(cluster.nodes)} of {len(cluster.nodes)} nodes running")]

@@ -62,7 +62,7 @@ def cached_rights(cluster: Cluster) -> list[Check]:
 
 
 def same_program(statuses: Statuses) -> list[Check]:
-    """A push may reach any node, so ``pre_receive`` has to be the same everywhere."""
+    """Checks that all nodes have the same ``pre_receive`` setting, because a push may arrive at any node."""
     found = by_answer(statuses, "pre_receive")
     if len(found) < 2:
         return [Check("pre_receive", "ok", f"the same on {nodes}") for program, nodes in found.items() if program]

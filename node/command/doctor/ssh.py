@@ -1,4 +1,4 @@
-"""Checks SSH by performing a key exchange at the address that each node advertises to its clients."""
+"""Checks SSH by performing a key exchange with each node at its advertised address."""
 
 import asyncio
 from urllib.parse import urlsplit
@@ -26,7 +26,7 @@ def _probe(node: ClusterNode) -> Check | None:
         return Check("ssh", "problem", str(error), "gitquorum status")
     if not (url := announced.get("url")):
         return None
-    if is_loopback(url) and not is_loopback(node.url):  # such as the published port of a container
+    if is_loopback(url) and not is_loopback(node.url):  # for example, a container's published port
         return Check("ssh", "note", f"{node.id}: {url} cannot be tested from here")
     if problem := asyncio.run(_handshake(url, announced["known_hosts"])):
         return Check("ssh", "problem", f"{node.id}: {url}: {problem}", "check its log, public_ssh, ssh_host and the firewall")

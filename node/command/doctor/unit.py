@@ -12,7 +12,7 @@ MANUAL = "docs/upgrading.md, Replace the systemd unit"
 
 
 def installed_unit(folder: Path) -> list[Check]:
-    """Reports nothing if the unit is absent or unreadable, or if it starts the node of another folder."""
+    """Checks the installed systemd unit. Reports nothing if the unit is absent, unreadable, or for a different node folder."""
     unit = Path(machines.UNITS, machines.UNIT_FILE)
     try:
         parts = [unit, *sorted(unit.with_name(f"{unit.name}.d").glob("*.conf"))]

@@ -42,7 +42,7 @@ def same_hooks(statuses: Statuses) -> list[Check]:
 
 
 def secrets_readable(statuses: Statuses) -> list[Check]:
-    """Reports the hooks whose chosen secret cannot be decrypted, as after a restore without the old ``hook.key``."""
+    """Reports hooks with a user-supplied secret that cannot be decrypted, e.g. after a restore without the old ``hook.key``."""
     url = next((node.url for node, state in statuses.items() if state["ready"] and (state["health"] or {}).get("hook_key")), "")
     with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer
         hooks = answer.body["hooks"] if url and (answer := get(url, "/hooks")).ok else []
@@ -53,7 +53,7 @@ def secrets_readable(statuses: Statuses) -> list[Check]:
 
 
 def _resaved(key: bytes) -> dict[str, str]:
-    """Returns the fingerprints of ``key`` in the encodings that an editor might save it in. They help explain a mismatch."""
+    """Returns the fingerprints that the key would have if an editor had re-encoded its file. They help explain a mismatch."""
     text = decode(key, "hook.key", errors="ignore").strip()
     forms = {"utf-8": "with a byte order mark", "utf-16-le": "as UTF-16", "utf-16-be": "as UTF-16"}
     return {

@@ -31,7 +31,7 @@ class PushInDoubt:
 
     pushed: Pushed
     mark: int = 0
-    """The highest version that any watcher had reported when the push's outcome became unknown."""
+    """The highest version reported by any watcher at the time when the push's outcome became unknown."""
     outcome: str = ""
     settled_at: float | None = None
 
@@ -41,7 +41,7 @@ class PushInDoubt:
 
 
 class NodeHistory:
-    """The committed history according to one node's own journal, read as it grows."""
+    """Incrementally reads the committed history from one node's own journal."""
 
     def __init__(self, target: Target, repository: str) -> None:
         self._target = target

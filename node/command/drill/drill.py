@@ -37,7 +37,7 @@ OWNER = "gitquorum-drill"
 WELL_TIMEOUT_S = 60.0
 ROUNDS_MAX = 100
 HOLD_S_MAX = 50.0
-"""Must be shorter than the longest partition that a node allows."""
+"""The maximum duration of a fault. It must be below the nodes' own limit for a partition."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +88,7 @@ def command(
 
 
 def targets_of(home: Home, urls: Sequence[str], token: str = "") -> list[Target]:
-    """The nodes at ``urls``, or else those of the cluster in ``home``."""
+    """Returns the nodes at the given URLs. Without URLs, returns the nodes of the cluster in ``home``."""
     if not urls:
         return [Target(node.id, node.url, node, token or token_of(node)) for node in home.load().nodes]
     return [Target(_id_at(url.rstrip("/")), url.rstrip("/"), token=token) for url in urls]
@@ -193,7 +193,7 @@ def _run(
 
 
 def _check_well(targets: Sequence[Target], timeout_s: float) -> None:
-    """Raises ``CommandError`` unless every node can write and sees every other, within ``timeout_s``."""
+    """Raises ``CommandError`` unless every node is writable and connected to all its peers within ``timeout_s``."""
     if len(targets) < 3:
         raise CommandError("a drill needs at least three nodes: a smaller cluster does not survive a fault", Exit.USAGE)
     give_up_at = time.monotonic() + timeout_s
@@ -224,7 +224,7 @@ def _unhealthy(target: Target, nodes: int) -> str:
 
 
 def _possible(targets: Sequence[Target], wanted: tuple[str, ...]) -> tuple[list[str], dict[str, str]]:
-    """Returns the faults that all nodes support, and why others are skipped. Requesting an unsupported fault is an error."""
+    """Returns the faults supported by all nodes, and a reason for each skipped fault. Raises if a requested one is skipped."""
     kinds, skipped = [], {}
     for kind in wanted or KINDS:
         reason = next((reason for target in targets if (reason := why_not(kind, target))), "")
@@ -277,7 +277,7 @@ def _remove(targets: Sequence[Target], repository: str) -> bool:
 
 @contextmanager
 def _alone(home: Home) -> Iterator[None]:
-    """Allows only one drill at a time per folder. A drill with URLs has no folder."""
+    """Allows only one drill at a time per cluster folder. If the folder does not exist, no lock is taken."""
     if not home.folder.is_dir():
         yield
         return

@@ -11,7 +11,7 @@ from typing import Any
 
 
 class Interrupts:
-    """A context manager in which each of the signals raises ``KeyboardInterrupt``. It works only in the main thread."""
+    """A context manager that turns Ctrl-C, SIGTERM and SIGHUP into ``KeyboardInterrupt``. Works only in the main thread."""
 
     def __init__(self) -> None:
         self._held = 0

@@ -44,7 +44,7 @@ def prove(targets: Sequence[Target], repository: str, pushed: Iterable[Pushed]) 
 
 
 def _fingerprint(folder: Path, target: Target, repository: str, history: NodeHistory) -> tuple[str, set[str]]:
-    """Clones from ``target``, and returns a digest of everything that is compared, and the ids of all objects."""
+    """Clones from the target node. Returns a digest of all compared properties, and the ids of all objects."""
     copy = folder / target.id
     cloned = clone_url(target.url, repository)
     run_git(folder, "clone", "--quiet", "--mirror", cloned, str(copy), node=target.url, headers=LOCAL)

@@ -27,7 +27,7 @@ _WHO = b"gitquorum <drill@gitquorum.invalid>"
 
 
 class Fate(Enum):
-    """What a client knows about its push once it has received the answer, or knows that no answer will come."""
+    """The outcome of a push from the client's point of view, after the answer has arrived or the request has failed."""
 
     ACKNOWLEDGED = "acknowledged"
     """From now on, the push must never be lost."""
@@ -59,7 +59,7 @@ class Pushed:
 
 
 def commit(parent: str, text: str) -> tuple[str, bytes]:
-    """Builds a commit on ``parent`` (``ZERO`` for a root commit) whose only file holds ``text``. Returns its id and pack."""
+    """Builds a commit with one file containing ``text``. For a root commit, ``parent`` is ``ZERO``. Returns its id and pack."""
     blob = Blob.from_string(text.encode())
     tree = Tree()
     tree.add(b"drill.txt", 0o100644, blob.id)
@@ -86,7 +86,7 @@ class Client:
         self._connection: Connection | None = None
 
     def push(self, ref: str, old: str, new: str, pack: bytes) -> Pushed:
-        """Never raises for errors of the node or the network."""
+        """Sends one push. Node and network errors are reported in the result rather than raised."""
         began_at = time.monotonic()
         fate, said = self._push(ref, old, new, pack)
         found = _TXN.search(said)

@@ -31,7 +31,7 @@ FAILURES_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class DrillLimits:
-    """The limits for passing. ``deadline_s`` is the cluster's ``prepare_timeout_s``."""
+    """The limits that a drill must meet to pass. ``deadline_s`` is the cluster's ``prepare_timeout_s``."""
 
     deadline_s: float = 2.0
     current_s: float = 30.0
@@ -39,7 +39,7 @@ class DrillLimits:
 
     @property
     def settled_s(self) -> float:
-        """The limit (twice the deadline) for how long the first push after a fault may take, and a push may stay in doubt."""
+        """Twice the deadline. It limits both the duration of the first push after a fault and the time a push is in doubt."""
         return 2 * self.deadline_s
 
 
@@ -54,13 +54,13 @@ class Round:
     unknown: int = 0
     refused: int = 0
     failures: list[str] = field(default_factory=list)
-    """The error messages of the first few pushes that went through the healthy nodes and were not acknowledged."""
+    """The error messages of the first few unacknowledged pushes sent through the healthy nodes."""
     through_it: dict[str, int] = field(default_factory=dict)
     """The pushes through the broken node, by outcome. The fields above do not include them."""
     first_push_s: float | None = None
     """The time from the fault until another node first acknowledges a push that began after the fault."""
     serves_s: float | None = None
-    """The time from asking to end the fault until it has ended. For a killed node, this lasts until the node serves again."""
+    """How long it took to end the fault. For a killed node, this includes the time until the node serves again."""
     current_s: float | None = None
     """The time from the request to end the fault until the node has applied everything that was committed."""
     doubts: list[PushInDoubt] = field(default_factory=list)
@@ -190,7 +190,7 @@ def _judge(seen: Round, limits: DrillLimits, ended_at: float, equal: bool) -> Se
     if not equal:
         problems.append(f"the replicas are not equal {EQUAL_TIMEOUT_S:g} s after the last push")
     for doubt in seen.doubts:
-        # Only the paused or isolated node knows about its in-flight pushes, so count their time in doubt from the fault's end.
+        # Pushes in flight on a paused or isolated node are invisible to its peers. Measure their doubt from the fault's end.
         alone = doubt.pushed.node == seen.node and seen.kind != "kill"
         since = max(doubt.pushed.ended_at, ended_at) if alone else doubt.pushed.ended_at
         if doubt.settled_at is None:
@@ -201,7 +201,7 @@ def _judge(seen: Round, limits: DrillLimits, ended_at: float, equal: bool) -> Se
 
 
 def _until_current(hit: Target, others: Sequence[Target], repository: str) -> float | None:
-    """Reads another node's current version, and returns the time at which ``hit`` reaches that version. Pushes continue."""
+    """Reads another node's current version, and returns the time when the faulted node reaches it, under load."""
     give_up_at = time.monotonic() + CURRENT_TIMEOUT_S
     while time.monotonic() < give_up_at:
         wanted = max((version_of(other, repository) or 0 for other in others), default=0)
@@ -213,7 +213,7 @@ def _until_current(hit: Target, others: Sequence[Target], repository: str) -> fl
 
 
 def version_of(target: Target, repository: str) -> int | None:
-    """Returns the version that the node itself has applied, or ``None`` if the node does not answer."""
+    """Returns the node's locally applied version, or ``None`` if the node does not answer."""
     with suppress(NodeSilent):
         answer = get(target.url, f"/repos/{repository}", 5.0, local=True)
         return int(answer.body["version"]) if answer.ok else None

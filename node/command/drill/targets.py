@@ -1,4 +1,4 @@
-"""The nodes that a drill breaks, and the faults. Every fault that begins is ended, whatever happens in between.
+"""The target nodes of a drill, and the faults to inject. Every injected fault is undone, even after an error.
 
     kill        SIGKILL, then a restart with the same environment            nodes of ``gitquorum up`` on this machine
     pause       SIGSTOP, then SIGCONT                                        the same
@@ -125,7 +125,7 @@ def why_not(kind: str, target: Target) -> str:
 
 
 def environment(process: psutil.Process) -> dict[str, str]:
-    """Returns the environment that the node was started with, so that a restart preserves its settings."""
+    """Returns the environment of the node's process, so that a restart preserves the node's settings."""
     try:
         return dict(process.environ())
     except psutil.Error:

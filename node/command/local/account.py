@@ -45,7 +45,7 @@ def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
 
 
 def has_token(home: Home) -> bool:
-    """Whether git has a token that a node accepts. If no node answers, the token is assumed to be valid."""
+    """Whether git's stored token is accepted by a node. If no node answers, the token is assumed to be valid."""
     found = git_credentials.secrets(home)
     if "" in found:
         return False
@@ -57,7 +57,7 @@ def has_token(home: Home) -> bool:
 
 
 def renew(home: Home) -> None:
-    """Issues a new token for git to replace the missing one."""
+    """Replaces git's missing token with a newly issued token."""
     _issue(home, home.load())
 
 

@@ -23,7 +23,7 @@ CA, CA_KEY, CERTIFICATE, KEY = authority.CA, authority.CA_KEY, "cert.pem", "tls.
 
 
 def create(*folders: Path) -> None:
-    """Writes one new authority to all these folders."""
+    """Creates a certificate authority, and writes a copy of it to each folder."""
     made = Authority.new()
     for folder in folders:
         write_private_text(folder / CA_KEY, made.private)

@@ -41,7 +41,7 @@ KINDS = ("auto", "local", "docker", "direct")
 
 
 class ClusterBroker(Protocol):
-    """What the commands need from a broker, whichever kind it is."""
+    """The interface shared by all kinds of broker."""
 
     ours: bool
     """Whether this cluster started the broker, and may therefore kill it."""
@@ -73,7 +73,7 @@ def check_wanted(wanted: str) -> str:
 
 
 def _urls(wanted: str) -> list[str]:
-    """Commas separate the brokers of one RabbitMQ cluster."""
+    """Splits a comma-separated list of URLs, one for each broker of a RabbitMQ cluster."""
     return [url.strip() for url in wanted.split(",")]
 
 
@@ -125,7 +125,7 @@ def restart(broker: ClusterBroker, output: Output) -> bool:
 
 
 def stop_unrecorded(home: Home, cluster: Cluster) -> None:
-    """Stops a broker that is not recorded, because the ``up`` command that started it was killed."""
+    """Stops a broker that was never recorded. This happens if ``up`` is killed just after it starts the broker."""
     if cluster.broker.kind in ("local", "docker") or not home.broker_folder.is_dir():
         return
     if any(home.broker_folder.iterdir()):
@@ -155,7 +155,7 @@ def _broker_health(node: ClusterNode) -> dict[str, Any]:
 
 
 def _candidates(wanted: str) -> Iterator[str]:
-    """Yields the kinds of broker to try, in order. Each is probed only after those before it have failed."""
+    """Yields the kinds of broker to try, in order. Each kind is probed only after the previous kinds have failed."""
     if wanted != "auto":
         yield wanted if wanted in KINDS else "url"
         return
@@ -172,7 +172,7 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
     from node.command.local.init import set_transport
 
     if choice.kind == "url" and urlsplit(choice.wanted).username in {node.id for node in cluster.nodes}:
-        # A node that logs in under its own name expects each message's user_id to match the sender, so it would reject peers.
+        # A node logged in under its own name requires user_id to match each message's sender, so it would reject its peers.
         raise CommandError(
             "the user in the broker URL must not have the name of a node, because all nodes share that user", Exit.USAGE
         )
@@ -189,7 +189,7 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
 
 
 def check_linkable(wanted: str) -> None:
-    """Raises ``CommandError`` (USAGE) unless ``wanted`` is a single AMQP URL without TLS, as the link supports nothing else."""
+    """Raises ``CommandError`` (USAGE) unless the broker is a single AMQP URL without TLS. The link supports nothing else."""
     if wanted not in KINDS and (len(_urls(wanted)) > 1 or urlsplit(wanted).scheme != "amqp"):
         raise CommandError("a cluster with regions takes a single amqp:// URL for --broker, without TLS", Exit.USAGE)
 
@@ -272,7 +272,7 @@ class _Local:
 
 
 class _Docker:
-    """A container. Its ports are chosen when it is created, and kept."""
+    """A broker in a Docker container. The ports are chosen when the container is created, and never change."""
 
     ours = True
 
@@ -296,7 +296,7 @@ class _Docker:
         try:
             self._container.wait(amqp)
         except BaseException:
-            self._container.remove()  # it is not recorded yet, so no later command would find it
+            self._container.remove()  # the container is not recorded yet, so later commands would not find it
             raise
         return BrokerChoice("docker", self._wanted, amqp, management, container=self._container.name)
 
@@ -311,7 +311,7 @@ class _Docker:
 
 
 class _Given:
-    """An externally managed broker or RabbitMQ cluster. It is only probed, and one responding broker is enough."""
+    """An externally managed broker or RabbitMQ cluster. It is never started or stopped. One responding broker is enough."""
 
     ours = False
 

@@ -78,7 +78,7 @@ class Container:
             raise
 
     def redefine(self, definitions: Mapping[str, Any]) -> None:
-        """Replaces the definitions, and stops the container. It loads them at its next start."""
+        """Replaces the broker definitions and stops the container. The broker loads the new definitions at its next start."""
         _docker("cp", "-", f"{self.name}:/", stdin=_archive(definitions))
         _docker("stop", self.name)
 

@@ -55,7 +55,7 @@ def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:
 
 
 def purge_question(home: Home) -> str:
-    """Returns the confirmation prompt that lists what a purge would delete, or an empty string if there is nothing."""
+    """Returns the confirmation prompt for a purge, listing the data to delete. Returns an empty string if there is no data."""
     if not (folders := home.node_folders):
         return ""
     found = {f"{path.parent.name}/{path.stem}" for folder in folders for path in folder.glob("data/[!.]*/*.git")}
@@ -80,7 +80,7 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
         return {"nodes": nodes, "broker": "not ours" if cluster.broker.kind == "url" else "none"}
     was_running = broker.running()
     with output.waiting("stopping the broker …"):
-        # Stop it even if it is not running, because helper processes or a stopped container may remain.
+        # Stop the broker even if it is not running, because helper processes or a stopped container may remain.
         broker.stop()
     output.progress(f"broker: {'stopped' if was_running else 'was not running'}")
     return {"nodes": nodes, "broker": "stopped" if was_running else "was not running"}

@@ -9,11 +9,11 @@ from node.storage.node_list import load_nodes
 
 
 def is_lost(node: ClusterNode) -> bool:
-    """Whether a node of a local cluster has neither settings nor a journal left."""
+    """Whether a node of a local cluster has lost both its settings and its journal."""
     return not (node.address or node.config.exists() or (node.data / ".journal").exists() or processes.running(node))
 
 
 def newest_list(nodes: Sequence[ClusterNode]) -> NodeList | None:
-    """Returns the newest list of nodes that is stored in these nodes' folders."""
+    """Returns the newest node list found in these nodes' folders."""
     lists = (found for node in nodes if (found := load_nodes(node.data, node.key)))
     return max(lists, key=lambda each: each.version, default=None)

@@ -1,4 +1,4 @@
-"""Stores this user's token for git in the cluster's folder, and provides the settings with which git finds it.
+"""Stores the user's git token in the cluster's folder, and provides the settings that let git find the token.
 
 Git's own ``credential-store`` reads and writes the file. The settings are passed in the environment (``GIT_CONFIG_COUNT``), so
 no configuration file changes. The environment holds no secret. There are two settings for each node's URL:
@@ -29,7 +29,7 @@ def settings(home: Home) -> list[tuple[str, str]]:
 
 
 def environment(given: list[tuple[str, str]], environ: Mapping[str, str]) -> dict[str, str]:
-    """Returns the variables that append these settings to those in ``environ``. Applying them twice changes nothing."""
+    """Returns environment variables that append these git settings to those in ``environ``. The operation is idempotent."""
     count = environ.get("GIT_CONFIG_COUNT", "")
     there = [
         (environ.get(f"GIT_CONFIG_KEY_{number}", ""), environ.get(f"GIT_CONFIG_VALUE_{number}", ""))
@@ -51,8 +51,8 @@ def store(home: Home, cluster: Cluster, secret: str) -> None:
 
 
 def secrets(home: Home) -> list[str]:
-    """Returns the token that git would use for each node, or an empty string if that token belongs to another user. This can
-    happen because git removes a rejected token, and stores whatever the user types instead."""
+    """Returns git's stored token for each node, or an empty string where the token belongs to another user. That happens when
+    git discards a rejected token and then stores the credentials typed at its prompt."""
     if not home.credentials.is_file():
         return [""]
     cluster = home.load()

@@ -41,7 +41,7 @@ def new_nodes(home: Home, cluster: Cluster, total: int) -> list[ClusterNode]:
 
 
 def _is_unused(place: ClusterNode) -> bool:
-    """Whether the node's folder is missing, or contains only the files that ``prepare`` writes."""
+    """Whether the node's folder is missing, or contains only the files written by ``prepare``."""
     made = {place.config.name, place.key.name, place.data.name, *shared_keys.FILES}
     if place.folder.is_symlink() or place.folder.is_mount():
         return False
@@ -51,7 +51,7 @@ def _is_unused(place: ClusterNode) -> bool:
 
 
 def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str) -> Cluster:
-    """Makes the folders of new nodes, with the settings of the first node. The cluster is running."""
+    """Creates the folders of new nodes, copying the first node's settings. The cluster must be running."""
     first = cluster.nodes[0]
     template = read_toml(first.config)
     members = [_member(each) for each in nodes.survey(first.url)["nodes"]]
@@ -84,7 +84,7 @@ def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str)
 
 
 def is_new(node: ClusterNode) -> bool:
-    """Whether the node may still have to join. Ignores a node list of version 0, which release 0.3.0 built from ``members``."""
+    """Whether the node may still have to join. Ignores version 0 of the node list; release 0.3.0 built it from ``members``."""
     try:
         if not read_toml(node.config).get("existing_cluster"):
             return False
@@ -103,7 +103,7 @@ def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output
     for done, node in enumerate(unlisted):
         keys = next(each["public_keys"] for each in read_toml(node.config)["members"] if each["id"] == node.id)
         body = {"node_id": node.id, "url": node.url, "public_key": keys[0]}
-        if node.region:  # the first region learns the other regions' addresses only from the list
+        if node.region:  # nodes in the first region learn other regions' addresses only from the node list
             body |= {"url": regions.url_from(cluster, cluster.regions[0], node), "region": node.region, "new_region": True}
         try:
             _retried(cluster, partial(nodes.add, url, body))
@@ -120,7 +120,7 @@ def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output
 
 
 def _retried(cluster: Cluster, step: Callable[[], object]) -> None:
-    """Repeats an idempotent step that fails in a large cluster. Its nodes share one machine, which may be too busy for a new
+    """Retries an idempotent step if it fails in a large cluster. All nodes share one machine, which may be too busy for a new
     node to answer in time."""
     for _ in range(len(cluster.nodes) // NODES_PER_TRY - 1):
         with suppress(CommandError):
@@ -131,7 +131,7 @@ def _retried(cluster: Cluster, step: Callable[[], object]) -> None:
 
 
 def forget(home: Home, name: str, output: Output) -> None:
-    """Stops a node that was removed from the list. Its folder stays."""
+    """Stops a node that was removed from the node list. The node's folder is kept."""
     with home.locked():
         cluster = home.load()
         if removed := [node for node in cluster.nodes if node.id == name]:

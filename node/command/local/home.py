@@ -61,7 +61,7 @@ class ClusterNode:
     address: str = ""
     """The node's URL, if the cluster is not local. In that case this command does not manage the node's process."""
     region: str = ""
-    """Its region, which is set only in a cluster made with ``up --regions``."""
+    """The node's region. Set only in a cluster created with ``up --regions``."""
 
     @property
     def url(self) -> str:
@@ -99,7 +99,7 @@ class BrokerChoice:
     kind: str = "direct"
     """``local``, ``docker``, ``url`` or ``direct``."""
     wanted: str = "auto"
-    """The value of ``--broker``. ``auto`` chooses again at every start of a cluster that is down."""
+    """The value of ``--broker``. With ``auto``, the broker is chosen again whenever a stopped cluster is started."""
     amqp_port: int = 0
     management_port: int = 0
     host: str = "127.0.0.1"
@@ -128,9 +128,9 @@ class Cluster:
     nodes: tuple[ClusterNode, ...]
     broker: BrokerChoice
     account: str = ""
-    """The account that ``up`` has created for this user, or empty if there is none yet."""
+    """The account created by ``up`` for the current user. Empty if there is no account yet."""
     regions: tuple[str, ...] = ()
-    """The regions that the link connects. The first region founded the cluster, and hosts the broker."""
+    """The regions connected by the link. The first region founded the cluster, and hosts the broker."""
 
     def node(self, name: str) -> ClusterNode:
         """Finds a node by its id, or by its number alone.
@@ -209,7 +209,7 @@ class Home:
         folder that steals tokens or starts programs, but git cannot check out a folder with private permissions.
 
         Raises:
-            CommandError: it is not certain that this folder is the user's own.
+            CommandError: the folder may not belong to the current user.
         """
         if not os.path.isdir(self.folder):  # also true if this user cannot enter the current directory, as after sudo -u
             return
@@ -223,7 +223,7 @@ class Home:
             )
 
     def make(self) -> None:
-        """Creates only the folder. An existing folder keeps its mode, because the secret files in it have private modes."""
+        """Creates the folder, without any files. An existing folder keeps its mode, as each secret file is private anyway."""
         self.folder.parent.mkdir(parents=True, exist_ok=True)
         self.folder.mkdir(mode=0o700, exist_ok=True)
 

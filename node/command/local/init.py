@@ -21,7 +21,7 @@ from node.common.text.files import read_text, read_toml
 from node.crypto.keys import write_private
 
 NODES_MAX = 30
-"""The size that a cluster is meant for. Each node is a process on this machine."""
+"""The largest supported local cluster. Each node is a process on this machine."""
 
 PORT = 3001
 
@@ -30,7 +30,7 @@ NEW_CLUSTER = (
     "replicas = 3",
     "trash_days = 7",
 )
-"""Settings for a new cluster's ``node.toml``. They are not defaults, because an upgraded cluster must keep its behavior."""
+"""Settings written to a new cluster's ``node.toml``. They cannot be defaults, as upgraded clusters must keep their behavior."""
 
 OTHER_REGION = (
     "",
@@ -84,7 +84,7 @@ def check_numbers(nodes: int, base_port: int) -> None:
 
 
 def port_offset(number: int) -> int:
-    """Returns how far the port of ``node-NUMBER`` is above that of node-1. The ports that SSH uses are skipped."""
+    """Returns the offset of ``node-NUMBER``'s port from node-1's port. Ports reserved for SSH are skipped."""
     block, index = divmod(number - 1, SSH_ABOVE)
     return 2 * SSH_ABOVE * block + index
 
@@ -106,7 +106,7 @@ def _make_room(home: Home, force: bool) -> None:
     for folder in old:
         shutil.rmtree(folder)
     if replaces:
-        (home.folder / "prometheus.yml").unlink(missing_ok=True)  # it names the old nodes
+        (home.folder / "prometheus.yml").unlink(missing_ok=True)  # the file lists the old nodes
 
 
 def make_files(place: ClusterNode) -> str:

@@ -1,6 +1,6 @@
 """Starts, cuts, restores and shows the link between the regions of a local cluster (``link_process.py``).
 
-Every change returns only after the process has applied it.
+Each function that changes the link waits until the link process has applied the change.
 """
 
 import signal
@@ -42,7 +42,7 @@ class Selection:
 
 
 def start(home: Home, cluster: Cluster) -> bool:
-    """Starts the link, routes it to the current broker, and restores all directions. Returns whether it was down or cut."""
+    """Starts the link, routes it to the current broker, and undoes all cuts. Returns whether the link had been down or cut."""
     if not cluster.regions:
         return False
     place, was_up = files_of(home), is_up(home, cluster)

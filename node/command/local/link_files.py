@@ -8,7 +8,7 @@ from node.command.local.home import ClusterNode, write_private_text
 
 
 class Route(msgspec.Struct, frozen=True):
-    """Region ``source`` reaches ``target``, which is in region ``destination``, by connecting to ``listen``."""
+    """One route through the link: nodes in the ``source`` region connect to ``listen`` to reach the ``target`` address."""
 
     source: str
     destination: str
@@ -36,7 +36,7 @@ class LinkState(msgspec.Struct, frozen=True):
 
 
 class LinkFiles(ClusterNode):
-    """The link has a folder, a log and a process, as a node does."""
+    """The link's files. Like a node, the link has a folder, a log and a process."""
 
     @classmethod
     def within(cls, home: Path) -> "LinkFiles":

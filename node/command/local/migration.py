@@ -34,7 +34,7 @@ def prepare_migration(cluster: Cluster, output: Output) -> None:
 
 
 def missing_in_compose(cluster: Cluster) -> list[str]:
-    """Returns advice if the Compose settings are from the old release. The data's format is unknown, as it is in volumes."""
+    """Returns advice if the Compose settings are from the old release. The data format cannot be checked inside volumes."""
     needed = {"access", "plaintext", "tls_certificate"}
     old = [str(node.config) for node in cluster.nodes if needed.isdisjoint(read_toml(node.config))]
     if not old:

@@ -1,4 +1,4 @@
-"""Starts and ends the processes of the cluster. A pid is signalled only if it still belongs to the process that was started.
+"""Starts and stops the cluster's processes. A pid is never signalled if another process has reused it.
 
 A node is detached: it has its own session, no terminal, and its output goes to a log file. ``process.json`` stores pid and
 start time. The kernel reuses pids, so a process is recognised only if its start time *and* its command line (which names the
@@ -42,9 +42,9 @@ _PER_NODE = (
     "AMQP_URL",
     "ACCESS",
 )
-"""Settings that belong in each node's file. As environment variables, they would apply to every node that a command starts."""
+"""Per-node settings. They belong in each node's file, because an environment variable would apply to all started nodes."""
 _SECRET = ("TOKEN",)
-"""Secrets of the user who runs this command, which a node does not need."""
+"""The current user's secrets. Nodes do not need them."""
 
 
 def node_command(node: ClusterNode) -> list[str]:
@@ -76,7 +76,7 @@ def _find(command: list[str]) -> psutil.Process | None:
 
 
 def identify(pid: int, created_at: float, argument: str) -> psutil.Process | None:
-    """The process ``pid`` if it started at ``created_at`` and has ``argument`` on its command line, else ``None``."""
+    """Returns the process with this pid, or ``None`` unless its start time and one command-line argument match."""
     try:
         process = psutil.Process(pid)
         ours = (
@@ -106,13 +106,13 @@ def start(node: ClusterNode, command: Sequence[str] | None = None, environ: Mapp
             env=node_environment(os.environ if environ is None else environ),
             start_new_session=True,
         )
-    # The node is meant to outlive this command. Suppress the warning that Popen gives when it is garbage-collected.
+    # The node is meant to outlive this command, so suppress the warning emitted when the Popen object is garbage-collected.
     child.returncode = 0
     # The child has not been reaped, so its pid exists, at least as a zombie.
     process = psutil.Process(child.pid)
     created_at = process.create_time()
     write_private_text(node.process, json.dumps({"pid": child.pid, "created_at": created_at}) + "\n")
-    # Popen returns in the middle of exec, so the process briefly has no command line by which to recognise it.
+    # Popen returns in the middle of exec. The process briefly has no command line, and cannot be recognised yet.
     wait_for(lambda: identify(child.pid, created_at, str(node.config)) is not None or _is_gone(process), EXEC_TIMEOUT_S, 0.002)
     return process
 

@@ -61,7 +61,7 @@ class Endpoints:
 
 @dataclass(frozen=True, slots=True)
 class _Addresses:
-    """Values that are chosen once for a folder, and kept."""
+    """The broker's addresses. They are chosen once per folder and then reused."""
 
     amqp_port: int
     management_port: int
@@ -71,7 +71,7 @@ class _Addresses:
 
 
 def server_script() -> Path | None:
-    """The ``rabbitmq-server`` that any user can run, or ``None`` if this machine has none."""
+    """Returns a ``rabbitmq-server`` script that runs without root, or ``None`` if this machine has no such script."""
     if shutil.which("erl") is None:
         return None
     found = shutil.which("rabbitmq-server")
@@ -247,7 +247,7 @@ class PrivateRabbitmq:
         return process if _alive(process) and self._ours(process) else None
 
     def _ours(self, process: psutil.Process) -> bool:
-        # The start time is not used, because psutil derives it from the wall clock, which may be changed while the broker runs.
+        # Ignore the start time: psutil derives it from the wall clock, and the clock may be adjusted while the broker runs.
         try:
             return process.environ().get("HOME") == str(self.folder / "home")
         except (psutil.NoSuchProcess, psutil.AccessDenied, OSError):

@@ -1,4 +1,4 @@
-"""The regions of a local cluster: the options that describe them, and the addresses at which they reach each other.
+"""The regions of a local cluster: their command-line options, and the addresses used between regions.
 
 Region number N reaches a node of another region at ``127.0.2.N`` and the node's own port, where the link listens. So the link
 needs no ports of its own, and the address identifies the source region of a connection. The broker is in the first region.
@@ -68,6 +68,6 @@ def url_from(cluster: Cluster, source: str, node: ClusterNode) -> str:
 
 
 def broker_address(cluster: Cluster, source: str) -> tuple[str, int]:
-    """Returns the broker's address as seen from another region. It uses node-1's SSH port number, which is free on the link."""
+    """Returns the broker's address as seen from another region. It reuses node-1's SSH port, which the link does not need."""
     first = cluster.nodes[0]
     return link_host(cluster, source), first.port - int(first.id.removeprefix("node-")) + 1 + SSH_ABOVE

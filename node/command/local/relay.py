@@ -30,7 +30,7 @@ _DROP_ALL = struct.pack("HBBI", 0x06, 0, 0, 0)
 
 
 class Relay:
-    """A relay on one listening port. The direction ``there`` carries the clients' data, and ``back`` carries the responses."""
+    """A relay on one listening port. Requests travel in the ``there`` direction, and responses in the ``back`` direction."""
 
     def __init__(self, target: Callable[[], Address], there: "Direction", back: "Direction") -> None:
         self._target = target
@@ -189,7 +189,7 @@ async def _sleep_until(moment: float) -> None:
 
 
 def _without_delay(writer: asyncio.StreamWriter) -> None:
-    """Disables Nagle's algorithm, which asyncio does only on sockets that it created itself."""
+    """Disables Nagle's algorithm. asyncio does so automatically only for the sockets that it creates."""
     with suppress(OSError):
         writer.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 

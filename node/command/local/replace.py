@@ -72,12 +72,12 @@ def replace_nodes(
 
 
 def _is_replacement(node: ClusterNode) -> bool:
-    """Whether this command has written the node's settings."""
+    """Whether the node's settings were written by ``node replace``."""
     return node.config.exists() and MADE_BY in read_text(node.config).partition("\n")[0]
 
 
 def _members(cluster: Cluster, others: Sequence[ClusterNode]) -> dict[str, Member]:
-    """Merges the keys from all configurations and the list of nodes, because any of them may have missed a key replacement."""
+    """Merges the keys from all configurations and the node list, because any one source may have missed a key replacement."""
     listed = newest_list(others)
     entries = [each for node in others for each in read_toml(node.config)["members"]]
     entries += (
@@ -106,7 +106,7 @@ def _seen_from(cluster: Cluster, node: ClusterNode, member: Member) -> Member:
 
 
 def _set_members(node: ClusterNode, members: Sequence[Member]) -> None:
-    """Replaces or adds these entries of ``members``. The rest of the file stays as its user has written it."""
+    """Replaces or adds these entries in the ``members`` setting. The rest of the file is left unchanged."""
     names, before = {each["id"] for each in members}, read_toml(node.config)
     wanted = before | {"members": [*(each for each in before["members"] if each["id"] not in names), *members]}
     try:

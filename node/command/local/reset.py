@@ -65,6 +65,6 @@ def _request(home: Home, nodes: list[ClusterNode], found: bool, join: str) -> di
 
 
 def _data_dir(node: ClusterNode) -> Path:
-    """Returns the node's data directory. On the node's machine, the environment overrides the file, as it does for the node."""
+    """Returns the node's data directory. On the node's own machine, environment variables override the configuration file."""
     overridden = node.address and os.environ.get("GITQUORUM_DATA_DIR")
     return node.folder / str(overridden or read_toml(node.config).get("data_dir", node.data.name))

@@ -1,4 +1,4 @@
-"""Creates the keys that all nodes share, so that any node can sign a webhook event, and SSH clients see a single host."""
+"""Creates the keys shared by all nodes, so that any node can sign a webhook event and SSH clients see a single host."""
 
 from collections.abc import Iterable
 from pathlib import Path

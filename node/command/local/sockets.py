@@ -1,4 +1,4 @@
-"""Finds free ports on the loopback address, and the processes that occupy the ports in use.
+"""Finds free loopback ports, and identifies the process that is listening on a busy port.
 
 A free port may be taken a moment later. In that case, the process that tries to listen on it reports the error.
 """
@@ -65,7 +65,7 @@ def who_holds(port: int) -> str:
 
 
 def speaks_amqp(host: str, port: int, timeout_s: float = 1.0) -> bool:
-    """Whether an AMQP 0-9-1 broker answers there: it greets with Connection.Start (frame type 1, class 10, method 10)."""
+    """Whether an AMQP 0-9-1 broker answers at this address with Connection.Start (frame type 1, class 10, method 10)."""
     try:
         with socket.create_connection((host, port), timeout=timeout_s) as peer:
             peer.settimeout(timeout_s)
@@ -79,7 +79,7 @@ def speaks_amqp(host: str, port: int, timeout_s: float = 1.0) -> bool:
 
 
 def connects(host: str, port: int, timeout_s: float = 1.0) -> bool:
-    """Whether a process listens there."""
+    """Whether a process is listening at this address."""
     try:
         socket.create_connection((host, port), timeout=timeout_s).close()
     except OSError:

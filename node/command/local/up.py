@@ -34,10 +34,10 @@ from node.storage.environment import check_environment
 READY_TIMEOUT_S = 60.0
 POLL_S = 0.1
 NODES_AT_ONCE = 6
-"""The timeout and the polling interval suit this many nodes. Both grow in a larger cluster, whose nodes share one machine."""
+"""The timeout and polling interval suit this many nodes. They are scaled up for more nodes, which all share one machine."""
 FOUNDERS, FOUNDERS_MAX = 5, 15
-"""A cluster of more than ``FOUNDERS_MAX`` nodes is founded by ``FOUNDERS`` of them, and then grows. All founders vote on the
-first changes, which would overload a small machine."""
+"""If a cluster has more than ``FOUNDERS_MAX`` nodes, it starts with ``FOUNDERS`` nodes and then grows. All founders vote on the
+first changes, so too many founders would overload a small machine."""
 WRITE_PROBE = "/readyz?role=write"
 OTHER_PORTS = "gitquorum up --base-port 3101"
 
@@ -95,10 +95,10 @@ def command(
 
 
 def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = READY_TIMEOUT_S) -> dict[str, Any]:
-    """Starts the parts of the cluster that are not running. Returns what ``--json`` prints.
+    """Starts the parts of the cluster that are not running. Returns the data for the ``--json`` output.
 
     Raises:
-        CommandError: for example if a port is in use (names the process), or a node did not start (quotes its log).
+        CommandError: for example, a port is in use (the error names the process) or a node did not start (it quotes the log).
     """
     wanted = brokers.check_wanted(options.broker) if options.broker is not None else None
     counts = regions.parse_regions(options.regions) if options.regions is not None else {}
@@ -120,7 +120,7 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
         started: list[str] = []
         if fresh or not _is_up(home, cluster, wanted, options.image):
             cluster, started = _start_missing(home, cluster, wanted, options.image, output, ready_timeout_s)
-        cluster = account.first(home, cluster, options.admin)  # before new nodes make the machine busy
+        cluster = account.first(home, cluster, options.admin)  # do this before new nodes load the machine
         if added:
             cluster = grow.prepare(home, cluster, added, options.image)
             cluster, more = _start_missing(home, cluster, wanted, options.image, output, ready_timeout_s)
@@ -216,12 +216,12 @@ def _is_up(home: Home, cluster: Cluster, wanted: str | None, image: str) -> bool
 def _start_missing(
     home: Home, cluster: Cluster, wanted: str | None, image: str, output: Output, ready_timeout_s: float
 ) -> tuple[Cluster, list[str]]:
-    """Returns the cluster as it is now, and what was started."""
+    """Starts the missing parts. Returns the updated cluster and the parts that were started."""
     started = []
     ready_timeout_s *= _slowdown(cluster.nodes)
     missing = [node for node in cluster.nodes if processes.running(node) is None]
     check_ports(missing)
-    shared_keys.complete(node.folder for node in cluster.nodes)  # a cluster made by an older version may lack some
+    shared_keys.complete(node.folder for node in cluster.nodes)  # a cluster from an older version may lack some keys
     broker = brokers.broker_of(home, cluster, image)
     if len(missing) < len(cluster.nodes):
         if not broker.running() and brokers.restart(broker, output):
@@ -265,7 +265,7 @@ def _slowdown(nodes: tuple[ClusterNode, ...]) -> float:
 
 
 def _wait_listed(nodes: tuple[ClusterNode, ...], timeout_s: float) -> None:
-    """Waits until a new cluster has written its lists. All nodes must stay up until then, as the write needs all of them."""
+    """Waits until a new cluster has written its node and repository lists. That write needs every node to be up."""
     node, give_up_at = nodes[0], time.monotonic() + timeout_s
     while _is_founding(node):
         if time.monotonic() >= give_up_at:

@@ -1,4 +1,4 @@
-"""Copies this package's configuration files to where an operator's programs read them.
+"""Copies the monitoring configuration files shipped with this package into the operator's folder.
 
 The operator may edit the copies, so none is overwritten. The one exception is an unedited ``alertmanager.yml``, to which a
 receiver can be added later.
@@ -24,7 +24,7 @@ def shipped(name: str) -> str:
 
 @dataclass
 class Folder:
-    """Adds files to one folder, and remembers what to tell the user."""
+    """Adds files to one folder, and collects messages for the user."""
 
     path: Path
     shared: bool = False

@@ -1,4 +1,4 @@
-"""Generates files for a Prometheus, Alertmanager and Grafana that the operator starts without ``compose.yaml``.
+"""Generates files for Prometheus, Alertmanager and Grafana when they are run without ``compose.yaml``.
 
 They go in the folder of a local cluster, or in one node's folder if the cluster spans several machines.
 """

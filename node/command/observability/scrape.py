@@ -1,4 +1,4 @@
-"""``prometheus.yml``: where Prometheus finds the nodes, the rules and Alertmanager.
+"""Generates ``prometheus.yml``, which points Prometheus at the nodes, the rules and Alertmanager.
 
 Every node gets the labels ``cluster`` and ``node``. The rules need both. Without ``cluster``, a healthy cluster would hide a
 dead one. Without ``node``, the metric ``up`` could not be joined on the label ``peer``.
@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 
 
 def prometheus_yml(cluster: str, nodes: Mapping[str, str], alertmanager: str, brokers: Sequence[str] = ()) -> str:
-    """``nodes`` maps ids to addresses, all as ``HOST:PORT``. Strings and lists are written as JSON, which is valid YAML."""
+    """``nodes`` maps ids to addresses. All addresses are ``HOST:PORT``. Values are written as JSON, which is valid YAML."""
     lines = [
         "# Made by gitquorum, which makes it again if it is removed. Yours to edit; see docs/monitoring.md.",
         "global:",

@@ -1,4 +1,4 @@
-"""Reads ``/-/copies``: the list of repositories by id, and what one node stores of each."""
+"""Reads ``/-/copies``, which lists the repositories by id and describes one node's copy of each."""
 
 from collections.abc import Callable, Iterator
 from urllib.parse import urlencode
@@ -19,7 +19,7 @@ def copies(url: str, wanted: Callable[[Copy], bool] = bool, /, **query: object) 
 
 
 def all_copies(url: str, /, **query: object) -> Iterator[Copy] | None:
-    """Like ``copies``, but holds one page at a time. The iterator raises the same errors."""
+    """Like ``copies``, but keeps only one page in memory. The iterator raises the same errors."""
 
     def ask(after: str) -> NodeAnswer:
         return get(url, f"/-/copies?{urlencode({**query, 'after': after})}", TIMEOUT_S)

@@ -59,7 +59,7 @@ ROWS_MAX = 1000
 
 @dataclass(slots=True)
 class Holding:
-    """What one node stores of one repository."""
+    """One node's copy of one repository."""
 
     version: int
     digest: str
@@ -67,7 +67,7 @@ class Holding:
     """The refs, which are loaded only when needed."""
     in_doubt: bool = False
     accepted: tuple[tuple[str, str | None], ...] = ()
-    """The refs that the undecided change moves, with their new values. A creation or deletion is listed as ``repository``."""
+    """The refs moved by the undecided change, with their new values. A creation or deletion is listed as ``repository``."""
     spelled: str = ""
     """The name with its original case, used to query a node. If empty, the node is queried by ID."""
     voters: VoterSet | None = None
@@ -84,7 +84,7 @@ class Source:
     problem: str = ""
     holds: MutableMapping[str, Holding] = field(default_factory=lambda: DiskMap(Holding))
     forgot: str = ""
-    """Why the node's journal lacks data that the node once wrote. It is empty if the journal is complete."""
+    """The reason why previously written data is missing from the node's journal. Empty if the journal is complete."""
     listed: MutableMapping[str, Copy] = field(default_factory=lambda: DiskMap(Copy))
     """The cluster's list of repositories, by id. It is empty if the node does not answer or the cluster has no list."""
     unrestored: MutableMapping[str, bool] = field(default_factory=disk_set)
@@ -97,7 +97,7 @@ def dataloss(home: WholeCluster, output: Output) -> None:
     sources = at_once(_source, nodes)
     listed = max(sources, key=_list_version).listed
     names = disk_set(chain(listed, *(source.holds for source in sources)))
-    for name, each in listed.items():  # ``repo recover --accept-loss`` has given up the abandoned repositories
+    for name, each in listed.items():  # abandoned repositories were already written off by ``repo recover --accept-loss``
         if each.state == "abandoned" or (each.state in ("erasing", "erased") and not _at_risk(name, sources)):
             del names[name]
     _add_refs(nodes, sources, names)
@@ -113,7 +113,7 @@ def dataloss(home: WholeCluster, output: Output) -> None:
         for name in names
     )
     repositories = DiskMap(dict[str, Any], ((row["id"], row) for row in rows)).values()
-    # Without the list, there may be repositories that exist only on the nodes whose data is unknown.
+    # Without a list of repositories, some repositories may exist only on nodes that could not be read.
     sizes = (len(held.voters.nodes) for source in sources for held in source.holds.values() if held.voters)
     all_seen = bool(listed) or len(nodes) - len(known) < majority(min(sizes, default=len(nodes)))
     certain = all_seen and all(repository["certain"] for repository in repositories)
@@ -137,7 +137,7 @@ def _list_version(source: Source) -> int:
 
 
 def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
-    """Whether every majority of the repository's newest voter set includes a node whose data is known."""
+    """Whether at least one node with known data is in every possible majority of the repository's newest voters."""
     held = [source.holds[name] for source in sources if name in source.holds]
     sets = [*(source.listed[name].voters for source in sources if name in source.listed), *(each.voters for each in held)]
     newest = max(filter(None, sets), key=lambda voters: voters.number, default=VoterSet.of(NodeId(s.id) for s in sources))
@@ -174,7 +174,7 @@ def _queried_holdings(node: ClusterNode) -> dict[str, Holding]:
 
 
 def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterable[str]) -> None:
-    """Loads the refs that ``_repository`` compares. Raises ``CommandError`` if a node has become unreadable or has changed."""
+    """Loads the refs for ``_repository`` to compare. Raises ``CommandError`` if a node has become unreadable or has changed."""
     compared = disk_set(name for name in names if _at_risk(name, sources))
     lists: dict[str, Mapping[str, str]] = {}
     for node, source in zip(nodes, sources, strict=True):
@@ -192,8 +192,8 @@ def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterab
 
 
 def _add_differing_refs(sources: list[Source], lists: Mapping[str, Mapping[str, str]]) -> None:
-    """Loads only those refs of ``gitquorum/access`` that ``_repository`` will report. ``lists`` maps each node to all its refs
-    of that repository, which include the list of repositories."""
+    """Loads only the refs of ``gitquorum/access`` that will appear in the report. ``lists`` maps each node to its full set of
+    refs in that repository, including the list of repositories."""
     held = {source.id: source.holds[REGISTER.key] for source in sources if source.id in lists}
     kept = _kept(REGISTER.key, sources)
     stays = next((lists[s.id] for s in sources if s.how == "answers" and s.id in lists and held[s.id] == kept), {})
@@ -214,7 +214,7 @@ def _stored_refs(node: ClusterNode, ids: Iterable[str]) -> Iterator[tuple[str, M
 
 
 def _received_refs(connection: Connection, node: ClusterNode, repository: str) -> Iterator[tuple[str, str]]:
-    """Reads one JSON object, in which each line has complete members."""
+    """Streams the refs from one JSON object. No key-value pair of that object spans two lines."""
     with connection.request("GET", f"/-/copies/{repository}", authorization(node.url)) as response:
         if response.status != 200:
             raise CommandError(f"{repository} on {node.id}: {answer_of(response).reason}")
@@ -249,7 +249,7 @@ def _read_refs(node: ClusterNode, names: Iterable[str]) -> Iterator[tuple[str, M
 
 
 def _load(db: sqlite3.Connection, repository: RepoId, node: ClusterNode) -> Loaded:
-    """Leaves a long list of repositories in the journal, as a node does (N7)."""
+    """Loads a repository from the journal. A long list of repositories stays on disk, as on a running node (N7)."""
 
     def refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
         rows = StoredList(db, lambda _: None)
@@ -264,7 +264,7 @@ def _with_loss_as_problem(source: Source) -> Source:
 
 
 def _read(node: ClusterNode) -> tuple[MutableMapping[str, Holding], str]:
-    """Returns what a node's disk stores, and why that may be incomplete. Reads a copy of the journal, and verifies its rows."""
+    """Returns the copies on a node's disk, and why they may be incomplete. Reads and verifies a copy of the journal."""
     holds: DiskMap[str, Holding] = DiskMap(Holding)
     with copied(node.data) as db:
         record = read_member_record(db)

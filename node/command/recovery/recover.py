@@ -97,7 +97,7 @@ def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: 
 
 
 def consequences(report: Mapping[str, Any], source: str | None) -> Iterator[str]:
-    """Yields one line for each thing that a recovery keeps or loses."""
+    """Yields one line for each item kept or lost by a recovery."""
     yield from _of_outpost(report) if report["old_state"] == "outpost" else _of_repository(report, source)
     if report["refs_in_doubt"]:
         yield f"lost: a push to {', '.join(report['refs_in_doubt'])}, which may have been acknowledged"

@@ -44,7 +44,7 @@ class Best:
 
 
 def recover_all(url: str, source: str | None, into: Path | None, output: Output, *, accept_loss: bool) -> None:
-    """Recovers all repositories. Without ``accept_loss``, it only reports. ``source`` is a surviving node or its region."""
+    """Recovers all repositories. Without ``accept_loss``, this is a dry run. ``source`` is a surviving node or its region."""
     members = {each["node_id"]: each for each in nodes.survey(url)["nodes"]}
     answering = dict(zip(members, at_once(_answers, list(members.values())), strict=True))
     alive = {name: each["url"] for name, each in members.items() if answering[name]}
@@ -82,7 +82,7 @@ def recover_all(url: str, source: str | None, into: Path | None, output: Output,
 
 
 def _region(url: str, source: str, members: Mapping[str, Member], alive: Collection[str]) -> list[Member]:
-    """The nodes of the region that ``--from`` names."""
+    """Returns the nodes of the region selected by ``--from``."""
     region = members[name]["region"] if (name := nodes.resolve(url, source)) in members else source
     if region not in (regions := {each["region"] for each in members.values()}):
         raise CommandError(f"there is no node or region {source}; the regions are {', '.join(sorted(regions))}", Exit.USAGE)
@@ -145,7 +145,7 @@ def _mirror(best: Best) -> str:
 
 
 def _answers(member: Member) -> bool:
-    """Whether the queried node or this machine can reach the member. Trying both keeps a cut link from looking like a loss."""
+    """Whether the queried node or this machine can reach the member. Trying both avoids mistaking a cut link for a loss."""
     with suppress(NodeSilent):
         return bool(member["reachable"] or get(member["url"], "/livez", ANSWER_S).ok)
     return False
@@ -170,7 +170,7 @@ def _newest(urls: Mapping[str, str]) -> dict[RepoId, Best]:
 def _save(
     best: Mapping[RepoId, Best], urls: Mapping[str, str], into: Path | None, output: Output
 ) -> tuple[dict[RepoId, Best], list[str]]:
-    """Saves the copies as a backup. Returns the saved versions, and what the backup lacks."""
+    """Saves the copies as a backup. Returns the saved versions, and the items missing from the backup."""
     if into is None:
         raise CommandError(
             "the home region is lost, so the surviving copies must be saved as a backup: add --into FOLDER", Exit.USAGE

@@ -1,4 +1,4 @@
-"""``gitquorum rejoin --node N --from …``: lets a node that cannot rejoin by itself continue with the data that is left.
+"""``gitquorum rejoin --node N --from …``: rebuilds a node from the remaining data if the node cannot rejoin by itself.
 
 A node rejoins by itself once a majority of the other nodes can report its earlier promises. If that majority is lost for good,
 an operator has to decide which nodes' data counts as complete. This command applies that decision, and can lose acknowledged
@@ -71,7 +71,7 @@ def _has_no_copy(repository: Stored) -> bool:
 
 
 def _obstacle(home: Home, name: str, chosen: list[str]) -> str:
-    """Returns what blocks the rejoin. The node waits for every node in ``chosen``."""
+    """Returns the reason why the rejoin is blocked. The rejoining node needs an answer from every node in ``chosen``."""
     cluster = Availability.of(home)
     if name in cluster.working and (not cluster.has_majority or any(map(_has_no_copy, cluster.stranded))):
         raise _NeedsNextStep

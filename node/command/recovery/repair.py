@@ -1,4 +1,4 @@
-"""``gitquorum repair OWNER/REPO --node N``: shows the damage of a repository on one node, and what its repair would do.
+"""``gitquorum repair OWNER/REPO --node N``: shows the damage to one node's copy of a repository, and the planned repair.
 
 A repair may require the node to rejoin. ``--yes`` runs the repair. The scrub does the same automatically, so this command is
 for operators who do not want to wait for the scrub.
@@ -75,6 +75,6 @@ def _holders_of_id(url: str, repository: str) -> list[str]:
 
 
 def _untouched(plan: NodeAnswer) -> str:
-    """Explains why nothing was repaired: the replica is intact, or it was set aside for a problem that a repair cannot fix."""
+    """Explains why nothing was repaired: either the replica is intact, or it was set aside with an unrepairable problem."""
     would = plan.body["would"] if plan.ok else ""
     return f"nothing was done; {would}" if would else "not damaged, nothing was done"

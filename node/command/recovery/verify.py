@@ -25,7 +25,7 @@ POLL_S = 0.2
 SHOWN_S = 5.0
 """The interval between two progress lines."""
 CATCH_UP_S = 10.0
-"""How long to wait for lagging replicas, for all repositories together."""
+"""How long to wait for lagging replicas, in total across all repositories."""
 DIFFERENCES_SHOWN = 50
 
 
@@ -68,7 +68,7 @@ def _check_one_cluster(nodes: list[dict[str, Any]]) -> None:
 
 
 def _scrub(node: ClusterNode, path: str, output: Output) -> dict[str, Any]:
-    """Starts a pass, waits for its end, and returns what it found."""
+    """Starts a scrub on the node, waits for it to finish, and returns its findings."""
     result: dict[str, Any] = {"id": node.id, "url": node.url, "problem": "", "reports": [], "repositories": 0, "skipped": 0}
     try:
         before = get(node.url, "/scrub")
@@ -94,9 +94,9 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> dict[str, Any]:
 def _compare(
     url: str, name: str | None, answering: set[str], *, by_id: bool = False, keep: bool = True
 ) -> list[dict[str, Any]]:
-    """Returns every repository's position on each of its voters. Unless ``keep`` is set, omits those that agree at once.
+    """Returns each repository's position on each voter. Unless ``keep`` is set, omits repositories that already agree.
 
-    Under load, the replicas may never be at the same version, so each must only reach the highest version of the first query.
+    Under load, the replicas may never be at the same version. Each only has to reach the highest version seen at the start.
     """
     replicas_of = _stored_replicas if by_id else _replicas
     listed = iter([str(repository_name(name))]) if name is not None else (repo["repo_id"] for repo in each_listed(url))
@@ -141,7 +141,7 @@ def _stored_replicas(url: str, repository: str) -> list[dict[str, Any]]:
 
 
 def _add_references(url: str, reports: list[dict[str, Any]]) -> None:
-    """Adds a readable name to each report, where a node knows one. Reports themselves use IDs."""
+    """Adds the repository's name to each report, if a node knows the name. The reports themselves contain only IDs."""
     references = {report["repository"]: report["repository"] for report in reports}
     for repository in filter(None, references):
         with suppress(CommandError, NodeSilent):

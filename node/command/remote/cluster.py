@@ -13,7 +13,7 @@ NO_FOLDER = Path("/nonexistent")
 
 
 class RemoteHome(Home):
-    """Replaces the cluster's folder on a machine that has no such folder. Fetches the members from a node (admins only)."""
+    """Stands in for the cluster's folder on a remote machine. Fetches the member list from a node, which requires an admin."""
 
     def __init__(self, url: str, wallet: CredentialStore) -> None:
         super().__init__(NO_FOLDER)

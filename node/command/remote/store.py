@@ -52,7 +52,7 @@ def logins() -> list[Login]:
     file = folder() / "logins.json"
     try:
         return [Login(tuple(each["urls"])) for each in read_json(file) if each["urls"]]
-    except OSError:  # a service account may have no home directory, or another user's
+    except OSError:  # a service account's home directory may be missing or belong to another user
         return []
     except (ValueError, KeyError, TypeError) as error:
         raise CommandError(f"{file} is damaged; rename it, then run: gitquorum login URL") from error
@@ -64,7 +64,7 @@ def find(url: str | None = None) -> Login | None:
 
 
 def save(login: Login, user: str, token: str, ca: str) -> None:
-    """Makes ``login`` the default. It replaces logins that share a URL with it."""
+    """Saves the login and makes it the default. Any existing login with one of the same URLs is replaced."""
     folder().mkdir(mode=0o700, parents=True, exist_ok=True)
     write_private_text(login.credential_file, f"username={user}\npassword={token}\n")
     if ca:
@@ -98,7 +98,7 @@ def _keep(kept: Sequence[Login]) -> None:
 
 
 def _git_settings(login: Login) -> str:
-    """The empty helper disables the user's other helpers, which could offer an old token or retain this one after a logout."""
+    """Returns a login's git settings. An empty helper disables other helpers, which could offer or retain outdated tokens."""
     helper = f'!f() {{ test "$1" != get || cat {shlex.quote(str(login.credential_file))}; }}; f'
     sections = [f"[credential {_quoted(url)}]\n\thelper =\n\thelper = {_quoted(helper)}\n" for url in login.urls]
     if login.ca_file.exists():

@@ -1,4 +1,4 @@
-"""The certificate authorities that a command trusts, both in its own requests and in the git processes that it starts."""
+"""Manages the trusted certificate authorities, both for a command's own requests and for its git subprocesses."""
 
 import os
 import re

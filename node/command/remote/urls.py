@@ -27,6 +27,6 @@ def is_loopback(url: str) -> bool:
 
 
 def may_share_token(entry: str, peer: str) -> bool:
-    """Whether the token for the node ``entry`` may be sent to one of its peers. If ``entry`` uses TLS, the peer must too.
-    Otherwise a peer without TLS must be on loopback exactly if ``entry`` is, because loopback differs from host to host."""
+    """Whether the ``entry`` node's token may be sent to a peer. A peer with TLS is always allowed. A peer without TLS is
+    allowed only if ``entry`` lacks TLS too, and both or neither are on loopback (loopback differs from host to host)."""
     return peer.startswith("https:") or (entry.startswith("http:") and is_loopback(entry) == is_loopback(peer))

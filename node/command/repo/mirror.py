@@ -42,7 +42,7 @@ def mirror(
     With --id, a cluster admin can also save a repository in the trash, an outpost, or the old copy left by a recovery.
     """
     if by_id:
-        from node.command.repo.mirror_id import mirror_id  # importing it would slow down every other mirror
+        from node.command.repo.mirror_id import mirror_id  # imported late, to keep other mirror runs fast
 
         mirror_id(url, name, folder, output, local=local, missing_files=missing_files)
         return
@@ -70,7 +70,7 @@ def mirror(
 
 
 def _follow(copy: LocalRepository, url: str, repository: dict[str, Any]) -> None:
-    """Copies the settings that a fetch does not update: the default branch, the address and the description."""
+    """Updates the mirror's default branch, address and description, because a fetch does not update them."""
     copy.run("symbolic-ref", "HEAD", repository["head"])
     if not _origin(copy).lower().endswith(f"/{repository['repo_id'].lower()}.git"):
         copy.run("config", "remote.origin.url", clone_url(url, repository["repo_id"]))
@@ -81,7 +81,7 @@ def _follow(copy: LocalRepository, url: str, repository: dict[str, Any]) -> None
 
 
 def _follow_format(copy: LocalRepository, object_format: ObjectFormat) -> None:
-    """Gives an empty mirror the object format that the repository's first push has chosen. Raises ``CommandError`` if the
+    """Switches an empty mirror to the repository's object format (set by the first push). Raises ``CommandError`` if the
     mirror has objects of another format."""
     if (present := copy.object_format()) is object_format:
         return
@@ -93,8 +93,8 @@ def _follow_format(copy: LocalRepository, object_format: ObjectFormat) -> None:
 
 
 def _is_mirror(url: str, copy: LocalRepository, repository: RepositoryName, *, local: bool) -> bool:
-    """Whether the folder mirrors this repository, from any node and under any of its names. A fetch into an unrelated
-    repository, or into the ``.git`` of a working copy, would prune its refs."""
+    """Whether the folder is a mirror of this repository, made from any node and under any past name. The check matters because
+    a fetch would prune the refs of an unrelated repository, or of a working copy's ``.git``."""
     try:
         if copy.run("rev-parse", "--is-bare-repository") != "true":
             return False

@@ -1,4 +1,4 @@
-"""Downloads the large files of a mirror, and reports those that the cluster cannot send."""
+"""Downloads the large files of a mirror, and reports any that are unavailable."""
 
 import hashlib
 import os
@@ -18,7 +18,7 @@ from node.command.transfers import BLOCK_BYTES, Connection
 
 DOWNLOADS_MAX = 4
 NEVER_UPLOADED = "the cluster does not have it"
-"""A mirror that lacks only such files is still an exact copy of the repository."""
+"""The error for a file that was never uploaded. A mirror without such files is still an exact copy of the repository."""
 
 
 def download_all(

@@ -15,7 +15,7 @@ TRASH = "/-/trash"
 LIST_COMMAND = "gitquorum repo trash"
 PAGE, SHOWN_MAX = 1000, 10
 WRITE_S = 60.0
-"""The timeout is long because a cluster's first write of this kind also adds every repository to the list of repositories."""
+"""The timeout is long because the first such write in a cluster also builds the whole list of repositories."""
 
 
 def rename(

@@ -87,7 +87,7 @@ def table_of(outposts: Sequence[Shown]) -> Table:
 
 
 def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
-    """List the ref values that lost in a conflict between home and an outpost, and show the commands to merge them."""
+    """List the ref values overridden in conflicts between home and an outpost, and show the commands to merge them."""
     found = pages(url, f"{path_of(repository_name(name))}/conflicts", "conflicts", f"the conflicts of {name} cannot be listed")
     found = [{**each, "commands": _commands(each)} for each in found]
     lines = [line for each in found for line in (each["name"], *(f"  {command}" for command in each["commands"]))]
@@ -96,7 +96,7 @@ def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
 
 
 def _commands(conflict: Shown) -> list[str]:
-    """Returns the git commands that resolve a conflict. They work in a clone of either side, and merge only branches."""
+    """Returns git commands to resolve a conflict. They work in a clone of home or the outpost, and merge branches only."""
     git, kept, ref = ("git", *_AT_HOME) if conflict["held"] else ("git",), conflict["name"], conflict["ref"] or ""
     if not ref.startswith("refs/heads/"):
         return [join((*git, "fetch", "origin", kept)), join((*git, "push", "origin", f":{kept}"))]

@@ -161,7 +161,7 @@ def show_list(
 
 
 def each_listed(url: str, path: str = "/repos", owner: str = "", cursor: str = "") -> Iterator[dict[str, Any]]:
-    """Yields the repositories or the trash, with one page in memory. ``owner`` is in lower case. Raises like ``list_repos``."""
+    """Yields live or trashed repositories, a page at a time. ``owner`` must be lower case. Raises as ``list_repos`` does."""
     query: dict[str, object] = {"limit": LONG_PAGE, "owner": owner} if owner else {"limit": LONG_PAGE}
     while True:
         answer = get(url, f"{path}?{urlencode(query | ({'cursor': cursor} if cursor else {}))}")
@@ -189,7 +189,7 @@ def list_repos(url: str, count_max: int) -> tuple[list[dict[str, Any]], bool]:
         if not answer.ok:
             raise refuse(answer, "repositories cannot be listed")
         found += answer.body.get("repositories", [])
-        following = next_page(answer.link)  # behind a proxy, the link's path repeats the prefix that is already in ``url``
+        following = next_page(answer.link)  # behind a proxy, the link's path repeats the path prefix of ``url``
         path = following and f"/repos?{following.partition('?')[2]}"
     return found[:count_max], path is not None or len(found) > count_max
 

@@ -12,7 +12,7 @@ from node.command.repo.repositories import path_of, repository_name
 from node.common.text.printable import printable
 
 SEARCH_S = 40.0
-"""Must exceed the time that a node waits for a worker and for git."""
+"""The search timeout. It must exceed the node's own timeouts for getting a worker and for running git."""
 
 
 def search(

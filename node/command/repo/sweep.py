@@ -1,4 +1,4 @@
-"""``gitquorum repo sweep``: starts garbage collection and waits for it. The nodes finish it even without this command."""
+"""``gitquorum repo sweep``: starts garbage collection and waits for it. The nodes continue if the command is interrupted."""
 
 import time
 from collections.abc import Callable

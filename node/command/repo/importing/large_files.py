@@ -28,11 +28,11 @@ _WEB = "http://", "https://"
 
 
 def absent_from(url: str, name: str, pointers: Sequence[Pointer]) -> list[Pointer]:
-    """Returns the files that the repository does not have. Raises ``CommandError`` and ``NodeSilent``."""
+    """Returns the large files that are missing from the repository. Raises ``CommandError`` and ``NodeSilent``."""
     absent: set[str] = set()
     for first in range(0, len(pointers), BATCH_FILES):
         batch = pointers[first : first + BATCH_FILES]
-        # An upload query also reveals the files that the nodes have lost. An archived repository allows only a download query.
+        # Only an upload query reveals files lost by the nodes, but an archived repository allows only a download query.
         if (answer := _ask(url, name, "upload", batch)).ok:
             absent.update(each["oid"] for each in answer.body["objects"] if "actions" in each or "error" in each)
         elif answer.status == 403 and (answer := _ask(url, name, "download", batch)).ok:
@@ -60,7 +60,7 @@ def collect(
             Remote(source.url, quiet=True).git("lfs", "version")
     except CommandError:
         return files, "git-lfs is not installed or does not start (apt-get install git-lfs)"
-    # Let git-lfs choose first, as in a clone. Then try other servers, as the one in .lfsconfig may no longer exist.
+    # First let git-lfs pick the server, as in a clone. Then try other servers, in case the one in .lfsconfig is gone.
     named = list(dict.fromkeys(server for server in servers if server.startswith(_WEB)))
     for server in ("", _endpoint(source.url), *named[:SERVERS_MAX]):
         if lacking := [each for each in wanted if each.sha256 not in files]:
@@ -82,7 +82,7 @@ def _fetch(source: Remote, folder: Workspace, wanted: Sequence[Pointer], server:
 
 
 def _endpoint(source: str) -> str:
-    """The LFS server that belongs to a Git URL. For other protocols than HTTP, git-lfs derives the server from the URL."""
+    """Returns the LFS server for a Git URL. For protocols other than HTTP, git-lfs derives the server itself."""
     return f"{source.rstrip('/').removesuffix('.git')}.git/info/lfs" if source.startswith(_WEB) else source
 
 

@@ -26,7 +26,7 @@ class LocalRepository:
         self.path = path.absolute()
 
     def lines(self, *arguments: str, given: Iterable[str] = ()) -> Iterator[str]:
-        """Runs git with the lines ``given`` as its input, and yields the lines of its output."""
+        """Runs git with the given lines as its input, and yields the lines of its output."""
         with self.reading(*arguments, given=given) as output:
             yield from (line.removesuffix(b"\n").decode(errors="surrogateescape") for line in output)
 
@@ -41,7 +41,7 @@ class LocalRepository:
         return True
 
     def create(self, object_format: ObjectFormat) -> None:
-        """Creates an empty bare repository. git's default format depends on its version."""
+        """Creates an empty bare repository. The object format is explicit, because git's default depends on its version."""
         self.run("init", "--quiet", "--bare", "--template=", f"--object-format={object_format.value}")
 
     def object_format(self) -> ObjectFormat:

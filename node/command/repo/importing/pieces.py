@@ -23,7 +23,7 @@ from node.protocol.model.object_format import ObjectFormat, is_zero
 
 REFS_PAGE = 1000
 PACK_BYTES_MAX = 2 * 1024**3
-"""The pack size limit to assume for an older node that does not report its limit."""
+"""The default pack size limit, used if an older node does not report its own limit."""
 MARK_LEVEL = 3
 """From this cluster level on, every node refuses to serve a repository that is marked as incomplete."""
 
@@ -44,7 +44,7 @@ class Sender:
         self.changes = 0
         """The number of changes that this sender has committed."""
         self.missing_files = False
-        """Whether the pushes may point to large files that the repository lacks (L4)."""
+        """Whether the pushes may refer to large files that are missing from the repository (L4)."""
         self._url, self._name, self._output = url, name, output
         self._local = LocalRepository(git_dir)
         usual, lowest = PIECES_PREFIXES if live else INCOMPLETE_PREFIXES
@@ -53,12 +53,12 @@ class Sender:
         self._needs_mark = not live
 
     def write(self, refs: Mapping[str, str], head: str | None, *, unfinished: bool = False) -> None:
-        """Creates or moves refs. With ``unfinished``, the repository stays incomplete even if one push suffices."""
+        """Creates or moves refs. If ``unfinished`` is set, the repository stays incomplete, even after a single push."""
         if not (changed := {ref: oid for ref, oid in refs.items() if self.refs.get(ref) != oid}):
             return
         if self._needs_mark and (unfinished or may_be_split(changed)):  # even one batch is split if the nodes are slow
             self.mark()
-            changed = {ref: oid for ref, oid in changed.items() if self.refs.get(ref) != oid}  # a backup may hold the same mark
+            changed = {ref: oid for ref, oid in changed.items() if self.refs.get(ref) != oid}  # a backup may contain this mark
         tips, scratch = set(changed.values()), self._local.path / "piece.pack"
         splitter = Splitter(self._local, self.refs.values(), self.limits.get("pack_bytes_max", PACK_BYTES_MAX), scratch)
         try:
@@ -90,7 +90,7 @@ class Sender:
         self.delete([ref for ref in self.refs if ref.startswith(self._own_prefixes)])
 
     def _send_pieces(self, splitter: Splitter, tips: set[str]) -> Path:
-        """Sends all pieces but the last, and returns the last one's pack. git packs the next piece while one is sent."""
+        """Sends every piece except the last, and returns the last piece's pack. Packing overlaps with sending."""
         if self._prefix.startswith(INCOMPLETE_PREFIXES) and (level := self.limits.get("level", LOWEST)) < MARK_LEVEL:
             raise CommandError(
                 too_low(f"{self._name} is larger than pack_bytes_max, and sending it in pieces", MARK_LEVEL, level)

@@ -1,4 +1,4 @@
-"""Finds the large files that a local repository points to, in every commit of every ref. It does not need git-lfs."""
+"""Finds the large files referenced by any commit of any ref in a local repository. It does not need git-lfs."""
 
 import re
 from collections.abc import Iterable

@@ -44,7 +44,7 @@ def push(
     ``git push -o missing-files``.
 
     Raises:
-        CommandError: UNKNOWN if the refs may still be written. Any other code means that they certainly will not be.
+        CommandError: code UNKNOWN if the refs may still be written. Any other code means that they will never be written.
     """
     connection = Connection(url, SILENCE_S)
     object_format = ObjectFormat.of(next(iter(refs.values())))

@@ -1,4 +1,4 @@
-"""Writes refs in as few changes as the nodes accept: 25,000 refs at once, or fewer if the nodes are slow."""
+"""Writes refs in as few changes as possible: 25,000 refs per change, or fewer if the nodes are slow."""
 
 import re
 import time
@@ -16,7 +16,7 @@ from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 COMMANDS_BYTES_MAX = 3 * 1024**2
 """Must be less than ``Config.push_commands_bytes_max``."""
 REF_BYTES = 20
-"""An allowance for the framing of a push command, which also has a ref name and two object IDs."""
+"""The estimated framing overhead of one push command, in addition to its ref name and two object IDs."""
 SPLIT_MIN = 1000
 """A batch with at most this many refs is never split, because such a small batch cannot be the cause of a timeout."""
 TRIES = 5
@@ -92,7 +92,7 @@ def _push(url: str, attempt: Callable[[], None], output: Output, *, builds_on_ea
 
 
 def _push_patiently(attempt: Callable[[], None], output: Output, *, builds_on_earlier: bool) -> None:
-    """Runs a push, and retries it while a slow node is still writing objects that it needs from an earlier push."""
+    """Runs a push. Retries while a slow node is still writing the required objects from an earlier push."""
     give_up_at = time.monotonic() + SETTLED_S
     while True:
         try:

@@ -1,4 +1,4 @@
-"""What an import has done, and the list of omissions that is printed at the end of an import or a restore."""
+"""The result of an import, and the list of omissions printed at the end of an import or a restore."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -11,7 +11,7 @@ from node.protocol.model.names import STANDARD_NAMESPACES
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The result of an import. The comparisons use the state that the cluster reported after the last write."""
+    """The result of an import. Comparisons are based on the cluster's state after the last write."""
 
     repo_id: str
     source: str
@@ -19,17 +19,17 @@ class Report:
     created: bool
     """Whether this run created the repository, or finished an interrupted import."""
     refs: Mapping[str, str]
-    """The refs that were selected in the source, by the names that they have in the cluster."""
+    """The refs selected in the source, keyed by their names in the cluster."""
     written: int
     deleted: int
     differing: list[str]
     """The source's refs that are missing or have a different value in the cluster."""
     only_here: list[str]
     large_files: int
-    """The number of large files that the source's history points to."""
+    """The number of large files referenced in the source's history."""
     uploaded: int
     missing_files: list[str]
-    """The SHA-256 and a path of each large file that the cluster lacks."""
+    """The SHA-256 and one path of each large file missing from the cluster."""
     left_out: list[str]
     warnings: list[str]
     problem: str

@@ -46,7 +46,7 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
 
 QUICK_S, QUICK_BYTES = 5.0, 16 * 1024**2
-"""An import within these limits of read time and size, and without large files, uses one push and is not marked incomplete."""
+"""An import is quick if it has no large files and stays within these time and size limits. It needs one push and no mark."""
 UNKNOWN_TIPS_MAX = 200
 """The maximum number of refs to fetch from the cluster into the local copy. Fetching them avoids resending their history."""
 
@@ -60,7 +60,7 @@ class Job:
     skip_invalid_refs: bool = False
     missing_files: bool = False
     head: str | None = None
-    """The default branch, as a full ref name. By default it is the source's."""
+    """The default branch, as a full ref name. Defaults to the source's default branch."""
     about: str | None = None
     """This setting and the next two are applied last. ``None`` leaves a setting as it is."""
     public: bool | None = None
@@ -78,7 +78,7 @@ class _FilesMissing(CommandError):
 
 
 class _Silent(Output):
-    """Keeps a background thread from writing into git's progress line."""
+    """Discards output, so that a background thread does not garble git's progress line."""
 
     def progress(self, line: str) -> None:
         pass
@@ -88,7 +88,7 @@ class _Silent(Output):
 
 
 def import_repository(url: str, job: Job, output: Output) -> Report:
-    """Raises ``CommandError`` and ``NodeSilent``. Refs that have diverged are not an error, but a ``Report.problem``."""
+    """Raises ``CommandError`` and ``NodeSilent``. Diverged refs raise no error; they are reported in ``Report.problem``."""
     location = os.path.abspath(job.source) if os.path.exists(job.source) else job.source
     with workspace(shown(location), repository_name(job.name).key, lasting=job.update) as folder:
         return _Import(url, job, Remote(location, job.git_settings, job.quiet), folder, output).run()
@@ -103,15 +103,15 @@ class _Import:
         self._created_version: int | None = None
         """The version at which this run created the repository."""
         self._changes = 0
-        """The number of changes that this run has committed by marking the repository as incomplete and by uploading files."""
+        """The number of changes committed by this run, for the incomplete mark and for file uploads."""
         self._limits: Mapping[str, int] = {}
         self._format = ObjectFormat.SHA1
         self._sender: Sender | None = None
 
     def run(self) -> Report:
-        was_kept, self._folder.keep = self._folder.keep, True  # an earlier run's download must survive an unreachable source
+        was_kept, self._folder.keep = self._folder.keep, True  # keep an earlier download if the source is unreachable
         listing = self._source.listing()
-        selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs)  # refuses before anything is created
+        selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs)  # fails before anything is created
         head = next((ref for ref in (self._job.head, branch_in(listing)) if ref in selected.refs), None)
         if not (self._job.update and get(self._url, self._path).ok):
             self._create(head, selected.object_format)
@@ -140,7 +140,7 @@ class _Import:
             self._created_version = settled(answer, f"{self._name} was not created")["version"]
 
     def _existing_refs(self, selection: Selection, head: str | None) -> dict[str, str]:
-        """Returns the refs of a repository that existed before this run. Raises ``CommandError`` if it must be left alone."""
+        """Returns the refs of a pre-existing repository. Raises ``CommandError`` if the import must not modify it."""
         here = refs_of(self._url, self._name)
         if is_half("restore", here):
             raise CommandError(f"{self._name} is half restored; run gitquorum restore again, or import into a new name")
@@ -162,9 +162,9 @@ class _Import:
             if here and not live and not job.allow_unrelated:
                 check_same_import(self._url, self._repository, self._source.url, self._local, here)
             if job.public is False and self._created_version is None:
-                self._set({"public": False})  # before the source's private commits arrive
+                self._set({"public": False})  # do this before the source's private commits arrive
             if head is not None and head in there:
-                self._local.run("symbolic-ref", "HEAD", head)  # git-lfs reads .lfsconfig there
+                self._local.run("symbolic-ref", "HEAD", head)  # git-lfs reads .lfsconfig from HEAD
             elif there:
                 head = None
                 left_out.append("HEAD: it names no imported branch, so the node chooses the default branch")
@@ -217,7 +217,7 @@ class _Import:
             timer.join()
 
     def _mark(self) -> None:
-        """Marks the repository as incomplete. If that is refused, for example by a hook, it stays empty until refs arrive."""
+        """Marks the repository as incomplete. If the mark is refused (e.g. by a hook), the repository just looks empty."""
         empty = LocalRepository(self._folder.path / "mark.git")
         with suppress(CommandError, NodeSilent):
             empty.create(self._format)
@@ -227,8 +227,8 @@ class _Import:
         shutil.rmtree(empty.path, ignore_errors=True)
 
     def _download(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
-        """Downloads the source, and returns its refs under their names in the cluster. History that the cluster already has
-        (``here``) is fetched from the cluster, which is usually closer. If that fails, the import just transfers more data."""
+        """Downloads the source, and returns its refs under their names in the cluster. History that is already in the cluster
+        is fetched from there, as the cluster is usually closer. If that fetch fails, the import just transfers more data."""
         headers = [(f"http.{self._url}.extraHeader", f"{name}: {value}") for name, value in authorization(self._url).items()]
         cluster = Remote(clone_url(self._url, self._name), [*headers, *trust.git_settings(self._url)], quiet=True)
         if here and not self._folder.copy.exists():
@@ -308,7 +308,7 @@ class _Import:
 
     @contextmanager
     def _cleaning_up(self, *, was_empty: bool) -> Iterator[None]:
-        """After a failure, keeps the data that a rerun can use, and tells the user what was left behind."""
+        """After a failure, keeps any data that is useful for a rerun, and tells the user what remains."""
         try:
             yield
         except (CommandError, NodeSilent, OSError) as error:
@@ -338,7 +338,7 @@ class _Import:
                 self._output.warning(f"the download stays in {self._folder.path} for the next run")
 
     def _unmark(self) -> None:
-        """Clears the incomplete mark after a refused import that keeps the repository, unless any source refs have arrived."""
+        """Clears the incomplete mark after a refused import. The mark stays if any of the source's refs have been written."""
         with suppress(CommandError, NodeSilent):
             sender = Sender(self._url, self._name, self._folder.copy, _Silent(), purpose="import")
             if self._sender is None or all(ref.startswith(TEMPORARY_PREFIXES) for ref in sender.refs):

@@ -63,7 +63,7 @@ def check_related(
 def check_same_import(
     url: str, repository: RepositoryName, source: str, local: LocalRepository, here: Mapping[str, str]
 ) -> None:
-    """Raises ``CommandError`` unless the unfinished import had this source, or this source has all that has arrived."""
+    """Raises ``CommandError`` unless the unfinished import used this source, or its imported refs all exist in this source."""
     if (earlier := _source_of(url, repository)) == source_digest(source):
         return
     arrived = {oid for oid in here.values() if oid != ObjectFormat.of(oid).empty_tree}
@@ -79,13 +79,13 @@ def check_same_import(
 
 
 def _source_of(url: str, repository: RepositoryName) -> str | None:
-    """Returns the digest of the source that the repository was imported from, if its history has one."""
+    """Returns the digest of the repository's import source, if one is recorded in its history."""
     created = _changes(url, repository)[0]
     return created["requests"][0].get("import_source") if created.get("kind") == "create" else None
 
 
 def _changes(url: str, repository: RepositoryName) -> list[dict[str, Any]]:
-    """Returns the history from the creation on. A handover, or an erased repository of the same name, may precede it."""
+    """Returns the history since the repository's creation. Skips earlier handovers and any erased repository of this name."""
     path = f"{path_of(repository)}/history?limit={HISTORY_PAGE}"
     changes = all_pages(url, path, "changes", "since", "the repository exists already, and cannot be read")
     start = max((at for at, change in enumerate(changes) if change["kind"] == "create"), default=0)

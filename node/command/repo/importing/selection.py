@@ -12,7 +12,7 @@ from node.protocol.model.outpost_refs import recovered_ref
 from node.storage.git.refs import COMPONENT_BYTES_MAX, storable
 
 INTERNAL = frozenset({"pull-requests", "keep-around", "pipelines", "environments", "tmp"})
-"""Ref namespaces in which other Git hosts store internal state. An import skips them, although a push may write to them."""
+"""Ref namespaces used by other Git hosts for internal state. Imports skip them, although ordinary pushes may write to them."""
 INVALID_SHOWN = 10
 
 
@@ -21,7 +21,7 @@ class Selection:
     level: int
     refs: dict[str, str] = field(default_factory=dict)
     exclusions: list[str] = field(default_factory=list)
-    """Refspecs that keep a fetch from writing the refs with invalid names."""
+    """Refspecs that exclude refs with invalid names from a fetch."""
     left_out: list[str] = field(default_factory=list)
 
     @property

@@ -1,4 +1,4 @@
-"""Reads the repository that is imported, with stock git and this user's own settings and passwords."""
+"""Reads the source repository of an import, with stock git and the user's own settings and passwords."""
 
 import os
 import re
@@ -18,7 +18,7 @@ Settings = Sequence[tuple[str, str]]
 _LOCATIONS = frozenset(
     {"GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY", "GIT_COMMON_DIR", "GIT_NAMESPACE"}
 )
-"""These variables would make git write somewhere else. Git sets some of them for hooks."""
+"""These environment variables would redirect git to another repository. Git sets some of them when it runs hooks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ class Remote:
 
 
 def branch_in(listing: str) -> str | None:
-    """Returns the default branch in ``git ls-remote --symref`` output, if any. The fallback is a branch at HEAD's commit."""
+    """Returns the default branch from ``git ls-remote --symref`` output. Falls back to a branch that matches HEAD's commit."""
     refs, pointed = {}, None
     for line in filter(None, listing.split("\n")):
         value, _, ref = line.partition("\t")

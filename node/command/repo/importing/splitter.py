@@ -27,7 +27,7 @@ class Piece:
     pack: Path
     """The next piece overwrites this file."""
     tips: set[str]
-    """Refs to these objects keep the whole pack reachable."""
+    """The tips of the piece. Refs that point to these objects keep the whole pack reachable."""
 
 
 @dataclass(slots=True)
@@ -35,7 +35,7 @@ class _Commit:
     oid: str
     parents: list[str]
     size_bytes: int = 0
-    """The size on disk of the commit, and of the trees and files that no earlier commit has."""
+    """The on-disk size of the commit, plus the trees and files first introduced by it."""
 
 
 class _TooLarge(Exception):
@@ -44,7 +44,7 @@ class _TooLarge(Exception):
 
 class Splitter:
     def __init__(self, local: LocalRepository, held: Iterable[str], pack_bytes_max: int, scratch: Path) -> None:
-        """``held`` are the values of the destination's refs. Packs are written to the file ``scratch``."""
+        """``held`` lists the object IDs of the destination's refs. Packs are written to the ``scratch`` file."""
         self.total_bytes = 0
         """The estimated size of all pieces. It is set before the first piece is yielded."""
         self._local = local
@@ -54,10 +54,10 @@ class Splitter:
         self._piece_bytes = min(pack_bytes_max * 3 // 4, PIECE_BYTES_MAX)
         self._scratch = scratch
         self._lacking: list[_Commit] = []
-        """The commits that ``whole`` has listed. ``pieces`` reuses them, because walking a long history is slow."""
+        """The missing commits, as listed by ``whole()``. ``pieces()`` reuses the list, as walking a long history is slow."""
 
     def whole(self, tips: set[str]) -> Path | None:
-        """Returns one pack with the objects of ``tips`` that the destination lacks, or ``None`` if it would be too large."""
+        """Packs all objects that are reachable from the tips and missing at the destination. Returns ``None`` if too large."""
         if self._local.packed_bytes() > self._bytes_max:  # an estimate is cheaper than writing a pack that is too large
             self._lacking = self._commits(tips)
             if sum(commit.size_bytes for commit in self._lacking) > self._bytes_max:
@@ -65,9 +65,9 @@ class Splitter:
         return self._pack(tips)
 
     def pieces(self, tips: set[str]) -> Iterator[Piece]:
-        """Yields the pieces in order, after ``whole`` has failed for the same tips.
+        """Yields the pieces in order. Call it only after ``whole()`` has returned ``None`` for the same tips.
 
-        The caller must store the pieces in order, and move a pack before it takes the next. The last piece has no tips: it
+        The caller must store the pieces in order, and move each pack before requesting the next. The last piece has no tips: it
         holds the remaining tags, and is sent with the refs themselves.
         """
         commits = self._lacking or self._commits(tips)
@@ -100,7 +100,7 @@ class Splitter:
             yield from self._of_large_object(tips[0])
 
     def _of_large_object(self, tip: str) -> Iterator[Piece]:
-        """Splits a large commit, tag or tree, files first. A rerun builds the same temporary trees and skips stored ones."""
+        """Splits a large commit, tag or tree, sending its files first. A rerun skips the temporary trees already stored."""
         objects = self._sizes(
             self._local.lines("rev-list", "--objects", "--no-object-names", "--stdin", given=self._range([tip]))
         )

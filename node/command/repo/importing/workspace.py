@@ -1,4 +1,4 @@
-"""The folder in which an import keeps its copy of the source. The same command finds the folder again.
+"""The folder for an import's local copy of the source. Rerunning the same command uses the same folder.
 
 An interrupted import leaves the folder in TMPDIR, so that a rerun does not download the source again. ``--update`` keeps the
 folder in the user's cache, so that the next update downloads only what is new. Deleting the folder is always safe.

@@ -28,7 +28,7 @@ TIMEOUT_S = 60.0
 TRIES = 6
 PAGES_MAX = 2000
 LIMITED_S = 60.0
-"""The first wait after a rate limit response without a reset time, as GitHub recommends. Each further wait is twice as long."""
+"""The initial wait after a rate limit response that has no reset time, as GitHub recommends. The wait doubles on each retry."""
 WAIT_S_MAX = 3700.0
 """GitHub's limits are reset every hour."""
 MESSAGE_LENGTH_MAX = 300
@@ -52,7 +52,7 @@ class Response:
 
 
 class SourceApi:
-    """A thread-safe client. Setting ``stopping`` interrupts any wait with ``KeyboardInterrupt``."""
+    """A thread-safe API client. Setting the ``stopping`` event makes any wait raise ``KeyboardInterrupt``."""
 
     def __init__(self, token: str, output: Output, stopping: threading.Event) -> None:
         self.token, self._output, self._stopping = token, output, stopping
@@ -62,7 +62,7 @@ class SourceApi:
         return self._get_patiently(url, {"Accept": "application/json", **authorization}, ANSWER_BYTES_MAX)
 
     def pages(self, first: Response) -> Iterator[Response]:
-        """Yields ``first`` and the pages after it. An empty page is not the end, because Gitea filters after paging."""
+        """Yields the first page and all later pages. An empty page is not the end, because Gitea filters after paging."""
         page, seen = first, {first.url}
         while page.status == 200:
             yield page

@@ -10,7 +10,7 @@ from node.command.repo.importing.hosts.api import TOKEN_VARIABLE
 from node.command.repo.importing.hosts.listing import GITHUB, Host
 
 _TOKEN = f"""$(printf %s "${TOKEN_VARIABLE}" | LC_ALL=C tr -cd '!-~')"""
-"""Like ``clean_token``, this drops the byte order mark and the white space that a saved file adds."""
+"""Like ``clean_token``, this strips the byte order mark and whitespace that an editor may have added to a token file."""
 
 
 def git_settings(host: Host) -> list[tuple[str, str]]:

@@ -21,7 +21,7 @@ SEGMENTS_MAX = 24
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """One interpretation of the user's URL."""
+    """One possible reading of the user's URL: an API, and an owner on that API."""
 
     product: str
     web: str
@@ -31,7 +31,7 @@ class Host:
 
     @property
     def lists(self) -> tuple[str, str]:
-        """The URLs that list an organization's and a user's repositories, oldest first so that new ones do not shift pages."""
+        """The listing URLs for an organization and for a user. They sort oldest first, so new repositories shift no pages."""
         owner = quote(self.owner, safe="")
         if self.product == GITLAB:
             query = "per_page=100&order_by=id&sort=asc"
@@ -45,7 +45,7 @@ class Host:
 
 
 class Listed(msgspec.Struct, frozen=True):
-    """A repository in the list of any of the three APIs."""
+    """One repository, as listed by the GitHub, Gitea or GitLab API."""
 
     full_name: str = ""
     path_with_namespace: str = ""
@@ -66,7 +66,7 @@ class Listed(msgspec.Struct, frozen=True):
 
     @property
     def may_be_public(self) -> bool:
-        """Even a repository that is listed as public may require a sign-in, because of its owner's or the server's settings."""
+        """Whether the repository is listed as public. The owner's or the server's settings may still require a sign-in."""
         return not self.private and self.visibility in (None, "public")
 
 
@@ -96,11 +96,11 @@ def hosts_for(source: str) -> list[Host]:
 
 
 def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[Listed]]:
-    """Returns the host that knows the owner, and all of the owner's repositories that the token can see."""
+    """Returns the first host on which the owner exists, and all of the owner's repositories that are visible to the token."""
     failures = []
     for host in hosts:
         organization, user = host.lists
-        # Try the user endpoint only after a 404. After a refusal, GitHub would list only public repositories there.
+        # Try the user endpoint only after a 404. After any other error, GitHub would list only the public repositories there.
         if is_user := (first := api.get(organization)).status == 404:
             first = api.get(user)
         if first.status != 200 or not first.body.lstrip().startswith(b"["):
@@ -121,7 +121,7 @@ def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[
 def _private_on_github(api: SourceApi, host: Host, output: Output) -> Iterator[Listed]:
     """Lists a GitHub user's private repositories. GitHub shows them only in the list for the authenticated user."""
     query = "per_page=100&sort=created&direction=asc&visibility=private&affiliation=owner,collaborator"
-    if (first := api.get(f"{host.api}/user/repos?{query}")).status == 403:  # the token of an app has no account
+    if (first := api.get(f"{host.api}/user/repos?{query}")).status == 403:  # an app's token belongs to no account
         output.warning(f"only public repositories are imported, because the list of private ones answers {first.reason}")
     else:
         yield from _listed(api, first)

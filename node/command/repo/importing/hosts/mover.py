@@ -69,7 +69,7 @@ class Mover:
         return False
 
     def compare(self, move: Move) -> None:
-        """Rereads the refs of the source and the cluster. The import has already checked which large files the cluster has."""
+        """Compares the refs of the source and the cluster again. The large files were already checked during the import."""
         assert move.report is not None
         if not (found := get(self._url, path_of(repository_name(move.name)))).ok:
             raise refuse(found, "the repository cannot be compared with its source")
@@ -109,7 +109,7 @@ def _some(refs: list[str]) -> str:
 
 
 class _Named(Output):
-    """Begins each line with the repository's name. After Ctrl-C, it interrupts the import at its next progress line."""
+    """Prefixes each output line with the repository's name. After Ctrl-C, the next progress line interrupts the import."""
 
     def __init__(self, output: Output, name: str, stopping: threading.Event) -> None:
         super().__init__()

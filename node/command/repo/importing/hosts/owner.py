@@ -78,7 +78,7 @@ def _check_owner(owner: str) -> str:
 
 
 def _in_parallel(step: Callable[[Move], None], moves: list[Move], jobs: int, stopping: threading.Event) -> Iterator[Move]:
-    """Yields each move when its step has ended. After Ctrl-C, no further step begins."""
+    """Runs the step for all moves in parallel, and yields each move as it finishes. After Ctrl-C, no new step is started."""
 
     def attempt(move: Move) -> Move:
         try:
