@@ -50,7 +50,7 @@ def _http_url(value: str) -> str:
 
 
 LONG_ACCESS_AGE_S = 60.0
-"""An ``access_max_age_s`` above this value indicates that the region is meant to keep working while it is cut off."""
+"""An ``access_max_age_s`` above this value is taken as a sign that the region should keep working during a partition."""
 
 _BOUNDED = r"bounded=[0-9]{1,6}(\.[0-9]{1,3})?"
 CONSISTENCY_SCHEMAS: list[JsonValue] = [
@@ -653,7 +653,7 @@ class Config(BaseSettings):
 
     @property
     def signed_cluster(self) -> str:
-        """The cluster name used in envelopes. It differs if access is open, so open and secured nodes reject each other."""
+        """The cluster name used in envelopes. Open access changes the name, so open and secured nodes reject each other."""
         return self.cluster if self.access == "tokens" else f"{self.cluster}+open"
 
     @property
@@ -669,12 +669,12 @@ class Config(BaseSettings):
 
     @property
     def client_url(self) -> str:
-        """The HTTP URL that clients are given for this node."""
+        """This node's HTTP URL, as advertised to clients."""
         return self.public_url or self.urls[self.me]
 
     @property
     def ssh_url(self) -> str:
-        """The SSH URL that clients are given for this node, or empty if SSH is off."""
+        """This node's SSH URL, as advertised to clients. Empty if SSH is off."""
         if self.ssh_port is None or self.access == "open":
             return ""
         host = urlsplit(self.client_url).hostname or ""
@@ -683,7 +683,7 @@ class Config(BaseSettings):
 
     @property
     def timing(self) -> Timing:
-        """A raised deadline indicates slow links, on which the owner of a round also needs longer for each proposal (C11)."""
+        """A higher ``prepare_timeout_s`` implies slow links, so a round's owner also gets more time for each proposal (C11)."""
         default = Timing()
         recall_s = default.recall_s * max(1.0, self.prepare_timeout_s / default.prepare_s)
         return Timing(prepare_s=self.prepare_timeout_s, abort_s=self.abort_timeout_s, recall_s=recall_s)
@@ -696,7 +696,7 @@ def is_protected(url: str) -> bool:
 
 
 def _broker_identity(url: str, number: int) -> tuple[str | None, str | None, str]:
-    """Returns a broker URL's user, password and vhost. Errors refer to the URL by ``number``, to avoid showing it."""
+    """Returns a broker URL's user, password and vhost. Errors identify the URL by ``number``, to avoid revealing the URL."""
     parts = urlsplit(url)
     try:
         port = parts.port or 5672

@@ -1,4 +1,4 @@
-"""HTTP for pushes and uploads, with urllib3. API requests and backups use ``client``, which starts faster."""
+"""The urllib3 HTTP client for pushes and uploads. API requests and backups use the ``client`` module, which starts faster."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager

@@ -1,4 +1,4 @@
-"""Sends a write through the REST API. The exit code reports which of three outcomes it had:
+"""Sends a write through the REST API. The exit code reports the outcome:
 
 0   committed
 4   aborted: the write certainly had no effect, so try again
@@ -38,7 +38,7 @@ def write(
 
 
 def settled(answer: NodeAnswer, failed: str) -> dict[str, Any]:
-    """The body of a committed write. Raises ``CommandError`` for any other outcome."""
+    """Returns the response body if the write was committed. Raises ``CommandError`` for any other outcome."""
     body: dict[str, Any] = answer.body if isinstance(answer.body, dict) else {}
     if answer.status == 202:
         command = command_for(answer.location or str(body.get("transaction_id")))

@@ -14,7 +14,7 @@ class WriteBatch:
 
     def __init__(self) -> None:
         self.open = 0
-        """The number of writes that have no outcome yet."""
+        """The number of writes in this batch that are still pending."""
         self.released_at = 0.0
         self.released: asyncio.Event | None = None
 

@@ -1,4 +1,4 @@
-"""A dictionary of bounded size that evicts the entry that was set longest ago."""
+"""A dictionary of bounded size that evicts the least recently set entry."""
 
 from collections import OrderedDict
 from typing import TypeVar

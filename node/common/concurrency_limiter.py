@@ -2,8 +2,8 @@
 requests wait in a queue.
 
 A bounded number of requests run, and a bounded number wait for a bounded time. The rest get ``Busy`` at once and may retry. One
-repository may use only its share of both limits, so a burst on one repository leaves room for the others. Requests whose
-repository has room overtake requests whose repository is at its limit.
+repository may use only its share of both limits, so a burst on one repository leaves room for the others. If a repository is at
+its limit, requests for other repositories overtake its requests.
 
 The next turn goes to the client that holds the fewest turns, or on a tie to the longest waiter. So a build farm gets all turns
 while it is alone, but another client's request does not queue behind the whole farm. A client is identified by a short string
@@ -42,7 +42,7 @@ class ConcurrencyLimiter:
         self, what: str, *, at_once: int, at_once_each: int, waiting: int, wait_s: float, each: str = "repository"
     ) -> None:
         """One repository may run ``at_once_each`` requests and fill half of the queue. One client may fill half of the node's
-        queue, and half of each repository's queue. ``each`` names what a key stands for, if that is not a repository."""
+        queue, and half of each repository's queue. If the keys are not repositories, ``each`` is the noun for a key."""
         self._each = each
         self._what = what
         self._at_once = at_once
@@ -102,7 +102,7 @@ class ConcurrencyLimiter:
     async def _acquire(self, key: RepoId, client: str) -> None:
         self.check(key, client)
         if self._free(key):
-            # This does not jump the queue: any waiter is blocked by its own repository's share, or it would be running.
+            # This is not queue jumping: any request that still waits is blocked by its own repository's limit.
             self._enter(key, client)
             return
         waiter = _Waiter(key, client, asyncio.get_running_loop().create_future())
@@ -120,7 +120,7 @@ class ConcurrencyLimiter:
             raise
 
     def _abandon(self, waiter: _Waiter) -> None:
-        """Remove a waiter that gave up. If it got a turn at the same moment, that turn passes to the next waiter."""
+        """Removes a waiter that gave up. If that waiter was just granted a turn, the turn passes to the next waiter."""
         if waiter.turn.done() and not waiter.turn.cancelled():
             self._release(waiter.key, waiter.client)
         else:

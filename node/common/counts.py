@@ -29,7 +29,7 @@ class Histogram:
 
 
 class Load(NamedTuple):
-    """The state of one limit on concurrent work."""
+    """The current usage of one concurrency limit."""
 
     running: int
     waiting: int

@@ -16,7 +16,7 @@ class FaultPoint(Enum):
     BEFORE_DECISION = "before-decision"
     """The coordinator has counted a quorum, but has neither written nor sent its decision."""
     BEFORE_COMMIT_SENT = "before-commit-sent"
-    """The coordinator's decision has taken effect, but has not been written to disk or sent to any peer."""
+    """The coordinator's decision has taken effect, but has been neither written to disk nor sent to any peer."""
     AFTER_ACCEPT = "after-accept"
     """A voter has durably accepted the change, but has not sent its vote."""
 

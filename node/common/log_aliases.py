@@ -1,4 +1,4 @@
-"""Names that log events had in release c5eb477.
+"""The former names of log events, as of release c5eb477.
 
 Log filters match on ``event``, and a line has only one such field. So a renamed event is logged a second time under its former
 name, with the current name in ``alias_of``. All of these events are rare or throttled.

@@ -69,7 +69,7 @@ def configure(level: str = "info", file: Path | None = None) -> None:
 
 
 def _render(logger: object, method: str, line: EventDict) -> str:
-    """Renders a log line. A renamed event is logged under both names. ``alias`` gives the old name of a merged event."""
+    """Renders a log line. A renamed event is logged under both names. For a merged event, ``alias`` is its old name."""
     alias = line.pop("alias", None) or former_name(str(line["event"]))
     lines = [line, {**line, "event": alias, "alias_of": line["event"]}] if alias else [line]
     return "\n".join(str(_json(logger, method, each)) for each in lines)
@@ -82,7 +82,7 @@ def _note_fault(logger: object, method: str, line: EventDict) -> EventDict:
 
 
 class Throttle:
-    """Admits ``LINES_PER_S`` lines of one kind per second, and then logs how many were dropped."""
+    """Allows ``LINES_PER_S`` log lines of one kind per second, and then logs the number of dropped lines."""
 
     def __init__(self, kind: str) -> None:
         self._kind = kind
@@ -105,7 +105,7 @@ class Throttle:
 
 
 class _Output:
-    """Unbuffered standard error. With a buffer, a full disk could leave half a line to be written later."""
+    """Unbuffered standard error. A buffer could retain half a line while the disk is full, and write it later."""
 
     def __init__(self, file: Path | None) -> None:
         self._file = file

@@ -1,4 +1,4 @@
-"""Keeps work that grows with its input off the event loop."""
+"""Moves work on large inputs off the event loop."""
 
 import asyncio
 from collections.abc import Callable, Sized
@@ -10,5 +10,5 @@ T = TypeVar("T")
 
 
 async def offloaded(items: Sized, work: Callable[[], T]) -> T:
-    """Runs ``work`` in a thread, unless there are so few ``items`` that the thread would cost more than the work."""
+    """Runs ``work`` in a thread, or inline if ``items`` is so short that the thread would cost more than the work."""
     return work() if len(items) <= INLINE_MAX else await asyncio.to_thread(work)

@@ -1,4 +1,4 @@
-"""Background tasks: ``Supervisor`` restarts tasks that fail, ``Tasks`` ends all tasks of one owner.
+"""Background tasks: ``Supervisor`` restarts failed tasks, and ``Tasks`` cancels all tasks of one owner together.
 
 An unsupervised task dies silently at its first unexpected exception, and its work (such as failure detection or the scrub)
 stops until the node restarts. ``Supervisor`` restarts the task after a pause, logs the traceback (rate-limited), and reports
@@ -17,7 +17,7 @@ from node.ports.system import Clock
 PAUSE_S = 1.0
 """Pause before a failed task is started again."""
 LOG_EVERY_S = 60.0
-"""A task's traceback is logged at most once in this time. All failures are counted."""
+"""The minimum interval between two logged tracebacks of a task. Failures in between are still counted."""
 SHOWN_S = 60.0
 """/health shows a failure for this long, so a recurring failure stays visible."""
 
@@ -33,7 +33,7 @@ class _Fault:
 
 
 class Supervisor:
-    """The permanent tasks of one node, and which of them failed recently."""
+    """Runs a node's permanent tasks, and tracks their recent failures."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -70,7 +70,7 @@ class Supervisor:
 
 
 class Tasks:
-    """A set of tasks that one owner cancels together. Their exceptions are logged, so that they do not go unnoticed."""
+    """A group of tasks that are cancelled together. Their exceptions are logged, so that no failure goes unnoticed."""
 
     def __init__(self, **about: object) -> None:
         """``about`` holds extra fields for the log lines."""

@@ -23,7 +23,7 @@ Row = tuple[str, str, str, str]
 
 
 class Step(NamedTuple):
-    """A phase of a transaction. If ``vote`` is set, it is one voter's part of ``prepare``. ``at_ms`` is the start time."""
+    """A transaction phase that starts at ``at_ms``. If ``vote`` is set, the step is one voter's part of the prepare phase."""
 
     name: str
     at_ms: float
@@ -67,8 +67,8 @@ def _own_and_peers(body: Body) -> tuple[list[Body], list[Body]]:
 
 
 def _coordinator(body: Body) -> str:
-    """Returns the node that timed the votes, whose own vote has no transit time. After a hand-off, this is the owner of the
-    round instead of the node that received the push (C9)."""
+    """Returns the node that timed the votes. That node's own vote has no transit time. After a hand-off, the round's owner
+    times the votes, instead of the node that received the push (C9)."""
     local = [v["node_id"] for v in body.get("votes", ()) if v.get("after_ms") is not None and v["after_ms"] == v["held_ms"]]
     return str(local[0] if len(local) == 1 else body["node_id"])
 

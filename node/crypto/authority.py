@@ -89,7 +89,7 @@ def read_authorities(folder: Path) -> list[Authority]:
 
 
 def write_authorities(authorities: Sequence[Authority], certificate_file: Path, key_file: Path, *, switch: bool) -> None:
-    """Installs these authorities on a node, and renews the node's certificate if none of them issued it.
+    """Installs these authorities on a node. Renews the node's certificate unless one of these authorities issued it.
 
     With ``switch``, only the last authority counts as a valid issuer. ``ca.pem`` is written after all files that
     depend on it, so an interrupted call is detected as incomplete. Raises ``KeyRefused`` and ``OSError``.
@@ -119,7 +119,7 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
 
 
 def _read_keys(folder: Path) -> bytes:
-    """Returns the CA's private keys, if any. A node does not need them to serve, and the Helm chart does not provide them."""
+    """Returns the CA's private keys, if present. A node can run without these keys, and the Helm chart omits them."""
     try:
         return b"".join(map(private_pem, _keys_in(read_text(folder / CA_KEY, errors="replace").encode())))
     except (OSError, ValueError):

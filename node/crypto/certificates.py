@@ -11,7 +11,7 @@ AUTHORITY_NAME = "gitquorum CA"
 
 
 def issued_by_cluster(certificate: bytes) -> bool:
-    """Whether a PEM certificate's issuer is a CA that ``gitquorum init`` created."""
+    """Whether a PEM certificate was issued by a CA created by ``gitquorum init``."""
     try:
         return x509.load_pem_x509_certificate(certificate).issuer.rfc4514_string().startswith(f"CN={AUTHORITY_NAME} ")
     except ValueError:

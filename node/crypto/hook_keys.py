@@ -1,6 +1,6 @@
 """The key from which webhook secrets are derived. During a rotation, the new key is stored in a second file.
 
-A secret that a caller chose cannot be derived, so it is encrypted with a *storage key* that is derived from the webhook key.
+A caller-supplied secret cannot be derived, so it is encrypted with a *storage key* that is derived from the webhook key.
 Every new webhook key ends with the storage keys of its predecessors. The newest key therefore decrypts the secrets in all
 records and backups, and a rotation rewrites no record. A retired key cannot decrypt the secrets that were stored later.
 """
@@ -33,7 +33,7 @@ class HookKeys:
         self._keys = read_hook_keys(path)
 
     def current(self) -> tuple[bytes, ...]:
-        """Rereads the files if they have changed. If they are unusable, the previous keys stay in use."""
+        """Returns the keys, rereading the files if they have changed. If the files are invalid, returns the previous keys."""
         if (seen := self._state()) != self._seen:
             self._seen = seen
             try:
@@ -76,13 +76,13 @@ def successor_of(path: Path) -> Path:
 
 
 def read_hook_keys(path: Path) -> tuple[bytes, ...]:
-    """The key, and its successor if there is one. Raises ``KeyRefused``."""
+    """Returns the current key, followed by the new key during a rotation. Raises ``KeyRefused``."""
     files = (path, successor_of(path)) if successor_of(path).exists() else (path,)
     return tuple(dict.fromkeys(map(read_hook_key, files)))
 
 
 def write_hook_keys(path: Path, keys: Sequence[bytes]) -> None:
-    """Writes the keys. An interrupted write never loses a key or pairs one with an abandoned new key. Raises ``OSError``."""
+    """Writes the keys. A crash never loses a key, or pairs a key with a stale successor file. Raises ``OSError``."""
     successor = successor_of(path)
     if successor.exists() and successor.read_bytes().strip() not in keys:
         remove_file(successor)

@@ -33,7 +33,7 @@ _ADVICE = "copy it from another node; if none has one, make it: gitquorum ssh ro
 class HostKey(NamedTuple):
     private: str
     public: str
-    """The public key, as it follows the host name in ``known_hosts``."""
+    """The public key, in the format used after the host name in ``known_hosts``."""
 
 
 def new_host_keys() -> tuple[HostKey, ...]:
@@ -69,9 +69,9 @@ class HostKeys:
     def __init__(self, path: Path) -> None:
         """Raises ``KeyRefused``."""
         self.peers: dict[NodeId, tuple[str, ...]] = {}
-        """The fingerprints that each peer last reported. A peer without SSH reports none."""
+        """The host key fingerprints last reported by each peer. A peer without SSH reports no fingerprints."""
         self.refusal = ""
-        """Why the key file cannot be loaded. Until it can, the previous keys stay in use."""
+        """Why the key file cannot be loaded. The previous keys stay in use until the file is fixed."""
         self._path = path
         self._seen = state_of(path)
         self._install(read_host_keys(path))

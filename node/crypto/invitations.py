@@ -1,4 +1,4 @@
-"""How a new machine and the node that invited it authenticate each other, over a connection that neither trusts.
+"""Mutual authentication between a new machine and the inviting node, over an untrusted connection.
 
 The invitation holds a one-time key and the inviter's public keys. The machine signs its new public key with the one-time key.
 The inviter answers with the cluster's settings and shared keys, encrypted to the new key (a libsodium sealed box) and
@@ -39,7 +39,7 @@ class JoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Welcome(msgspec.Struct, frozen=True):
-    """What the new machine needs to run a node."""
+    """The settings and keys that the new machine needs to run a node."""
 
     settings: dict[str, Any]
     files: dict[str, bytes]
@@ -51,7 +51,7 @@ class Welcome(msgspec.Struct, frozen=True):
 
 
 class InvitationText(msgspec.Struct, frozen=True, array_like=True):
-    """The invitation that ``node add`` prints. It must be kept secret until it is used or expires."""
+    """The invitation that ``node add`` prints. The invitation must stay secret until it is used or has expired."""
 
     node_id: str
     inviter_url: str

@@ -56,7 +56,7 @@ class KeyAnswer(msgspec.Struct, frozen=True):
     public_key: str
     """The key to encrypt changes to."""
     key_file: tuple[int, int, int] | None
-    """The ``state_of`` value of the node's private key file. It distinguishes the node's folder from a copy of that folder."""
+    """The ``state_of`` result for the node's private key file, used to tell the node's real folder from a copy."""
     members: dict[str, Address]
     """The list of members, confirmed by a majority after the request arrived."""
 

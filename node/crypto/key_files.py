@@ -1,4 +1,4 @@
-"""Replaces key files while a node runs, and notices that they were replaced."""
+"""Replaces key files while a node runs, and detects such replacements."""
 
 import os
 from contextlib import suppress
@@ -9,7 +9,7 @@ def replace_file(path: Path, content: bytes, *, public: bool = False, like: Path
     """Writes a file atomically and durably. An up-to-date file is not rewritten, so its folder may be read-only.
 
     Only the owner can read the file, except that a ``public`` file keeps its mode. An existing file keeps its owner. A new file
-    gets the owner of ``like`` if that is given, or the owner of its folder. Raises ``OSError``.
+    gets the same owner as the path ``like``, or by default the same owner as its folder. Raises ``OSError``.
     """
     before = (path if path.exists() else like or path.parent).stat()
     mode = before.st_mode & 0o666 if public and path.exists() else 0o600
@@ -37,7 +37,7 @@ def remove_file(path: Path) -> None:
 
 
 def state_of(path: Path) -> tuple[int, int, int] | None:
-    """Returns a value that changes whenever the file, its owner or its mode changes, so a key is reread after ``chown``."""
+    """Returns a value that changes with the file's content, owner or mode, so that a key is also reread after ``chown``."""
     try:
         found = os.stat(path)
     except OSError:

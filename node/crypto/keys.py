@@ -115,8 +115,8 @@ def read_private(path: Path) -> Ed25519PrivateKey:
 def read_hook_key(path: Path) -> bytes:
     """Reads the key from which webhook secrets are derived. Raises ``KeyRefused``.
 
-    The file is not decoded: a byte order mark is part of the key, and dropping it would invalidate the secrets that receivers
-    hold. ``gitquorum doctor`` reports nodes whose keys differ for that reason.
+    The file is not decoded: a byte order mark is part of the key, and dropping it would invalidate the receivers' secrets.
+    ``gitquorum doctor`` reports nodes whose keys differ for that reason.
     """
     advice = f"copy it from another node; if none has one, make it: (umask 077; openssl rand -hex 32 > {path})"
     key = read_secret(path, advice).strip()

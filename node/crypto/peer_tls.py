@@ -35,7 +35,7 @@ class PeerTls:
         self._context = lru_cache(CONTEXTS_MAX)(self._build)
 
     def client(self, peer: NodeId) -> ssl.SSLContext:
-        """Returns a client context that accepts only that node."""
+        """Returns a client TLS context that accepts only the given peer."""
         return self._context(frozenset(self._keys().get(peer, ())), server=False)
 
     def server(self) -> ssl.SSLContext:
@@ -57,7 +57,7 @@ class PeerTls:
         return context
 
     def _anchor(self, text: str) -> bytes:
-        """Wraps a key in a certificate, because OpenSSL can trust only certificates. It does not matter who signs it."""
+        """Wraps a key in a certificate, because OpenSSL can trust only certificates. The signer is irrelevant."""
         key = Ed25519PublicKey.from_public_bytes(b64decode(text))
         unsigned = draft(_name(key), key, common_name("gitquorum node list"), 3650, ca=True)
         return unsigned.sign(self._key, None).public_bytes(Encoding.DER)

@@ -1,4 +1,4 @@
-"""The keys that all nodes share, as one node stores them: the cluster's CA, the webhook key and the SSH host keys.
+"""A node's copy of the keys shared by all nodes: the cluster's CA, the webhook key and the SSH host keys.
 
 A node has one key of each kind, or two during a rotation: the old key, followed by the new one. The files are the only state of
 a rotation, so any step can be repeated. Both the command and a running node change the files through ``KeyFiles``.
@@ -37,7 +37,7 @@ class SharedKey(msgspec.Struct, frozen=True):
 
 
 class Holding(msgspec.Struct, frozen=True):
-    """The keys of one kind that one node stores."""
+    """A node's stored keys of one kind (CA, webhook or SSH)."""
 
     keys: tuple[SharedKey, ...] = ()
     """Empty if the file is missing or damaged."""
@@ -92,7 +92,7 @@ class KeyFiles:
         return self.hook_key if kind == "hook" else self.ssh_host_keys
 
     def read(self) -> dict[Kind, Holding]:
-        """Reads the keys. Omits the CA unless the cluster issued the node's certificate: an operator's CA is never shared."""
+        """Reads the keys. Includes the CA only if the cluster issued the node's certificate: an external CA is never shared."""
         try:
             has_ca = self.tls is not None and issued_by_cluster(self.tls[0].read_bytes())
         except OSError:

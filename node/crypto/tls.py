@@ -26,7 +26,7 @@ POLL_S = 1.0
 """The minimum interval between checks of the files."""
 
 NO_CHECK_TIME = 0x200000
-"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which Python has no name for."""
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME. Python does not define this constant."""
 
 log = structlog.get_logger(__name__)
 
@@ -61,13 +61,13 @@ class ServerCertificate:
 
     @property
     def ends_at(self) -> datetime:
-        """The expiry time of the certificate that the next connection will use."""
+        """The expiry time of the certificate used for new connections."""
         self._reload_if_changed()
         return self._ends_at
 
     @property
     def problem(self) -> str:
-        """Describes what the operator must soon do about the certificate. Returns an empty string if no action is needed."""
+        """Describes any certificate problem that the operator must fix soon. Returns an empty string if there is none."""
         self._reload_if_changed()
         if self._refusal:
             return f"{self._refusal}; the old certificate is still in use"
@@ -78,7 +78,7 @@ class ServerCertificate:
 
     @property
     def expired(self) -> bool:
-        """Whether the certificate has expired. Clients then refuse it, but other nodes do not."""
+        """Whether the certificate has expired. Clients reject an expired certificate, but other nodes accept it."""
         return self.ends_at <= datetime.now(UTC)
 
     def _reload_if_changed(self) -> None:
@@ -125,7 +125,7 @@ class ServerCertificate:
 
 @contextmanager
 def _for_openssl(path: Path) -> Iterator[Path]:
-    """Yields a path that ``ssl`` can read. A file that needs decoding is piped, so that no key is copied to disk."""
+    """Yields a path that ``ssl`` can read. A file that needs decoding is served through a pipe, so no key is copied to disk."""
     content = read_text(path, errors="replace").encode()
     if content == path.read_bytes().replace(b"\r\n", b"\n"):
         yield path

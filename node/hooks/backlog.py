@@ -1,4 +1,4 @@
-"""The repositories with undelivered events for one hook, and their order. Callers pass in the time; there is no I/O.
+"""One hook's queue of repositories with undelivered events. This module does no I/O, and callers pass in the time.
 
 A repository is queued once, however often it is pushed to. After a failure, its delivery pauses for 1/30 of the time since the
 failures began. If several repositories fail and none succeeds, the receiver is considered down. The whole hook then pauses in
@@ -17,7 +17,7 @@ from node.protocol.model.ids import RepoId
 
 AT_ONCE = 4
 PAUSE_S, PAUSE_S_MAX = 1.0, 600.0
-"""``PAUSE_S`` also applies after a success, so a receiver that pushes on every event triggers at most one event per second."""
+"""``PAUSE_S`` also follows a success. If a receiver reacts to each event with a push, the loop runs at most once a second."""
 PAUSE_SHARE = 1 / 30
 
 
@@ -48,7 +48,7 @@ class Waiting:
 
 
 class Backlog:
-    """One hook's queue on one node. A repository is queued on all its voters, because any voter may have to send its event."""
+    """One hook's queue on one node. Every voter of a repository queues it, because any voter may have to send the event."""
 
     def __init__(self, name: str, hook: Hook) -> None:
         self.name, self.hook, self.id = name, hook, id_of(name, hook)
@@ -56,7 +56,7 @@ class Backlog:
         """The queued repositories, oldest first."""
         self.sending: set[RepoId] = set()
         self.turns: deque[tuple[RepoId, int]] = deque()
-        """The repositories whose events may be sent now, each with the version to send up to."""
+        """The repositories whose events may be sent now, each paired with the last version to report."""
         self.trouble = ""
         """Why the last event failed. Cleared once events of the failing repository have been handled."""
         self.pause = HookPause(self.id)
@@ -87,7 +87,7 @@ class Backlog:
         self.waiting.setdefault(repository, Waiting(version, now)).version = version
 
     def forget(self, repository: RepoId) -> None:
-        """Drops a repository that has moved to other nodes."""
+        """Removes a repository from the queue after it has moved to other nodes."""
         if self.waiting.pop(repository, None) and repository == self._troubled:
             self.trouble = ""
 
@@ -101,8 +101,8 @@ class Backlog:
             self.trouble = ""
 
     def due(self, mine: Callable[[RepoId], bool], now: float, limit: int) -> list[tuple[RepoId, int]]:
-        """Returns the repositories, among the next ``limit``, whose events this node should send now. Repositories without a
-        failure come first, followed by those whose last failure is the oldest."""
+        """Examines the next ``limit`` repositories, and returns the ones that are due for delivery by this node. Repositories
+        without a failure come first. The rest are ordered by their last failure, oldest first."""
         self._resting = {repository: until for repository, until in self._resting.items() if until > now}
         away = self._failing if self._away else None
         if away and (self.sending or now < away.last_at + PAUSE_S):

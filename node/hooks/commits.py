@@ -33,7 +33,7 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class Added:
-    """All new commits, oldest first. The list is never partial, which would mislead path filters; it is empty instead."""
+    """All new commits, oldest first. An incomplete list would mislead path filters, so an empty list is used in that case."""
 
     commits: Sequence[Commit] = ()
     head: Commit | None = None
@@ -41,7 +41,7 @@ class Added:
 
 
 async def added(reader: ObjectReader, name: str, old: Oid, new: Oid, base: Oid) -> Added:
-    """Returns the commits that an update added. For a new ref, the receiver is assumed to know ``base`` already."""
+    """Returns the commits added by a ref update. For a new ref, commits reachable from ``base`` do not count as added."""
     if new == ZERO_OID:
         return Added()
     commits = await _log(reader, name, Log(new, base if old == ZERO_OID else old, COMMITS_MAX + 1, _FORMAT, paths=True))

@@ -1,4 +1,4 @@
-"""Delivers one webhook event: checks that the hook may receive it, then builds, signs and sends it.
+"""Delivers one webhook event: checks the hook's access rights, and then builds, signs and sends the event.
 
 Only ``_post`` contacts a receiver, and it checks ``hook_targets`` each time.
 """
@@ -38,7 +38,7 @@ DELIVERED_MAX = 10_000
 
 
 class AccessRecords(Protocol):
-    """The part of ``service/access/authorizer.py`` that webhooks use. That module is in a higher layer."""
+    """The methods of ``service/access/authorizer.py`` that webhooks need. That module belongs to a higher layer."""
 
     snapshot: Snapshot
 
@@ -82,14 +82,14 @@ class Delivery:
         self._edges = edges
         self._reader = Reader(env, cluster)
         self._delivered = BoundedDict[tuple[str, str], None](DELIVERED_MAX)
-        """Recently delivered GitHub events, by hook. When one ref of a push is retried, the other refs are not sent again."""
+        """Recently delivered GitHub events, by hook. Prevents resending all refs of a push when only one ref needs a retry."""
 
     @property
     def key_fingerprint(self) -> str:
         return fingerprint(self._edges.keys()[0])
 
     def secret(self, name: str, hook: Hook) -> str:
-        """Returns the hook's secret. During a rotation, a derived secret is the new one, except in GitHub's format."""
+        """Returns the hook's secret. During a rotation, GitHub-format hooks derive it from the old key, others from the new."""
         if hook.secret:
             return decrypt_secret(hook.secret, self._edges.keys()) or ""
         return signatures.secret_of(self._edges.keys()[0 if hook.format == "github" else -1], id_of(name, hook))
@@ -115,9 +115,9 @@ class Delivery:
     async def deliver(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> DeliveryResult | None:
         """Sends the changes after version ``taken`` (0 means since the hook's creation). Returns ``None`` if there are none.
 
-        The caller has read the access rights from a majority after this node reached ``version``. This method then reads the
-        repository from a majority. If the repository was not deleted in between, the rights apply to it, and not to an earlier
-        or later repository with the same name.
+        The caller must have read the access rights from a majority after this node reached ``version``. This method then reads
+        the repository from a majority. If the repository was not deleted between the two reads, the rights apply to this
+        repository, and not to an earlier or later one with the same name.
 
         Raises:
             Superseded, NodeError: nothing was sent.
@@ -151,7 +151,7 @@ class Delivery:
             raise Superseded
         if not moved.is_event or not self._may_read(hook, repository):
             return None
-        if not replace(moved, changes_left_out=0).is_event and moved.exists:  # a long run of statuses is no event
+        if not replace(moved, changes_left_out=0).is_event and moved.exists:  # status changes alone are not reported
             return DeliveryResult(Reception(204, "there was nothing to send"), version - moved.changes_left_out)
         if hook.format == "github":  # this format cannot flag omitted changes, so they are sent later
             return DeliveryResult(await self._send_each_ref(name, hook, register, moved), version - moved.changes_left_out)
@@ -185,10 +185,10 @@ class Delivery:
         return not moved.exists or bool(moved.changes_left_out)
 
     def _is_foreign(self, hook: Hook, repository: RepoId, has_heard: bool, previous: str) -> bool:
-        """Whether the hook must not hear of the pushes that the repository received under an earlier name.
+        """Whether the pushes made under the repository's previous name must be hidden from the hook.
 
-        A rename rewrites the hooks that name the repository. Such a hook counts as having followed the repository if the owner
-        is the same, if the hook has had an event for the repository, or if its creator may read the earlier owner's names.
+        A rename updates the hooks that list the repository by name. Such a hook may see the earlier pushes if the owner is
+        unchanged, if the hook has had an event for the repository, or if its creator may read the old owner's repositories.
         """
         name, owner = self._cluster.catalog.name_of(repository).lower(), previous.lower().partition("/")[0]
         if name.startswith(f"{owner}/") or not set(hook.repos).isdisjoint(patterns_of(previous.lower())):

@@ -15,12 +15,12 @@ from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.object_format import ObjectFormat
 
 CHANGES_MAX, UPDATES_MAX = 1000, 100_000
-"""How much history is read for one event."""
+"""Limits on the amount of history that is read for one event."""
 NAMES_MAX = 100
 """The maximum number of refs, and of accounts, that an event lists."""
 PAGE = 64
 DISORDER_MS = 600_000
-"""How much earlier a change's request time may be than the previous change's, due to a large push or a slow clock."""
+"""How far request times in history may be out of order. A large push or a slow clock can cause such disorder."""
 
 
 @dataclass(slots=True)
@@ -67,15 +67,15 @@ class Movement:
                 self.last[update.ref] = pushed
 
     def _label(self, event: Event) -> None:
-        """Applies a change's label, such as ``trashed``. Ignores ``erased``, as the deletion that follows it is reported."""
+        """Applies a change's label, such as ``trashed``. Ignores ``erased``, because the subsequent deletion is reported."""
         if event.action == "trashed":
             self.exists, self.trashed = False, True
         elif event.action != "erased":
             self.exists, self.created, self.previous = True, True, self.previous or event.previous
 
     def body(self, repository: RepoId, name: str, node_url: str, ref_count: int, object_format: ObjectFormat) -> bytes:
-        """Returns the event as JSON. If changes were left out, no refs are listed, because their final values are unknown.
-        Nor are refs listed after a rename or an undelete, because all ``ref_count`` refs are then new under this name."""
+        """Returns the event as JSON. If changes were left out, no refs are listed, because their final values are unknown. Refs
+        are also omitted after a rename or an undelete, because every ref would count as new."""
         listed = [] if self.changes_left_out or self.previous else sorted(self.refs)[:NAMES_MAX]
         spelled = object_format.spelled
         data = {
@@ -104,8 +104,8 @@ class EventHistory:
         self._repository = repository
 
     async def version_at(self, at_ms: int, newest: int) -> int:
-        """Returns the version before the first change requested at or after this time. Timestamps in history are not strictly
-        ordered, so this also reads the page before the version that the search finds."""
+        """Returns the last version before any change requested at or after ``at_ms``. Timestamps in history are not strictly
+        ordered, so the page of history before the search result is checked too."""
         early = await self._search(at_ms - DISORDER_MS, newest)
         found = newest if early == newest else await self._search(at_ms, newest)
         async for change in self._changes(max(early, found - PAGE), found):
@@ -123,7 +123,7 @@ class EventHistory:
         return low
 
     async def arrival(self, start: int, end: int, is_foreign: Callable[[str], bool]) -> int:
-        """Returns the version before the last rename from a foreign name, or ``start`` if there is no such rename."""
+        """Returns the version before the last rename whose old name satisfies ``is_foreign``. Falls back to ``start``."""
         async for change in self._changes(start, end):
             if (label := change.requests[0].label) and is_foreign(Event.of(label.text).previous):
                 start = change.base.version

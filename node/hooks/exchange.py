@@ -1,4 +1,4 @@
-"""Fetches the hooks' delivery progress from other nodes. Nodes of older versions are skipped: they would refuse the query."""
+"""Fetches the hooks' delivery progress from other nodes. Skips nodes that are too old to support the query."""
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable
@@ -19,13 +19,13 @@ log = structlog.get_logger()
 
 
 class Exchange:
-    """Reads each peer's new marks, continuing from the last mark that was read."""
+    """Fetches new delivery marks from each peer, resuming where the previous fetch ended."""
 
     def __init__(self, peers: Peers, merge: Callable[[Iterable[HookMark]], None], pause: Callable[[HookPause], None]) -> None:
         self.versions: dict[NodeId, str] = {}
         """The software version that each peer last reported. Releases without webhooks report no version."""
         self.troubles: dict[NodeId, dict[str, str]] = {}
-        """The reason why each hook's events fail, for each peer that answered the last query."""
+        """Maps each peer that answered the last query to its failing hooks and their error messages."""
         self._peers = peers
         self._merge = merge
         self._pause = pause
@@ -42,11 +42,11 @@ class Exchange:
             raise RecordRefused(f"all nodes must run a version that supports webhooks: start or upgrade {', '.join(missing)}")
 
     def begin_again(self) -> None:
-        """Rereads all marks from the start, because earlier reads ignored the marks of hooks that were unknown at the time."""
+        """Rereads all marks from the start. Needed after adding a hook, because marks of unknown hooks are discarded."""
         self._next.clear()
 
     async def fetch_marks(self, peers: Collection[NodeId], hooks: str) -> set[NodeId]:
-        """Returns the peers that answered and know the same hooks. A restarted peer is excluded until its marks are loaded."""
+        """Returns the peers that answered and have the same hooks. Excludes a restarted peer until it has loaded its marks."""
         self.troubles = {peer: troubles for peer, troubles in self.troubles.items() if peer in peers}
         pages = await asyncio.gather(*map(self._fetch, peers))
         return {peer for peer, page in zip(peers, pages, strict=True) if page and page.hooks == hooks}

@@ -1,5 +1,5 @@
-"""GitHub's ``push`` and ``ping`` events. They include the fields of features that gitquorum lacks, because strictly typed
-receivers require those fields. The counts in those fields are zero, and their URLs say that the feature is not offered."""
+"""GitHub's ``push`` and ``ping`` events. Strictly typed receivers require every field, so the events also have fields for
+features that gitquorum lacks. In those fields, counts are zero and URLs report that the feature is unavailable."""
 
 import hmac
 import re
@@ -20,7 +20,7 @@ Json = dict[str, Any]
 
 
 def _links(templates: str) -> dict[str, str]:
-    """Maps the fields to the templates that begin with the field's name."""
+    """Keys each URI template by its field name: the template's first path segment, followed by ``_url``."""
     return {f"{re.split('[/{]', template)[0]}_url": template for template in templates.split()}
 
 
@@ -48,7 +48,7 @@ _FEATURES = "fork has_discussions has_downloads has_issues has_pages has_project
 
 
 def headers_of(secret: str, hook: str, kind: str, event: str, body: bytes) -> dict[str, str]:
-    """Returns GitHub's headers, signed with the secret's text as the key. An ``event`` keeps its delivery ID when resent."""
+    """Returns GitHub's webhook headers. The signing key is the secret's text. A resent event keeps its delivery ID."""
     key = secret.encode()
     return {
         "User-Agent": "GitHub-Hookshot/gitquorum",
@@ -63,7 +63,7 @@ def headers_of(secret: str, hook: str, kind: str, event: str, body: bytes) -> di
 def push(
     repository: Json, sender: Json, ref: RefName, old: Oid, new: Oid, added: Added, base: Oid, base_ref: RefName | None
 ) -> Json:
-    """``base`` is the default branch's commit, or ``ZERO_OID``. ``base_ref`` is the branch whose tip a tag points to."""
+    """``base`` is the default branch's commit, or ``ZERO_OID``. For a tag, ``base_ref`` is the branch at the same commit."""
     url = repository["html_url"]
     before, after = RefUpdate(ref, old, new).spelled
     return {
@@ -84,7 +84,7 @@ def push(
 
 
 def branches_by_tip(register: Register) -> dict[str, RefName]:
-    """Maps commits to the branches that point to them. The default branch takes precedence, then the first by name."""
+    """Maps each branch tip to its branch. If branches share a tip, prefers the default branch, and then the first by name."""
     names = (ref for ref in register.refs if ref.startswith("refs/heads/"))
     return {register.refs[ref].oid: ref for ref in sorted(names, key=lambda ref: (ref != register.head, ref), reverse=True)}
 
@@ -131,7 +131,7 @@ def repository(config: Config, key: str, name: str, head: RefName, access: Snaps
 
 
 def user(config: Config, login: str) -> Json:
-    """The links of a repository's token, such as ``acme/web/ci``, lead to the repository's owner."""
+    """Describes a user. For a repository token, such as ``acme/web/ci``, the URLs point to the repository's owner."""
     owner = login.partition("/")[0]
     api = f"{config.client_url}/api/v3/users/{owner}"
     return {
@@ -150,12 +150,12 @@ def user(config: Config, login: str) -> Json:
 
 
 def organization(config: Config, login: str) -> Json:
-    """The node ID contains the name, because a name can own repositories without having a record."""
+    """The ``node_id`` field encodes the name, because an organization can own repositories without having a record."""
     return user(config, login) | {"type": "Organization", "node_id": f"O_{login.lower()}"}
 
 
 def owner(config: Config, login: str, access: Snapshot) -> Json:
-    """Every owner that is not an account is an organization. If told that the owner is a user, gh uses the caller's account."""
+    """Describes any owner without an account as an organization. For a user, gh would substitute the caller's account."""
     return user(config, login) if access.user(login.lower()) else organization(config, login)
 
 

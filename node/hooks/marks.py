@@ -29,7 +29,7 @@ class Marks:
         self._file = file
         self._hooks: Collection[str] = ()
         self._marks: dict[tuple[str, RepoId], tuple[int, HookMark]] = {}
-        """Each mark with the sequence number of its last change, ordered by that number."""
+        """The marks, each paired with the sequence number of its last change, and sorted by that number."""
         self._run = secrets.token_hex(8)
         """Identifies this process, because sequence numbers are not valid across restarts."""
         self._number = self._saved = 0
@@ -61,7 +61,7 @@ class Marks:
         return HookMarkPage(self._run, reached, tuple(mark for _, mark in found), len(newer) > PAGE, self.hooks_digest)
 
     async def keep(self, hooks: Collection[str]) -> None:
-        """Sets the current hooks, drops the marks of all others, and loads the stored marks."""
+        """Sets the current hooks, drops the marks of all other hooks, and loads the stored marks."""
         self._hooks = hooks
         self._marks = {key: found for key, found in self._marks.items() if key[0] in hooks}
         try:
@@ -88,7 +88,7 @@ class Marks:
         return list(takewhile(lambda found: found[0] > number, reversed(self._marks.values())))[::-1]
 
     def _failed(self, error: StorageError) -> None:
-        """Makes the next save write all marks, because the file may have been replaced by then."""
+        """Forces the next save to write all marks, because the file may be replaced before that save."""
         if not self._failing:
             log.warning("hook marks not stored", reason=str(error))
         self._saved, self._failing = 0, True

@@ -69,7 +69,7 @@ class HttpReceivers:
 
 
 def _retry_after_s(headers: Mapping[str, str]) -> float:
-    """Parses ``Retry-After`` (RFC 9110, 10.2.3): seconds, or a date by the receiver's clock. Returns 0 if absent or invalid."""
+    """Parses ``Retry-After`` (RFC 9110, 10.2.3) as seconds, or as a date on the receiver's clock. Returns 0 if unusable."""
     value = headers.get("Retry-After", "").strip()
     if value.isascii() and value.isdigit():
         seconds = float(value)

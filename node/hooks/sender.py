@@ -2,7 +2,7 @@
 
 A round reads the changed repositories from the journal, and the delivery progress (marks) from the peers. Each repository's
 preferred voter (C7) sends the remaining events, once a majority of the voters has reported its marks. If two nodes both
-consider themselves preferred, an event is sent twice. Marks are keyed by id, and patterns match the current name.
+consider themselves preferred, an event is sent twice. Marks are keyed by id, whereas hook patterns apply to the current name.
 
 A receiver can pause its hook: ``Retry-After`` pauses it for the given time, and 410 pauses it until a test succeeds. Events
 wait meanwhile. Nodes report pauses to each other, and keep them in memory only.
@@ -39,9 +39,9 @@ AT_ONCE, FAILING_AT_ONCE = 16, 8
 """Limits on concurrent events: in total, and for failing hooks, so that hanging receivers cannot use every slot."""
 SUMMARY_PAGE = 256
 EXAMINED_MAX = 1000
-"""The maximum number of waiting repositories examined per round, over all hooks, so that the event loop is not blocked."""
+"""The maximum number of waiting repositories examined per round, across all hooks. Avoids blocking the event loop."""
 COUNTED_MAX, COUNTED_TOTAL_MAX = 100, 10_000
-"""The maximum number of waiting repositories that are counted when hooks are listed: per hook, and in total."""
+"""Limits on how many waiting repositories a hook listing counts: per hook, and in total."""
 
 log = structlog.get_logger()
 
@@ -78,7 +78,7 @@ class Sender:
         self._handed_over = False
         """Whether a repository with waiting events got new voters. A former voter may have delivered those events."""
         self._read = 0, 0
-        """The journal's incarnation and the last sequence number read. Both are needed, as a rejoin reuses sequence numbers."""
+        """The journal's incarnation and the last sequence number read. A rejoin reuses sequence numbers, so both are needed."""
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -127,7 +127,7 @@ class Sender:
         )
 
     async def copy_marks(self, voters: Collection[NodeId]) -> bool:
-        """Fetches the marks for a repository that is moving to this node. Returns whether any of its voters answered."""
+        """Fetches the marks for a repository that is moving to this node. Returns whether any of the ``voters`` answered."""
         live = self.exchange.able.intersection(voters) - self._cluster.peers.silent
         if not self._access.snapshot.hooks:
             return True
@@ -158,7 +158,7 @@ class Sender:
     async def _follow_hooks(self, hooks: Mapping[str, Hook]) -> None:
         kept = {(backlog.name, backlog.hook): backlog for backlog in self.backlogs.values()}
         backlogs = [kept.get((name, hook)) or Backlog(name, hook) for name, hook in hooks.items()]
-        pauses = [backlog.pause for backlog in self.backlogs.values()]  # a rename edits the hooks that name the repository
+        pauses = [backlog.pause for backlog in self.backlogs.values()]  # keep pauses when a repository rename edits a hook
         self.backlogs, self._by_pattern = {backlog.id: backlog for backlog in backlogs}, defaultdict(list)
         for backlog in backlogs:
             for pattern in backlog.hook.repos:
@@ -176,7 +176,7 @@ class Sender:
         more = sequence < journal.sequence
         while more:
             sequence, rows = await journal.changed(sequence, SUMMARY_PAGE)
-            if self._cluster.catalog.enabled:  # names must be as recent as these changes; a later rename is a new change
+            if self._cluster.catalog.enabled:  # bring names up to date with these rows; a later rename adds a row
                 await self._cluster.catalog.refresh()
             for row in rows:
                 self._moved(row)
@@ -184,7 +184,7 @@ class Sender:
 
     def _moved(self, row: Held) -> None:
         repository, version = row.repository, row.position.version
-        voters = row.voters or VoterSet((self._env.config.me,))  # a damaged row must not lose the event
+        voters = row.voters or VoterSet((self._env.config.me,))  # send the event even if the row is damaged
         if self._env.config.me not in voters.nodes:
             for backlog in self.backlogs.values() if self._voters.pop(repository, None) else ():
                 backlog.forget(repository)

@@ -1,4 +1,4 @@
-"""Decides whether this node may serve repositories (R4). A node is either a member, new, rejoining, or stopped for good.
+"""Decides whether this node may serve repositories (R4). A node is a member, new, rejoining, or permanently stopped.
 
 Other components read ``refusal``: the reason why the node refuses all requests, or an empty string. It depends on:
 
@@ -42,20 +42,20 @@ from node.replica.registry import Registry
 log = structlog.get_logger()
 
 HELLO_S = 1.0
-"""How long a starting node waits for each peer to report what it has seen of this node."""
+"""How long a starting node waits for each peer to report the last known epoch of the starting node."""
 HELLOS_AT_ONCE = 6
-"""With more peers than this, a founder waits longer for its second round, because all founders ask each other at once."""
+"""With more peers than this, a founder allows more time for its second round, because all founders query each other at once."""
 RELAY_S = 0.5
-"""How long a peer waits for the nodes that it queries on a starting node's behalf."""
+"""How long a peer waits for answers when it queries other nodes on behalf of a starting node."""
 AGAIN_S = 5.0
 """Pause before rejoining starts again after an internal error."""
 MARK_PAUSE_S = 1.0
-"""The pause before retrying a rejoin mark that a disk error kept from being written. The node answers no request meanwhile."""
+"""The pause before retrying the write of a rejoin mark after a disk error. The node answers no request meanwhile."""
 MARK_WAIT_S = 0.1
 """How long to wait for the rejoin mark to be written before answering a voucher."""
 CLUSTER_POLL_S = 0.1
 JOINING = "it has been added to the cluster"
-"""The reason stored in a new node's rejoin mark. New nodes obtain an incarnation the same way as nodes that lost their disk."""
+"""The reason stored in a new node's rejoin mark. A new node gets its incarnation by rejoining, as if it had lost its disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,7 @@ class Membership:
         show: ShowVoucher | None = None,
         grace_s: float = 0.0,
     ) -> None:
-        """For ``grace_s`` after startup, the node waits for vouchers, and neither founds a cluster nor serves alone."""
+        """For ``grace_s`` after startup, the node waits for vouchers. Meanwhile it does not found a cluster or serve alone."""
         self.vouchers = Vouchers(env, cluster, self._rolled_back, show)
         self._identity = cluster.peers.identity
         self._grace_s = grace_s
@@ -102,7 +102,7 @@ class Membership:
         self._losing = ""
         """The reason for the rejoin mark that is being written, or an empty string."""
         self._before_learning = False
-        """Whether the ``first`` callback of ``lose`` is still pending. While it is, not even an operator can start a rejoin."""
+        """Whether the ``first`` callback of ``lose`` is still pending. Until it finishes, even a manual rejoin is refused."""
         self._stopped = ""
         self.wants = "a new journal"
         """What this node is waiting for, if its journal is gone."""
@@ -161,13 +161,13 @@ class Membership:
         return View("member", since_ms=record.since_ms, waits_for=self.restorer.waits_for)
 
     def on_heartbeat(self, peer: NodeId, message: Ping | Pong) -> None:
-        """Handles a peer's heartbeat, which reports the peer's own state and what it has seen of this node."""
+        """Handles a peer's heartbeat, which contains the peer's own state and the peer's view of this node."""
         self.upgrade.observe(peer, message.levels)
         self._known_incarnation = max(self._known_incarnation, message.granted, message.seen.incarnation if message.seen else 0)
         if message.seen is not None:
             self._on_outdated(peer, self._epochs.epoch.behind(message.seen))
         if message.granted > self._epochs.epoch.incarnation:
-            # It may be that no process ever used the granted incarnation. Even so, this node must rejoin to be counted again.
+            # The granted incarnation may never have been used. Even so, this node's answers count again only after a rejoin.
             mine = self._epochs.epoch.incarnation
             self._on_outdated(peer, f"incarnation {message.granted} of it was granted, this one is {mine}")
         if isinstance(message, Pong) and message.others:
@@ -234,13 +234,13 @@ class Membership:
         return pong
 
     async def query_on_behalf(self, starting: NodeId, unreached: tuple[NodeId, ...]) -> None:
-        """Asks these peers what they have seen of a starting node, on behalf of that node, which cannot reach them."""
+        """Asks the ``unreached`` peers for their view of a starting node, because that node cannot reach them directly."""
         ping = self._cluster.peers.heartbeats.ping
         peers = (peer for peer in self._others if peer in unreached)
         await asyncio.gather(*(self._hello(peer, replace(ping(peer), about=starting), RELAY_S) for peer in peers))
 
     def seen_of_others(self, ping: Ping) -> Seen | Unset:
-        """Returns the value of ``Pong.others``: the epochs that this node has seen of other nodes."""
+        """Returns the value of ``Pong.others``: the epochs of other nodes, as last seen by this node."""
         if self._storage.journal.levels.current.active == LOWEST:
             return UNSET
         return self._seen.among((ping.about,) if ping.about else sorted(self._cluster.peers.heartbeats.unanswering)) or UNSET
@@ -303,7 +303,7 @@ class Membership:
             self.lose(f"{peer} has seen more of it: {reason}")
 
     async def _rolled_back(self, reason: str) -> bool:
-        """Starts a rejoin, and returns whether the journal has left the member state. If not, the next voucher retries."""
+        """Starts a rejoin, and returns whether the journal left the member state. If not, the next voucher causes a retry."""
         if self._epochs.member_record.state is MemberState.MEMBER:
             self.lose(reason)
             await asyncio.sleep(MARK_WAIT_S)
@@ -352,7 +352,7 @@ class Membership:
             self._begin(None)
 
     async def abandon_journal(self) -> bool:
-        """Stops everything that uses the vanished journal. Returns false if this node has stopped permanently."""
+        """Stops all use of the journal after its files have disappeared. Returns false if this node has stopped permanently."""
         log.error("journal gone", reason=self._storage.journal.gone)
         await self.close()
         await self._storage.fence.engage(f"this node is rejoining: {self._storage.journal.gone}")
@@ -399,7 +399,7 @@ class Membership:
         return f"{waiting}; it restores them from the nodes that answer{named}; whatever only other nodes held is lost"
 
     async def rejoin_from(self, sources: frozenset[NodeId]) -> None:
-        """Rejoins from the members that an operator chose, even if they are a minority. Any data that they lack is lost.
+        """Rejoins from members chosen by an operator, even if they are a minority. Data missing from those members is lost.
 
         Raises:
             RejoinRefused, StorageError: the mark could not be written.

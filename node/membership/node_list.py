@@ -85,7 +85,7 @@ class NodeListKeeper:
             await self._nodes.adopt(decode_nodes(self._blob))
 
     async def survey(self) -> dict[NodeId, Pong]:
-        """Pings all peers now, and omits those that do not answer."""
+        """Pings all peers now, and returns the replies. Peers that do not answer are omitted."""
         peers, pongs = self._cluster.peers, {}
 
         async def query(peer: NodeId) -> None:
@@ -135,7 +135,7 @@ class NodeListKeeper:
     async def _check_peers(self) -> None:
         current, now = self._nodes.current, self._env.clock.now()
         heard = self._cluster.peers.heartbeats.heard
-        # If no peer answers, this node itself is cut off. If a whole region is silent, it counts as cut off and not as gone.
+        # If no peer answers, this node itself is cut off. A completely silent region is treated as partitioned, not as gone.
         reached = {current.region_of(node) for node in (*heard, self._env.config.me)} if heard else ()
         silent = {node for node in self._nodes.others if node not in heard and current.region_of(node) in reached}
         self._silent_since = {node: self._silent_since.get(node, now) for node in silent}
@@ -153,7 +153,7 @@ class NodeListKeeper:
                     log.warning("node marked as gone", peer=node)
 
     async def _publish_keys(self) -> None:
-        """Publishes this node's rotated keys from its ``members`` setting, for peers whose ``members`` omit this node."""
+        """Publishes this node's rotated keys from its ``members`` setting, for peers that do not have this node configured."""
         me = self._env.config.me
         listed, own = self._nodes.current.nodes.get(me), self._nodes.records[me]
         if listed is not None and listed.public_keys and listed != (wanted := replace(own, url=listed.url)):

@@ -23,15 +23,15 @@ log = structlog.get_logger()
 
 
 async def check_packs(config: Config, storage: Storage) -> None:
-    """Sets aside each replica that lacks a pack, repeating until no new one is found. The scrub repairs these replicas as
-    soon as the node is a member. Raises ``StorageError``."""
+    """Sets aside each replica that lacks a pack, and repeats until no more such replicas are found. The scrub repairs these
+    replicas as soon as the node is a member. Raises ``StorageError``."""
     found: set[RepoId] = set()
     while await _round(config, storage, found):  # noqa: ASYNC110  (no event signals a removed file)
         await asyncio.sleep(AGAIN_S)
 
 
 async def report_missing_packs(config: Config, storage: Storage, nodes: Nodes) -> None:
-    """Reports missing packs on a node that already serves its replicas, so that the replicas are repaired while in service."""
+    """Reports missing packs on a node that is already in service. The affected replicas stay in use during the repair."""
     after = ""
     while page := await storage.journal.integrity.keys(after, KEYS_PAGE):
         for repository in page:

@@ -1,4 +1,4 @@
-"""At startup, before anything is sent, compares the journal with the files in the data directory and beside the node's key.
+"""Compares the journal with the files in the data directory and the key folder. Runs at startup, before any message is sent.
 
 An operator may have emptied the data directory, restored an old copy of it, or failed to mount it. The key usually lives on
 another volume, so the files beside the key reveal what the data directory has lost (I3, I5).
@@ -62,7 +62,7 @@ async def recall(
 
 
 def _merged(record: FoundingRecord | None, key_record: FoundingRecord | None) -> FoundingRecord:
-    """Merges both records. If they differ, the record beside the key is newer, unless the key's folder has become read-only."""
+    """Merges the two founding records. If they differ, the key folder's record is newer, unless that folder is read-only."""
     first, second = record or FoundingRecord(), key_record or FoundingRecord()
     grown_at = second.grown_at.later(first.grown_at) if second.grown_at else first.grown_at
     return FoundingRecord((), {**first.vouchers, **second.vouchers}, grown_at, first.wanted_id)
@@ -89,6 +89,6 @@ async def _save_nodes(data: NodeFolder, key: NodeFolder, nodes: NodeList) -> Non
 
 
 async def _drop_list(folder: NodeFolder) -> None:
-    """Removes another cluster's node list. Call this before replacing the founding record, which shows whose list it is."""
+    """Removes another cluster's node list. Call this before replacing the founding record, which identifies that cluster."""
     if folder.writable:
         await folder.save_nodes(None)

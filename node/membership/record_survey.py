@@ -21,7 +21,7 @@ from node.protocol.recovery.rejoin_repository import Wait, decide
 from node.replica.parts import ClusterView
 
 NAMED_LEVEL, NAMED_MAX = 3, 1024
-"""From this cluster level on, one query may name this many repositories. Older releases answer for ``RECORDS_PAGE``."""
+"""From this cluster level on, one query may name this many repositories. Older releases are limited to ``RECORDS_PAGE``."""
 
 log = structlog.get_logger()
 
@@ -71,8 +71,8 @@ async def survey(
 def _verdicts(
     me: NodeId, first_voters: Mapping[RepoId, VoterSet], pages: Mapping[NodeId, AcceptorPage], *, accept_loss: bool = False
 ) -> Iterator[tuple[RepoId, Restore | Wait]]:
-    """Yields what ``decide`` returns for each repository. Repositories of which no node has a record get the same verdict if
-    they have the same first voters and the same nodes have answered for them, so such a verdict is computed only once."""
+    """Yields the result of ``decide`` for each repository. If no node has a record of a repository, the verdict depends only on
+    its first voters and on which nodes answered. Such verdicts are computed once and reused."""
     records = {node: {each.repository: each for each in page.records} for node, page in pages.items()}
     unanswered = {node: set(page.unrestored or ()) for node, page in pages.items()}
     shared: dict[tuple[VoterSet, tuple[NodeId, ...]], Restore | Wait] = {}
@@ -88,7 +88,7 @@ def _verdicts(
 
 
 async def _remember(config: Config, journal: Journal, peers: Peers, pages: Mapping[NodeId, AcceptorPage]) -> None:
-    """Stores the incarnations and epochs that the sources report. The lost journal may have had their only other copy."""
+    """Stores the incarnations and epochs reported by the sources. The only other copy may have been in the lost journal."""
     epochs = journal.epochs
     for node, incarnation in merged(*(page.incarnations for page in pages.values())):
         if node != config.me and incarnation > newest(epochs.incarnations, node):

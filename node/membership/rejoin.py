@@ -1,4 +1,4 @@
-"""Drives the state machine of a rejoining node (``protocol/recovery/rejoin.py``), and performs its effects.
+"""Drives the state machine of a rejoining node (``protocol/recovery/rejoin.py``), and executes the machine's effects.
 
 One attempt follows another until the machine is done or the task is cancelled. Meanwhile the node answers nothing for any
 repository; ``membership.py`` ensures that. In a cluster with lists this restores only ``gitquorum/access``, and
@@ -49,7 +49,7 @@ RESTORE_PAUSE_S = 0.5
 
 
 class Rejoining:
-    """One run of the state machine. ``sources`` are the members that an operator chose to restore from, possibly a minority."""
+    """One run of the rejoin state machine. ``sources`` are the members chosen by an operator, and may be a minority."""
 
     def __init__(
         self,
@@ -62,7 +62,7 @@ class Rejoining:
         known: Callable[[], int],
         sources: frozenset[NodeId] | None = None,
     ) -> None:
-        """``known`` returns the newest incarnation of this node seen in any heartbeat."""
+        """The ``known`` callback returns this node's newest incarnation, according to the peers' heartbeats."""
         self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
         self._seen = cluster.peers.epochs
         self._registry = registry
@@ -153,7 +153,7 @@ class Rejoining:
             self._events.put_nowait(Answered(to, answer))
 
     def _other_members(self, sender: NodeId, page: AcceptorPage) -> str:
-        """Detects a wrong ``members`` setting by comparing it with a peer's records, as this node has no data yet."""
+        """Detects a wrong ``members`` setting. This node has no data yet, so the setting is compared with a peer's records."""
         voters = self._env.config.voters
         stored = [record.voters for record in page.records if record.committed.version]
         if not stored or voters in stored or self._cluster.nodes.listed:
@@ -161,8 +161,8 @@ class Rejoining:
         return f"an operator: {MembersChanged(voters.nodes, stored[0].nodes, f'the data of {sender}')}"
 
     def _counts(self, sender: NodeId, answer: Enrolment | AcceptorPage) -> bool:
-        """Whether the answer counts. An answer from an outdated epoch of its sender counts only if an operator accepted a loss.
-        First records the epochs that the sender has seen, since this node's lost journal may have held the only other copy."""
+        """Whether the answer counts. If the sender's epoch is outdated, the answer counts only after ``--accept-loss``. First
+        records the epochs reported by the sender, since the only other copy may have been in this node's lost journal."""
         if isinstance(answer, AcceptorPage):
             members = self._cluster.nodes.others
             self._seen.learn((node, epoch) for node, epoch in answer.seen if node in members)
@@ -184,7 +184,7 @@ class Rejoining:
             self._events.put_nowait(Kept(incarnation, epoch, problem))
 
     async def _end_restores(self) -> None:
-        """Stops the restores of an abandoned attempt. A late restore could drop data that the next attempt has learned."""
+        """Stops the restores of an abandoned attempt. Otherwise a late restore could drop data fetched by the next attempt."""
         await cancel_all(self._restores)
 
     async def _restore(self, wanted: Restore) -> None:

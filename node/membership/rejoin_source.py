@@ -32,7 +32,7 @@ class RejoinSource:
         known = newest(self._epochs.incarnations, node)
         seen = self._cluster.peers.epochs.of(node)
         if self._cluster.nodes.listed and seen is not None and seen.incarnation > known:
-            await self._epochs.enrol(node, seen.incarnation, "")  # the nodes that granted it may have been removed
+            await self._epochs.enrol(node, seen.incarnation, "")  # the nodes that granted this incarnation may be gone
         enrolment = await self._epochs.enrol(node, incarnation, epoch)
         self._registry.enrolled(node, enrolment.newest)
         if enrolment.newest > known:
@@ -55,7 +55,7 @@ class RejoinSource:
         return replace(page, records=held, incarnations=epochs.incarnations, life=epochs.epoch)
 
     async def abstain(self, repository: RepoId) -> Status:
-        """Abstains from a query about an unrestored repository (P6). Peers would blame an error or delay on the whole node."""
+        """Abstains from a query about an unrestored repository (P6). An error or a delay would make peers avoid this node."""
         self._fence.hasten(repository)
         incarnation = self._epochs.epoch.incarnation
         status = Status(repository, ORIGIN.digest, incarnation, ORIGIN, NO_BALLOT, ORIGIN, False, 0, set_aside=UNRESTORED)
@@ -76,6 +76,6 @@ class RejoinSource:
         return replace(page, records=tuple(records), more=more)
 
     def _as_it_answers(self, record: HeldRecord) -> HeldRecord:
-        """Flags the record as set aside if the replica is set aside in memory but that state could not be stored."""
+        """Flags the record as set aside if the replica was set aside only in memory, because that state could not be stored."""
         replica = self._registry.peek(record.repository)
         return replace(record, set_aside=True) if replica is not None and replica.aside else record

@@ -1,4 +1,4 @@
-"""Restores one repository of a rejoining node (R4.3): history, objects, and the acceptor record that the other voters remember.
+"""Restores one repository of a rejoining node (R4.3): its history, its objects, and its acceptor record from the other voters.
 
 The repository has no state machine meanwhile, and answers no request. Every step can be repeated after a crash, because history
 only grows and the record only advances. Data already on disk, from an old copy or a journal that lost a row, is reused.
@@ -31,7 +31,7 @@ log = structlog.get_logger()
 
 
 class Restoring:
-    """Restores ``wanted``. With ``lossy``, an operator has accepted the loss of objects that no node has."""
+    """Restores one repository. ``lossy`` means that an operator has accepted the loss of unrecoverable objects."""
 
     def __init__(
         self,
@@ -83,8 +83,8 @@ class Restoring:
 
     @property
     def _has_replaced_voters(self) -> bool:
-        """Whether the other nodes report voters that the local history lacks. If the local history is also longer, it was
-        written by voters that had forgotten their handover, such as a founder restored from before its cluster grew (I6)."""
+        """Whether other nodes report a voter set that is missing from the local history. If the local history is also longer,
+        its authors had forgotten their handover. An example is a founder restored from before its cluster grew (I6)."""
         own, wanted = self._register.voters, self._wanted.voters
         return own.number < wanted.number or (own.number == wanted.number and own.nodes != wanted.nodes)
 
@@ -142,7 +142,7 @@ class Restoring:
             await self._apply(synced)
 
     def _notify_maintenance(self) -> None:
-        """Notifies maintenance, because an old disk copy or early history may hold packs that were later replaced (K3, K4)."""
+        """Notifies maintenance, because an old disk copy or early history may contain packs that are now obsolete (K3, K4)."""
         if self._register.marked:
             self._storage.dirty.changed(self._register, None, mine=False)
         else:
@@ -155,8 +155,8 @@ class Restoring:
         )
 
     async def _apply(self, synced: int) -> int:
-        """Applies the learned changes, and returns the last version that is durable. A file of the wrong kind, or objects that
-        no node has, do not block the rejoin. Once the node is a member, the scrub and the replica's downloads handle them."""
+        """Applies the learned changes, and returns the last durable version. A wrong file type or an object missing from all
+        nodes does not block the rejoin. The scrub and the replica's downloads handle these problems after the rejoin."""
         try:
             done = await replay_one(self._env.config, self._storage.journal, self._storage.store, self._repository, synced)
         except WrongKind as error:
@@ -181,7 +181,7 @@ class Restoring:
                 raise StorageError(f"version {step.change.position.version} was not written: {verdict.value}")
             if self._repository != REGISTER.key:
                 self._register = self._register.applied(step.change)
-        if self._repository == REGISTER.key:  # the journal leaves a long list of repositories on disk (N7)
+        if self._repository == REGISTER.key:  # the journal does not load a long repository list into memory (N7)
             self._register = (await self._storage.journal.load(self._repository, self._first_voters)).register
 
     async def _skip(self, holders: tuple[NodeId, ...]) -> None:
@@ -212,7 +212,7 @@ class Restoring:
         """Adopts the ``promised`` and ``accepted`` values with their ballots, without sending a vote."""
         wanted = self._wanted
         if self._env.config.me not in wanted.voters.nodes:
-            return ""  # the restored history shows that this node is not a voter, and earlier voter sets have ended
+            return ""  # the restored history shows that this node is no longer a voter
         accepted = wanted.accepted
         change = accepted.change if accepted is not None else None
         packs: tuple[InlinePack, ...] = ()
@@ -234,7 +234,7 @@ class Restoring:
             await self._apply(synced)  # the journal may have the only copy of the last packs
         try:
             kept = await self._storage.store.cleanup.rescue(self._register, label)
-        except DiskFailed as error:  # a repeated fsync would succeed and prove nothing
+        except DiskFailed as error:  # a retried fsync could succeed although the data is lost
             self._storage.journal.fail(f"{self._repository} could not be kept aside durably: {error}")
             raise
         await self._storage.journal.epochs.forget(self._repository)

@@ -1,4 +1,4 @@
-"""The first step of a per-repository rejoin: restores ``gitquorum/access``, and records which repositories remain (P6).
+"""The first step of a per-repository rejoin: restores ``gitquorum/access``, and records the repositories left to restore (P6).
 
 A repository is listed before any node votes on it (N1), so the lost journal held only listed repositories. A node that is still
 listed as ``joining`` has never been a voter, and has nothing to restore.
@@ -53,13 +53,13 @@ async def restore_lists(
 
 
 async def may_be_complete(journal: Journal, nodes: Nodes) -> bool:
-    """Whether the local copy or its in-doubt change marks the lists as complete. The sources may lack that change."""
+    """Whether the lists are marked complete in the local copy or in its in-doubt change. The sources may lack that change."""
     loaded = await journal.load(REGISTER.key, nodes.founders)
     return COMPLETE_TAG in loaded.register.refs or COMPLETE_TAG in _tags(loaded.record.in_doubt)
 
 
 async def _record_unrestored(config: Config, storage: Storage, nodes: Nodes, restored: Restore) -> None:
-    """Writes a page at a time. If the node crashes in between, the rejoin mark is still set, and the rejoin starts over."""
+    """Records the unrestored repositories page by page. After a crash the rejoin mark is still set, so the rejoin restarts."""
     journal, accepted = storage.journal, restored.accepted
     register = (await journal.load(REGISTER.key, nodes.founders)).register
     in_doubt = _tags(accepted.change if accepted and accepted.base == register.position else None)

@@ -1,4 +1,4 @@
-"""Restores the repositories of a node that has rejoined a cluster with lists, one at a time (P6, P14).
+"""Restores a rejoined node's repositories one at a time (P6, P14). Used only in clusters that have the repository list.
 
 The node is already a member meanwhile. The fence prevents each repository from being loaded until it is restored. Requested
 repositories come first, and the others follow in batches. The journal records which ones remain, so a restart resumes the work.
@@ -39,7 +39,7 @@ class Restorer:
         self._epochs = storage.journal.epochs
         self.left = self._epochs.unrestored
         self.sources: frozenset[NodeId] | None = None
-        """The nodes that, according to an operator, have all the remaining data. ``None`` if no operator has named any."""
+        """The nodes declared by an operator to have all the remaining data. ``None`` if no operator has named such nodes."""
         self._tasks = Tasks()
         self._passes: asyncio.Task[None] | None = None
         self._urgent: dict[RepoId, asyncio.Task[None]] = {}
@@ -86,7 +86,7 @@ class Restorer:
                 after = page[-1]
             if len(self.left) < count and not self._storage.fence.refusal:
                 pause_s, count = PAUSE_S, len(self.left)
-                self._storage.fence.lift()  # lets maintenance handle the restored doubts, skipped history and large files
+                self._storage.fence.lift()  # maintenance can now handle in-doubt changes, skipped history and large files
             if not self.left:
                 break
             log.info("still rejoining", reason=self.waits_for, repository=self._obstacle and self._obstacle[0])
@@ -132,23 +132,23 @@ class Restorer:
                     group.create_task(self._restore_once(repository, listed[repository], verdict, slots))
 
     async def _first_voters(self, repositories: Sequence[RepoId]) -> dict[RepoId, VoterSet | None]:
-        """Like ``Catalog.first_voters``, but one query to a majority confirms all keys that have no listing."""
+        """Like ``Catalog.first_voters`` for many repositories. A single majority query confirms all keys that are unlisted."""
         catalog = self._cluster.catalog
-        if not catalog.complete or not all(map(catalog.get, repositories)):  # it may still reflect the rolled-back disk
+        if not catalog.complete or not all(map(catalog.get, repositories)):  # the catalog may reflect the rolled-back disk
             await catalog.refresh()
         unlisted = None if catalog.complete else catalog.founders
         return {each: listing.voters if (listing := catalog.get(each)) else unlisted for each in repositories}
 
     def _needs_no_write(self, verdict: Restore | Wait) -> bool:
-        """Whether restoring would write nothing to a journal that has no row for the repository. If an operator has accepted
-        a loss, a voter always restores, because its folder may have the only copy of pushes and must be kept aside (K4)."""
+        """Whether the restore can be skipped, given that the journal has no row for the repository. After an accepted loss, a
+        voter never skips it: its folder may contain the only copy of some pushes, and must be saved (K4)."""
         if isinstance(verdict, Wait) or verdict.voters.number:
             return False
         blank = verdict.committed == ORIGIN and verdict.promised == NO_BALLOT and verdict.accepted is None
         return (blank and self.sources is None) or self._env.config.me not in verdict.voters.nodes
 
     async def _mark_all(self, repositories: Collection[RepoId]) -> None:
-        """Marks the repositories as restored, except for those that a request is restoring at this moment."""
+        """Marks the repositories as restored, except any that are currently being restored on demand."""
         if free := [each for each in repositories if each not in self._active]:
             self._active |= dict.fromkeys(free, marked := asyncio.Event())
             try:
@@ -159,7 +159,7 @@ class Restorer:
                 marked.set()
 
     async def _drop_unlisted(self, repository: RepoId) -> None:
-        """Drops an unlisted key, usually a name rather than an ID. A local copy can only come from history that is now lost."""
+        """Drops an unlisted key, usually a name rather than an ID. Any local copy under that key stems from lost history."""
         founders = self._cluster.nodes.founders
         if await self._has_copy(repository, founders):
             nothing = Restore(repository, founders, NO_BALLOT, None, ORIGIN, ())
@@ -202,14 +202,14 @@ class Restorer:
         return ""
 
     async def _unless_abandoned(self, repository: RepoId, problem: str) -> str:
-        """Returns ``problem``, unless an operator has abandoned the repository. Its history may then be lost on all nodes."""
+        """Returns ``problem``, unless an operator has abandoned the repository, whose history may be lost on all nodes."""
         catalog = self._cluster.catalog
         if catalog.is_abandoned(repository):
-            await catalog.refresh()  # the new ID of a recovered repository is listed as abandoned at first
+            await catalog.refresh()  # a recovered repository's new ID is initially listed as abandoned
         return "" if catalog.is_abandoned(repository) else problem
 
     async def _has_copy(self, repository: RepoId, first_voters: VoterSet) -> bool:
-        """Whether a copy remains from an old disk. It is updated, and later deleted like a replaced voter's copy (P13)."""
+        """Whether a copy remains from an old disk. Such a copy is updated, and later deleted as on a replaced voter (P13)."""
         try:
             return (await self._storage.journal.load(repository, first_voters)).record.committed.version > 0
         except JournalDamaged:

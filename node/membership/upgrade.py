@@ -19,7 +19,7 @@ ANSWER_S = 2.0
 FINALIZE_S, POLL_S = 5.0, 0.1
 """How long ``finalize`` waits for the members to finish, and how often it polls them."""
 RETRY_S = 5.0
-"""The pause before retrying after the journal failed to store a level."""
+"""The pause before retrying a failed write of the level to the journal."""
 
 
 class UpgradeRefused(NodeError):
@@ -40,7 +40,7 @@ class MemberLevels:
 
 @dataclass(frozen=True, slots=True)
 class UpgradeState:
-    """The levels of the queried node, and a list of the levels of all members."""
+    """The upgrade levels of the queried node and of all members."""
 
     own: Levels
     members: tuple[MemberLevels, ...]

@@ -1,4 +1,4 @@
-"""Vouchers: how a node proves its membership to a peer that no longer knows the node (I6).
+"""Vouchers let a node prove its membership to a peer that has forgotten the node (I6).
 
 A founder that is restored from a copy older than the cluster's growth knows none of the later nodes, so it refuses their
 heartbeats and would serve alone. It still has its own key, though. Each node therefore signs a voucher for every member missing
@@ -38,7 +38,7 @@ class Voucher(msgspec.Struct, frozen=True):
 
 
 class Vouchers:
-    """Signs, presents and checks vouchers. ``rolled_back`` fences this node, and returns whether the rejoin mark is durable."""
+    """Signs, presents and checks vouchers. ``rolled_back`` must fence this node and return whether the rejoin mark is saved."""
 
     def __init__(
         self, env: Environment, cluster: ClusterView, rolled_back: Callable[[str], Awaitable[bool]], show: ShowVoucher | None
@@ -56,7 +56,7 @@ class Vouchers:
         """
         nodes = self._cluster.nodes
         founders = nodes.current.founders
-        # An operator may have added a non-founder to a founder's ``members`` setting, and settings can be rolled back too.
+        # Being in ``members`` is not enough: an operator may have added the peer later, and settings can be rolled back too.
         remembered = nodes.configured(peer) and (peer in founders or self._env.config.me not in founders)
         if remembered or nodes.state(peer) in (None, "removed") or not self._identity.founders:
             return UNSET

@@ -32,7 +32,7 @@ def welcome(config: Config, members: Iterable[Member]) -> Welcome:
 
 
 def _shareable(url: str, me: str) -> str:
-    """Replaces the broker credentials with a placeholder if the broker user belongs to this node alone."""
+    """Replaces the broker credentials with a placeholder if the broker account is specific to this node."""
     parts = urlsplit(url)
     if unquote(parts.username or "") != me:
         return url

@@ -23,7 +23,7 @@ class Verdicts:
         self._facts = BoundedDict[tuple[Oid, Oid], bool](FACTS_MAX)
 
     def contains(self, commit: Oid, ancestor: Oid) -> bool:
-        """Returns a cached ancestry result. Use it for decisions about the refs that ``select`` has just returned."""
+        """Returns a cached ancestry result. Valid only for the refs returned by the latest ``select`` call."""
         try:
             self._facts.move_to_end((commit, ancestor))
         except KeyError:

@@ -1,4 +1,4 @@
-"""Checks the accounts that moved refs at an outpost against the home repository's current rights and rules (H6)."""
+"""Checks the authors of ref updates at an outpost against the home repository's current access rights and rules (H6)."""
 
 from collections.abc import Mapping, Sequence
 
@@ -16,7 +16,7 @@ from node.service.write.revalidation import Revalidation
 
 
 class Authors:
-    """Checks the authors of moved refs. Each author must be allowed to move the ref from its home to its outpost value."""
+    """Checks that each author of a moved ref may update that ref from the home repository's value to the outpost's value."""
 
     def __init__(self, access: Access, protector: Protector, home: RepositoryName, credentials: Credentials) -> None:
         self.refusals: Refusals = {}
@@ -46,7 +46,7 @@ class Authors:
                 self._moved_by.setdefault(decision.who, set()).update(refs)
 
     async def _decide(self, admission: Admission) -> Decision:
-        """Checks one author. A refusal is rechecked, because newly loaded records may have dropped an expired token."""
+        """Checks one author. Rechecks after a refusal, as an expired token may have been removed from the newest records."""
         credential = await self._credentials.of(admission)
         decision = await self._access.decide(credential, Right.WRITE, self._home.key)
         if decision.answer is Ruling.UNIDENTIFIED and not credential.flaw:
@@ -56,7 +56,7 @@ class Authors:
     async def check(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        """Applies branch protection and ``pre_receive``. If that hook refuses the whole push, it is rerun once for each ref."""
+        """Applies branch protection and the ``pre_receive`` hook. If the hook refuses the push, reruns the hook per ref."""
         head, refusals = None, Refusals()
         moves = [
             each for each in updates if each not in self._allowed and (each.deletes or not each.ref.startswith(NODE_PREFIXES))

@@ -1,4 +1,4 @@
-"""Copies refs with their objects and large files between two repositories on this node, using ordinary changes.
+"""Copies refs, with their objects and large files, between two repositories on this node. Writes use ordinary changes.
 
 This node need not be a voter of the target. If it is not, a voter coordinates the change (P15). Methods raise ``NodeError``.
 
@@ -93,7 +93,7 @@ class Carrier:
         return await self._run(push, self._pack(push, source, target, tips, known), source, target, actor, check)
 
     async def _send_pieces(self, source: Register, target: Register, tips: set[Oid], known: set[Oid]) -> set[Oid]:
-        """Sends commits until the rest fits into one piece. Returns commits that the target now has with their history."""
+        """Sends pieces until the remaining commits fit into one piece. Returns commits now fully present in the target."""
         held, repacker, no_refs = set[Oid](), self._store.repacker, Push(())
         await self.write_out(source, target)
         while repacker:
@@ -129,7 +129,7 @@ class Carrier:
                 named = set((await quarantine.pointers()).values())
                 await self.upload([source.files[name].file for name in named if name in source.files], target)
                 if all(name in source.files for name in named):
-                    options.clear()  # keep the pointer check, to catch a file dropped while the push waits (L4)
+                    options.clear()  # keep the pointer check, in case a large file is dropped while the push waits (L4)
             return verdict
 
         commands = [Command(update.ref, update.old, update.new) for update in push.updates]
@@ -161,7 +161,7 @@ class Carrier:
                 raise ReadUnavailable(f"this node cannot write the files of {register.name} now")
 
     async def share_packs(self, source: Register, target: Register) -> None:
-        """Links the source's packs as a fork does, so that even a large new outpost needs no transfer or extra disk space."""
+        """Links the source's packs into the target, as for a fork. So a new outpost needs no transfer or extra disk space."""
         packs = tuple(pack for pack in source.needs(0).packs if pack.name not in target.packs)
         if not 0 < len(packs) <= PACKS_PER_REQUEST_MAX:
             return
@@ -201,7 +201,7 @@ class Carrier:
 
 
 def _lacking(push: Push, source: Register, target: Register) -> tuple[set[Oid], set[Oid]]:
-    """Returns the new values whose objects the target may lack, and the values of the target's refs."""
+    """Returns the new ref values that may need objects sent to the target, and the target's current ref values."""
     if all(name in target.packs for name in source.packs):
         return set(), set()
     known = {ref.oid for ref in target.refs.values()}

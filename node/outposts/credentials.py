@@ -1,4 +1,4 @@
-"""Traces what happened to a credential after an outpost accepted it for a push, using ``gitquorum/access`` history (H6).
+"""Uses the history of ``gitquorum/access`` to find what became of a credential after its use for a push to an outpost (H6).
 
 The credential still exists, has expired, or was revoked. ``access/succession.py`` determines which case applies after each
 change to the holder's record. Methods raise ``NodeError``.
@@ -30,7 +30,7 @@ class _RecordChange(NamedTuple):
 
 
 class Credentials:
-    """Traces the credentials that made the pushes to one repository's outposts."""
+    """Traces the credentials used for pushes to one repository's outposts."""
 
     def __init__(
         self, config: Config, journal: Journal, peers: Peers, registry: Registry, access: Access, home: RepoId
@@ -41,7 +41,7 @@ class Credentials:
         self._home = home
 
     async def of(self, admission: Admission) -> Credential:
-        """Returns the push's credential for ``rules.decide``, or the current credential if history lacks the push's label."""
+        """Returns the push's credential for ``rules.decide``. If history has no label for it, returns the current one."""
         recorded, _, label = admission.actor.rpartition("/")
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
@@ -81,7 +81,7 @@ class Credentials:
                 tag = moved.ref
 
     async def _version_at(self, register: Register, at_ms: int) -> int:
-        """Returns the version of home's access records at ``at_ms``. Below level 3, pushes do not record that version."""
+        """Returns the version of the access records at ``at_ms``. Needed below level 3, where pushes do not record it."""
         low, high = 0, register.position.version
         while low < high:
             middle = (low + high + 1) // 2

@@ -1,13 +1,13 @@
 """Reconciliation of an outpost with its home (H1 to H5, H7, H8, H10). Each step in ``Ends`` returns one atomic push.
 
-A ref has three values: at home, at the outpost, and the *common* value, which is the outpost's value as home last saw it. An
-end has moved if its value differs from the common value.
+A ref has three values: at home, at the outpost, and the *common* value, which is the last outpost value seen by home. A ref has
+moved at home or at the outpost if its value there differs from the common value.
 
     send     home applies the outpost's moves, or keeps them as conflict refs. The push also writes a receipt that lists them
     record   the outpost copies home's receipt, and stores the listed values as the new common values
     follow   the outpost adopts home's value for each ref that has not moved at the outpost
 
-Every push names the receipt that its job has read, and no receipt is written twice. So a job that has written a receipt at both
+Every push names the last receipt read by its job, and no receipt is written twice. So a job that has written a receipt at both
 ends has fenced all earlier jobs. A job writes such a receipt at its start (``claim``), and again after each unknown outcome.
 
 ``outposts/reconciler.py`` reads both ends, checks ancestry with git, and makes the pushes.
@@ -42,7 +42,7 @@ class Verdict(Enum):
     SEND = "send"
     """The home repository adopts the outpost's value."""
     CONFLICT = "conflict"
-    """The ref has moved at both the outpost and home, so the conflict policy decides."""
+    """The ref has moved both at the outpost and in the home repository, so the conflict policy applies."""
 
 
 class Values(NamedTuple):
@@ -78,7 +78,7 @@ def compare(values: Values, contains: Contains) -> Verdict:
 
 
 class Processed(NamedTuple):
-    """A ref's value at the outpost that the home repository has already processed."""
+    """An outpost's ref value, recorded after the home repository has processed it."""
 
     ref: RefName
     oid: Oid
@@ -88,7 +88,7 @@ class Processed(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """The list of outpost values that home has processed, stored in the blob at ``receipt_ref``."""
+    """The outpost's ref values already processed by the home repository. Stored in the blob at ``receipt_ref``."""
 
     number: int = 0
     """Increases with every receipt, so a compare-and-set never mistakes a later receipt for an earlier one (H7)."""
@@ -97,7 +97,7 @@ class Receipt:
     """All large files up to this version of the outpost have been copied to its home (H9)."""
     processed: tuple[Processed, ...] = ()
     object_format: ObjectFormat = ObjectFormat.SHA1
-    """The format of the two repositories. It is not part of the content."""
+    """The object format of both repositories. It is not stored in the receipt's blob."""
 
     @property
     def content(self) -> bytes:
@@ -144,19 +144,19 @@ class Ends:
 
     @property
     def recorded(self) -> bool:
-        """Whether home's receipt is copied to the outpost. If not, common values are stale and must not be compared (H8)."""
+        """Whether the outpost has the home repository's receipt. If not, the common values are stale and unusable (H8)."""
         return oid_of(self.home.refs, self.receipt_ref) in (ZERO_OID, oid_of(self.outpost.refs, self.receipt_ref))
 
     def claimed_by(self, job: str) -> bool:
         return self.receipt.job == job
 
     def claim(self, job: str) -> Push:
-        """Return the push to home that writes a new receipt for ``job``."""
+        """Returns a push that writes a new receipt for ``job`` to the home repository."""
         return self._with_receipt((), Receipt(self.receipt.number + 1, job, self.receipt.files_version))
 
     def record(self) -> Push:
-        """Return the push that copies home's receipt to the outpost. It leaves the branches alone, as they may have moved. It
-        checks every old common value, even an unchanged one, as the outpost may have followed home since the job read it."""
+        """Returns a push that copies home's receipt to the outpost. Branches may have moved, so the push leaves them alone. The
+        push checks all old common values, even unchanged ones, as the outpost may have followed home since being read."""
         refs, name = self.outpost.refs, self.receipt_ref
         updates = (RefUpdate(common_ref(ref), self.values(ref).common, oid) for ref, oid, _ in self.receipt.processed)
         return Push((*updates, RefUpdate(name, oid_of(refs, name), self.receipt.oid)), self.receipt)
@@ -164,9 +164,9 @@ class Ends:
     def send(
         self, pushed_ms: Mapping[RefName, int], home_ms: Mapping[RefName, int], refused: Collection[RefName], contains: Contains
     ) -> Push:
-        """Return the push to home. ``pushed_ms`` maps each ref to send to the time of its last move at the outpost.
-        ``home_ms`` maps refs to their last move at home, for conflicts under ``last-writer-wins``. ``refused`` lists the refs
-        that home does not allow (H6)."""
+        """Returns the push to the home repository. The keys of ``pushed_ms`` are the refs to send, and its values are the times
+        of their last moves at the outpost. ``home_ms`` has the corresponding times at home, for ``last-writer-wins`` conflicts.
+        ``refused`` lists the refs that may not be updated at home (H6)."""
         draft = Draft(self.home.refs, self.home.head)
         updates: list[RefUpdate] = []
         for values in sorted(map(self.values, pushed_ms), key=lambda each: each.outpost != ZERO_OID):  # deletions first
@@ -195,7 +195,7 @@ class Ends:
 
     def _with_receipt(self, updates: Iterable[RefUpdate], receipt: Receipt) -> Push:
         name, receipt = self.receipt_ref, replace(receipt, object_format=self.home.object_format)
-        # Name the receipt that this job has read, so that the push fails if a later job has replaced it (H5).
+        # Require the receipt read by this job, so that the push fails if a later job has replaced the receipt (H5).
         return Push((*updates, RefUpdate(name, oid_of(self.home.refs, name), receipt.oid)), receipt)
 
     def follow(self, refs: Iterable[RefName], contains: Contains) -> Push | None:
@@ -214,7 +214,7 @@ class Ends:
         return Push((*updates, *fence)) if updates else None
 
     def holds(self, values: Values, contains: Contains) -> bool:
-        """Whether the outpost must keep its value, because nobody has merged it at home or deleted its conflict ref yet."""
+        """Whether the outpost must keep its ref value. Merging the value at home or deleting its conflict ref releases it."""
         _, home, outpost, _ = values
         if self.policy != "manual" or home == outpost or not is_kept(self.home.refs, self.region, values.ref, outpost):
             return False

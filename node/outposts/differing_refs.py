@@ -1,4 +1,4 @@
-"""Finds the refs that differ between an outpost and its home, at a cost that depends only on what has changed."""
+"""Finds the refs that differ between an outpost and its home repository. The cost depends only on the number of changes."""
 
 import asyncio
 from collections.abc import Callable, Sequence

@@ -1,7 +1,7 @@
-"""Copies large files between an outpost and its home (H9). ``carrier.py`` copies the files that a push points to.
+"""Copies large files between an outpost and its home repository (H9). ``carrier.py`` copies the files referenced by a push.
 
-The outpost gets all of home's files. Home gets only the files that clients have uploaded since the last receipt, so a file that
-home has dropped (L5) does not come back. Methods raise ``NodeError``.
+The outpost receives all of home's files. Home receives only the files uploaded by clients since the last receipt, so a file
+dropped at home (L5) does not come back. Methods raise ``NodeError``.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ class FileSync:
             self._followed = sums
 
     async def to_home(self, outpost: Register, home: Register, since: int) -> bool:
-        """Sends home the files that clients uploaded after version ``since``. Returns whether there were any such files."""
+        """Copies files uploaded after version ``since`` to the home repository. Returns whether there were any such files."""
         if self._sent == (sums := (home.files.sum, outpost.files.sum)):
             return False
         lacking = await _lacking(outpost, home, since)

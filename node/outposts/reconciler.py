@@ -1,4 +1,4 @@
-"""Reconciles one outpost with its home: reads both ends, and makes the pushes that ``outposts/decisions.py`` decides on.
+"""Reconciles an outpost with its home repository: reads both, and performs the pushes chosen by ``outposts/decisions.py``.
 
 It runs on a voter of the outpost, which also has a copy of home. All durable state is in the two repositories, so the job may
 stop at any point. The work depends on the number of refs that differ, not on the number of pushes.
@@ -43,7 +43,7 @@ from node.service.repositories.transitions import Transitions
 from node.service.write.protection import Protector
 
 PAGE = 1000
-"""The maximum number of refs per push. With their common values added, a push is still small enough to be batched (C1)."""
+"""The maximum number of refs per push. Even with a common value added for each ref, the push is small enough to batch (C1)."""
 TRIES = 3
 
 log = structlog.get_logger()
@@ -88,9 +88,9 @@ class Reconciler:
         self._verdicts = Verdicts(storage.store, parts.carrier)
         self._page = PAGE
         self._failed: set[tuple[str, ...]] = set()
-        """The authors whose refs could not be sent last time. Their refs are now sent after all others."""
+        """The authors whose refs failed to send in the last round. These authors' refs are now sent last."""
         self._refused: dict[RefName, PackRefused] = {}
-        """Refs whose objects the home repository refused even in a single-ref push. These refs are also sent last."""
+        """Refs whose objects were refused by the home repository, even in a single-ref push. These refs are sent last."""
         self._sending = False
         """Whether a round is sending to home. If this flag is still set between rounds, the last round failed while sending."""
 
@@ -126,7 +126,7 @@ class Reconciler:
         self._require_home()
         home = await self._parts.reads.read(self._home, Consistency.LINEARIZABLE)
         ends = await self._ends(settings, outpost, home)
-        if home_was_recovered(outpost, home):  # save the pushes that home lost in its recovery (H12)
+        if home_was_recovered(outpost, home):  # save the pushes lost in the home repository's recovery (H12)
             await Salvage(self._storage.store, self._carrier, settings.region, outpost, home).keep_forgotten()
             await self._claim(ends)
             return True
@@ -157,7 +157,7 @@ class Reconciler:
     # ------------------------------------------------------------ reading
 
     async def _open(self, settings: Outpost) -> Register:
-        """Reads the outpost, creating it if it is new. If it is being removed, first labels it to stop pushes (H11, N5)."""
+        """Reads the outpost, creating it if necessary. An outpost being removed is first labeled to reject pushes (H11, N5)."""
         reads = self._parts.reads
         try:
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
@@ -185,7 +185,7 @@ class Reconciler:
         return moves
 
     def _require_home(self) -> None:
-        """Fails fast if home has no reachable majority, because waiting would hold up other outposts."""
+        """Fails fast if the home repository has no reachable majority, because waiting would delay other outposts."""
         voters = self._cluster.catalog.wanted(self._home.key)
         if 2 * len(self._cluster.peers.heartbeats.unanswering.intersection(voters)) >= len(voters):
             raise CutOff(HOME_UNREACHABLE)
@@ -229,7 +229,7 @@ class Reconciler:
         return []
 
     async def _send(self, ends: Ends, settings: Outpost, moves: Mapping[RefName, Move]) -> Ends:
-        """Sends these moves to home, and returns the resulting state of the outpost and home."""
+        """Sends these ref moves to the home repository, and returns the resulting state of both repositories."""
         actors = next(iter(moves.values())).actors
         self._failed.add(actors)
         authors = Authors(self._parts.access, self._parts.protector, self._home, self._credentials)
@@ -259,7 +259,7 @@ class Reconciler:
         return replace(ends, outpost=await self._local(self._name, recorded))
 
     async def _home_times(self, ends: Ends, refs: Collection[RefName]) -> Mapping[RefName, int]:
-        """Returns when each conflicting ref was pushed at home. For an outpost's push, uses the receipt if available (H10)."""
+        """Returns when each conflicting ref last moved at home. For a move from an outpost, prefers the receipt (H10)."""
         if ends.policy != "last-writer-wins":
             return {}
         conflicts = [ref for ref in refs if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT]
@@ -273,8 +273,8 @@ class Reconciler:
     # ------------------------------------------------------------ from home
 
     async def _to_follow(self, ends: Ends, without: Collection[RefName] = ()) -> Push | None:
-        """Returns the next push that applies home's values. Deletions come first, since they may block other refs. The mark of
-        an incomplete repository is set before all other refs, and is deleted after them."""
+        """Returns the next push that copies home's ref values to the outpost. Deletions come first, as an old ref may block a
+        new one. The ref that marks a repository as incomplete is created before all other refs, and deleted after them."""
 
         def rank(ref: RefName) -> int:
             exists = ref in ends.home.refs
@@ -289,7 +289,7 @@ class Reconciler:
         return None
 
     async def _follow(self, ends: Ends, settings: Outpost) -> bool:
-        """Applies home's refs to the outpost. Returns whether every applicable ref of this version of home was applied."""
+        """Copies the home repository's refs to the outpost. Returns whether all applicable refs are now up to date."""
         moved: set[RefName] = set()
         tries = 0
         while tries < TRIES:
@@ -316,7 +316,7 @@ class Reconciler:
     async def _write(
         self, push: Push, source: Register, target: Register, actor: str = SYSTEM, authors: Authors | None = None
     ) -> Outcome:
-        """Makes a push. Raises unless the push commits, or is rejected because of a moved ref or a missing permission."""
+        """Performs a push. Raises on failure, unless the push was rejected for a moved ref or a missing permission."""
         job, self._job = self._job, self._env.entropy.txn_id()  # a new ID forces a new claim after an unknown outcome (H5)
         try:
             outcome = await self._carrier.push(push, source, target, actor, authors.check if authors else None)
@@ -358,7 +358,7 @@ class Reconciler:
 
 
 def _subjects(push: Push) -> set[RefName]:
-    """Returns the client refs that a push affects."""
+    """Returns the client-visible refs affected by a push."""
     if push.receipt:
         return {each.ref for each in push.receipt.processed}
     return {subject_of(update.ref) for update in push.updates if not is_receipt(update.ref)}

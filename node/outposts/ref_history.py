@@ -22,7 +22,7 @@ QUERY_TIMEOUT_S = 10.0
 
 
 class Admission(NamedTuple):
-    """What history records about the credential that was used for a push to an outpost."""
+    """The data recorded in history about the credential used for a push to an outpost."""
 
     actor: str
     access_version: int
@@ -40,7 +40,7 @@ class Move(NamedTuple):
     first_ms: int
     last_ms: int
     admissions: tuple[Admission, ...]
-    """Each actor's last and first admission. Both are kept because another credential may have reused the actor's name."""
+    """Each actor's last and first admission. Both are needed, because two credentials may have used the same actor name."""
 
 
 class Moves:
@@ -52,7 +52,7 @@ class Moves:
         self._version = 0
 
     async def of(self, outpost: Register, refs: Collection[RefName]) -> Mapping[RefName, Move]:
-        """Returns, for each ref that differs from its common value, the pushes that have moved the ref from that value."""
+        """Returns the pushes that moved each ref away from its common value. Refs still at their common value are omitted."""
         wanted = {ref: found.oid if (found := outpost.refs.get(common_ref(ref))) else ZERO_OID for ref in refs}
         moves: dict[RefName, Move] = {}
         await self._search(outpost, outpost.position.version, self._version, wanted, moves)
@@ -134,7 +134,7 @@ async def requests_of(
 async def history_page(
     config: Config, journal: Journal, peers: Peers, register: Register, since: int, limit: int
 ) -> tuple[HistoryEntry, ...]:
-    """Returns at least one change. Queries a voter if a snapshot made this node skip that part of history."""
+    """Returns a non-empty page of history. Queries a voter if this node skipped that page when it loaded a snapshot."""
     with suppress(HistorySkipped):
         if entries := await journal.history(register.repository, since, limit):
             return entries

@@ -23,19 +23,19 @@ PAGE = 1000
 
 
 def home_was_recovered(outpost: Register, home: Register) -> bool:
-    """Whether home lacks the outpost's receipt. This indicates a recovery, because a recovery copies no receipts."""
+    """Whether the home repository lacks the outpost's receipt. Recovery does not copy receipts, so this implies a recovery."""
     receipt = receipt_ref(outpost.repository)
     return receipt in outpost.refs and receipt not in home.refs
 
 
 async def unsent_refs(outpost: Register) -> list[RefName]:
-    """Returns the refs that were not sent home. Deleted refs are omitted, since they point to nothing that could be saved."""
+    """Returns the refs not yet sent to the home repository. Deleted refs are omitted, since they have no value to save."""
     refs = outpost.refs
     return await offloaded(refs, lambda: [ref for ref in visible(refs) if is_unsent(refs, ref)])
 
 
 class Salvage:
-    """Writes conflict refs at home, using local copies of outpost and home. Methods are idempotent and raise ``NodeError``."""
+    """Writes conflict refs to the home repository, using local copies. Methods are idempotent and raise ``NodeError``."""
 
     def __init__(self, store: ObjectStore, carrier: Carrier, region: str, outpost: Register, home: Register) -> None:
         self._store = store
@@ -49,7 +49,7 @@ class Salvage:
         return await self._keep(await unsent_refs(self._outpost))
 
     async def keep_forgotten(self) -> int:
-        """Saves the ref values that home lost in its recovery as conflict refs. Returns the number of those refs."""
+        """Creates conflict refs for the values lost in the home repository's recovery. Returns the number of those refs."""
         if not home_was_recovered(self._outpost, self._home):
             return 0
         refs = self._outpost.refs
@@ -86,7 +86,7 @@ class Salvage:
         return updates
 
     async def _push(self, updates: Sequence[RefUpdate]) -> None:
-        """Pushes the updates, halving the push if the pack is refused. Raises ``PackRefused`` if a single ref is refused."""
+        """Pushes the updates, splitting them in half if the pack is refused. Raises ``PackRefused`` if a single ref fails."""
         try:
             outcome = await self._carrier.push(Push(tuple(updates)), self._outpost, self._home)
         except PackRefused:

@@ -1,4 +1,4 @@
-"""Decides when to reconcile each outpost. Its first live voter does so whenever the outpost or its home changes.
+"""Schedules the reconciliation of outposts. An outpost's first live voter reconciles it whenever it or its home changes.
 
 Two nodes may both consider themselves first for a while. That is safe (H5), and only costs time. A node without an outpost in
 its region does nothing here.
@@ -27,7 +27,7 @@ RETRY_S, RETRY_S_MAX = 1.0, 8.0
 """The maximum pause after a failure doubles from ``RETRY_S`` to ``RETRY_S_MAX``. It is reset when a peer goes up or down."""
 AT_ONCE = 4
 KEPT_MAX = 256
-"""The maximum number of reconcilers kept in memory. Each stores the refs of an outpost and of its home repository."""
+"""The maximum number of reconcilers kept in memory. Each reconciler stores the refs of an outpost and its home repository."""
 
 log = structlog.get_logger()
 
@@ -42,7 +42,7 @@ class Scheduler:
         self._parts = parts
         self._env, self._storage, self._cluster = env, storage, cluster
         self._here: set[RepoId] = set()
-        """The outposts that this node may vote on."""
+        """The outposts for which this node may be a voter."""
         self._relisted = asyncio.Event()
         self._due: dict[RepoId, None] = {}
         self._running: set[RepoId] = set()
@@ -57,7 +57,7 @@ class Scheduler:
 
     def on_lists_changed(self, tags: Collection[RefName]) -> None:
         catalog, keys = self._cluster.catalog, [key for key in map(key_of, tags) if key]
-        if catalog.index is not self._index:  # a list that is read from disk does not report its entries as changed
+        if catalog.index is not self._index:  # an on-disk list does not report which entries changed
             self._index = catalog.index
             keys += [*self.listed, *(key for _, key in catalog.index.page(Kind.OUTPOSTS, "", sys.maxsize))]
         entries = catalog.lists.entries
@@ -92,7 +92,7 @@ class Scheduler:
             self._relisted.set()
 
     def _relist(self) -> None:
-        """Recomputes the outposts that this node may vote on. The home region stands in for any region without active nodes."""
+        """Recomputes the outposts for which this node may be a voter. A region without active nodes uses the home region."""
         self._relisted.clear()
         catalog, region = self._cluster.catalog, self._cluster.nodes.region
         ids = [key for key in self.listed if region in (self.listed[key].region, catalog.home_of(key))]
@@ -158,15 +158,15 @@ class Scheduler:
             self._running.discard(outpost)
 
     async def _leads(self, outpost: RepoId) -> bool:
-        """Whether this node is the first live voter. That voter also gets forwarded pushes, so the job never races them."""
+        """Whether this node is the first live voter. Pushes are forwarded to that voter, so they cannot race with the job."""
         replica = await self._parts.registry.get(outpost)
         if not replica.votes:
             await self._require_voter(outpost)
         return replica.votes and self._cluster.locator.first(outpost, replica.voters.nodes) == self._env.config.me
 
     async def _require_voter(self, outpost: RepoId) -> None:
-        """Raises if placement ranks this node first and the outpost's actual voters do not answer. After lost voters are
-        drained, placement picks other nodes. If those nodes reported nothing, all pushes would seem to have reached home."""
+        """Raises if this node ranks first in placement but the outpost's actual voters do not answer. This happens after lost
+        voters are drained. Without an error from the newly ranked nodes, all pushes would appear to have reached home."""
         wanted = self._cluster.catalog.wanted(outpost)
         reports = wanted and self._cluster.locator.first(outpost, wanted) == self._env.config.me
         if reports and not await self._cluster.locator.find_all((outpost,)):
@@ -188,7 +188,7 @@ class Scheduler:
             self._due[outpost] = None
 
     def _report(self, outpost: RepoId, error: Exception | None) -> None:
-        """Updates the outpost's report. ``failing_since_ms`` restarts when a partition gives way to another kind of failure."""
+        """Updates the outpost's report. Resets ``failing_since_ms`` if a partition is followed by another kind of failure."""
         own, problem = self._cluster.outposts.own, _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))
         continues = before.problem and (before.problem == HOME_UNREACHABLE) == (problem == HOME_UNREACHABLE)

@@ -34,13 +34,13 @@ class OutpostState:
     """The name of the outpost's home repository."""
     outpost: Outpost
     report: OutpostReport | None
-    """The outpost's latest report, or ``None`` if none of its voters answers this node."""
+    """The outpost's latest report, or ``None`` if this node cannot reach any of the outpost's voters."""
     oldest_s: float
-    """The age of the oldest push that has not reached home."""
+    """The age of the oldest push that has not yet reached the home repository."""
     in_use: bool
     """Whether this node currently routes its clients to the outpost."""
     failing_s: float = 0.0
-    """How long reconciliation has been failing without a success."""
+    """How long reconciliation has been failing continuously."""
 
 
 class OutpostService:
@@ -93,8 +93,8 @@ class OutpostService:
         await self._transitions.change(actor, edit, admit)
 
     async def remove(self, name: RepositoryName, region: str, *, by: Credential, accept_loss: bool) -> None:
-        """Begins the removal, which the outpost's voters finish (H11). With ``accept_loss``, the outpost is removed at once,
-        and ``name`` may be the outpost's own ID. That ID works even if the outpost's home is in the trash."""
+        """Starts removing an outpost; its voters finish the removal (H11). With ``accept_loss``, the outpost is removed at
+        once, and ``name`` may be the outpost's own ID. That ID works even if the home repository is in the trash."""
         admit = partial(self._access.require, by, *((Right.OPERATOR, CLUSTER) if accept_loss else (Right.ADMIN, name)))
 
         def edit(access: Snapshot) -> Tags:

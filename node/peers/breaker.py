@@ -32,7 +32,7 @@ FAILURES_MAX = 5
 """The number of consecutive failed requests that opens the circuit."""
 
 SLOW_S = 0.3
-"""An answer that takes longer than this is slow. It is three times as long as a decided push waits for its remaining votes."""
+"""The threshold for a slow answer. It is three times the grace period for late votes after a push is decided."""
 
 SLOW_MAX = 2
 """The circuit opens after this many slow answers in a row, if another peer answered meanwhile. An unanswered request counts as
@@ -83,7 +83,7 @@ class Breakers:
     def __init__(
         self, peers: Iterable[NodeId], *, needed: int, suspected: Callable[[], frozenset[NodeId]], on_change: Callable[[], None]
     ) -> None:
-        """``needed`` is the write quorum, this node included. ``suspected`` returns the failure detector's suspects."""
+        """``needed`` is the size of the write quorum, including this node. ``suspected`` returns the suspected peers."""
         self._peers = {peer: _PeerCircuit() for peer in peers}
         self._unclosed: set[NodeId] = set()
         self._needed = needed
@@ -100,7 +100,7 @@ class Breakers:
 
     @property
     def open(self) -> frozenset[NodeId]:
-        """The peers that this node does not wait for. Slow peers are included only if the quorum does not need them."""
+        """The peers with an open circuit, which are not waited for. Excludes slow peers that are needed for the quorum."""
         if not self._unclosed:
             return frozenset()
         slow = self.late
@@ -109,7 +109,7 @@ class Breakers:
 
     @property
     def late(self) -> frozenset[NodeId]:
-        """The peers whose circuit is open because they are slow. They may still be sent requests."""
+        """The peers whose circuit opened because of slow answers. Requests to these peers are still allowed."""
         if not self._unclosed:
             return frozenset()
         return frozenset(
@@ -171,7 +171,7 @@ class Breakers:
             return  # ``slow`` has already counted this request
         peer.slow = 0
         if peer.circuit is Circuit.CLOSED:
-            # A good heartbeat does not disprove failures: pings and votes take different paths.
+            # A successful ping does not reset the failure count, because pings and votes take different paths.
             peer.failures = peer.failures if ping else 0
         elif peer.circuit is Circuit.HALF_OPEN:
             # Pings do not count while a trial request is under way, because the peer might be answering only pings.

@@ -1,4 +1,4 @@
-"""The lists in ``gitquorum/access``, as every part of a node sees them: ids, names, first voters and cluster records.
+"""A node's shared view of the lists in ``gitquorum/access``: repository ids, names, first voters and cluster records.
 
 ``service/access/authorizer.py`` keeps this view current, and ``service/admin/lists.py`` performs its writes. Until the lists
 are enabled the view is empty, and all members vote on every repository.
@@ -23,7 +23,7 @@ from node.protocol.model.quorum import VoterSet
 
 PAGE = 256
 OFFSETS_MAX = 1024
-"""How many of the offsets that ``ids_at`` has returned are remembered."""
+"""The maximum number of cached offsets for ``ids_at``."""
 
 _WITHOUT_READ_REPLICAS = ("erased", "abandoned", "recovering", "outpost")
 
@@ -46,17 +46,17 @@ class Catalog:
     """This node's view of the lists."""
 
     def __init__(self, nodes: Nodes, source: Callable[[], Source], on_change: Callable[[Collection[RefName]], None]) -> None:
-        """``source`` is a function, because reading the lists requires a replica, and a replica requires the lists.
+        """``source`` is a function to break a cycle: reading the lists requires a replica, and a replica requires the lists.
         ``on_change`` is called with the tags that have changed."""
         self.lists = Lists()
         self.version = 0
         """The version of ``gitquorum/access`` that the view reflects."""
         self.loaded = False
-        """Whether the view has caught up with the lists that were in the journal at startup."""
+        """Whether the view has caught up with the journal's state at startup."""
         self.enabled = self.complete = False
         self.index = Index()
         self._own_index: Index | None = self.index
-        """The index that ``advance`` maintains, while the list is in memory."""
+        """The in-memory index, updated by ``advance``. Used only while the repository list is in memory."""
         self._nodes, self._source, self._on_change = nodes, source, on_change
         self._offsets = BoundedDict[int, str](OFFSETS_MAX)
 
@@ -73,7 +73,7 @@ class Catalog:
         return VoterSet.of(self._nodes.place(placement_id, home))
 
     def home_of(self, repository: RepoId) -> str:
-        """Returns the region that should vote on the repository."""
+        """Returns the region where the repository's voters should be."""
         listing, nodes = self.get(repository), self._nodes
         return listing.home if listing and listing.home in nodes.regions else nodes.home
 
@@ -116,7 +116,7 @@ class Catalog:
         return RepoId(listing.placed_by) if listing and listing.placed_by else repository
 
     def ids(self, after: str, limit: int) -> list[RepoId]:
-        """Returns a page of sorted ids, of repositories in any state. ``gitquorum/access`` is not listed."""
+        """Returns a sorted page of repository ids, regardless of state. ``gitquorum/access`` is not included."""
         return [key for _, key in self.index.page(Kind.ID, after, limit)]
 
     async def ids_at(self, offset: int, limit: int) -> tuple[list[RepoId], int]:
@@ -135,7 +135,7 @@ class Catalog:
         return [(RepoId(name), key) for name, key in self.index.page(Kind.NAME, after, limit)]
 
     async def walk(self, kind: Kind, after: str = "") -> AsyncGenerator[RepoId, None]:
-        """Yields the repositories of a kind that is sorted by id."""
+        """Yields the repositories in the index of this ``kind``. That index must be sorted by id."""
         while page := self.index.page(kind, after, PAGE):
             for _, key in page:
                 yield key
@@ -145,7 +145,7 @@ class Catalog:
             await asyncio.sleep(0)
 
     async def having(self, kind: Kind, text: str) -> list[RepoId]:
-        """Returns all keys that have this text, such as an owner's trash or a repository's other names."""
+        """Returns all keys indexed under ``text``, such as an owner's trashed repositories or a repository's other names."""
         found = self.index.having(kind, text, "", PAGE)
         while found and len(found) % PAGE == 0 and (page := self.index.having(kind, text, found[-1], PAGE)):
             found += page
@@ -153,7 +153,7 @@ class Catalog:
         return found
 
     async def by_first_voters(self, wanted: Callable[[VoterSet], bool]) -> AsyncIterator[tuple[VoterSet, list[RepoId]]]:
-        """Yields pages of the repositories whose first voters are ``wanted``. Other repositories are not read."""
+        """Yields pages of the repositories whose first voters satisfy the ``wanted`` predicate. Reads no other repositories."""
         text = ""
         while found := self.index.page(Kind.FIRST_VOTERS, text, 1):
             text, after = found[0][0], ""
@@ -192,7 +192,7 @@ class Catalog:
         await self.source.refresh()
 
     async def confirm(self, name: RepositoryName, label: int = 0) -> int:
-        """Checks a request against a list at least as new as the repository's ``label``. Returns the list's version (N5).
+        """Validates ``name`` against the repository list, at version ``label`` or later. Returns the version used (N5).
 
         Raises:
             RepositoryAbsent: the repository was deleted.
@@ -214,19 +214,19 @@ class Catalog:
         # An outpost must stop accepting pushes before it can be erased (H11).
         if repository != name.key and ((outpost := self.lists.outpost(name.key)) is None or outpost.state != "active"):
             raise ReadUnavailable(f"the outpost of {asked} in this region is being removed; try again")
-        return max(self.version, label)  # after an accepted loss, the label may name a version that no node has
+        return max(self.version, label)  # after an accepted loss, the label's version may no longer exist
 
     def _renamed_since(self, name: RepositoryName) -> bool:
-        """Whether a name that was resolved as current has become a former name. No label guards the name any longer, and a node
-        that is catching up may not know yet that another repository has taken it (N5)."""
+        """Whether the repository was renamed after ``name`` was resolved. If so, no label protects the old name any longer, and
+        a lagging node may not know yet that another repository has taken that name (N5)."""
         if not isinstance(name, Resolved) or str(name).lower() != name.asked.key:
             return False
         listing = self.get(self.lists.home_id(name.key))
         return listing is not None and listing.state == "live" and listing.key != name.asked.key
 
     def advance(self, lists: Lists, version: int, changed: Collection[RefName], index: Index | None = None) -> None:
-        """Switches to a newer version. The cost depends only on ``changed``. A list on disk brings its own ``index``. If the
-        list returns to memory, ``changed`` must have all of its tags."""
+        """Switches to a newer version. The cost depends only on the size of ``changed``. For an on-disk list, the caller
+        supplies ``index``. When a list moves back into memory, ``changed`` must contain all of its tags."""
         if index is None:
             keys, before = [key for key in map(key_of, changed) if key], self.lists if self._own_index else Lists()
             index = self._own_index = self._own_index or Index()

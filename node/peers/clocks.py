@@ -19,7 +19,7 @@ TIMEOUT_S = 2.0
 
 
 class ClockQuorum:
-    """Queries the peers' clocks for one decision. A failed peer is not queried again, so a peer costs at most one timeout."""
+    """Queries the peers' clocks for one decision. A failed peer is not queried again, so each causes at most one timeout."""
 
     def __init__(self, peers: Peers, clock: Clock) -> None:
         self._peers = peers
@@ -30,7 +30,7 @@ class ClockQuorum:
         self._candidates = set(responsive if len(responsive) + 1 >= self._majority else others)
 
     async def now_ms(self) -> int:
-        """The latest time that a majority of the clocks has reached. Raises ``ReadUnavailable`` without a majority."""
+        """Returns the latest time reached by a majority of the clocks. Raises ``ReadUnavailable`` without a majority."""
         replies = await self._query(self._peers.heartbeats.ping, self._candidates)
         times = [self._clock.wall_ms(), *(reply.at_ms for reply in replies if isinstance(reply, Pong))]
         if len(times) < self._majority:

@@ -1,4 +1,4 @@
-"""Tracks journal epochs: this node's own epoch, which its envelopes carry, and the epochs seen from its peers (R4).
+"""Tracks journal epochs (R4): this node's own epoch, which is sent in every envelope, and the epochs of its peers.
 
 Every envelope carries its sender's journal epoch, and an answer from an outdated epoch does not count. The newest epoch of each
 node is stored in memory immediately, and on disk a few seconds later. The write is off the hot path, but early enough that a
@@ -61,7 +61,7 @@ class SeenEpochs:
 
     @property
     def incarnations(self) -> Incarnations:
-        """Each node's newest incarnation, granted by this node or learned from a peer. Answers from older ones do not count."""
+        """Each node's newest incarnation, granted here or learned from a peer. Answers from older incarnations are ignored."""
         own = self._epochs.incarnations
         return merged(own, self._reported) if self._reported else own
 
@@ -83,14 +83,14 @@ class SeenEpochs:
 
     @property
     def all(self) -> Seen:
-        """Returns all epochs that this node has seen, to send to a rejoining node that has lost its own record."""
+        """Returns all known epochs. They are sent to a rejoining node, which has lost its own record of them."""
         return tuple(sorted(self._seen.items()))
 
     def among(self, nodes: Iterable[NodeId]) -> Seen:
         return tuple((node, self._seen[node]) for node in nodes if node in self._seen)
 
     def learn(self, seen: Iterable[tuple[NodeId, JournalEpoch]]) -> None:
-        """Adds the epochs that another member has seen."""
+        """Merges in the epochs reported by another member."""
         for node, epoch in seen:
             known = self._seen.get(node)
             newest = together(epoch, *(known,) if known else ())

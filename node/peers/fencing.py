@@ -59,7 +59,7 @@ class Fence:
         self._components: tuple[Fenced, ...] = ()
 
     def subscribe(self, decider: Decider, backlog: Backlog, *components: Fenced) -> None:
-        """Connects the parts that are built on top of the fence. The ``components`` are notified in this order."""
+        """Connects the fence to the higher-level components. The ``components`` are notified in the given order."""
         self._decider, self._backlog, self._components = decider, backlog, components
 
     @property

@@ -1,4 +1,4 @@
-"""The failure detector: finds the peers that are not worth waiting for (C8). It is a hint; no safety rule depends on it.
+"""The failure detector: finds peers that are not worth waiting for (C8). Its verdicts are hints; safety never depends on them.
 
 Each peer is pinged over direct HTTP at every heartbeat. It is suspected if it does not answer, refuses the connection, has lost
 a broker that it needs, or is not a member (new, rejoining). One good answer ends the suspicion. The quorum never shrinks.
@@ -50,13 +50,13 @@ IDLE_SLOWER = 10
 """The factor by which an idle node's heartbeat interval grows."""
 
 FULL_RATE_PEERS = 4
-"""A node with at most this many peers treats all of them as neighbors. Otherwise, its watched peers share the heartbeats that
-this many peers would get at the full rate, and its rotation sends the heartbeats that this many idle peers would get."""
+"""A node with at most this many peers treats all of them as neighbors. In a larger cluster, this number caps the traffic:
+watched peers share the budget of this many full-rate peers, and the rotation has the budget of this many idle peers."""
 NEIGHBORS = 2
 """The number of neighbors in a large cluster."""
 
 ROUND_TRIPS = 8
-"""A peer's latency is the minimum over this number of round trips, because load can only make a round trip longer."""
+"""A peer's latency is the shortest of this many round trips, because load can only lengthen a round trip."""
 
 OVERDUE_S = 0.2
 """If a timeout fires more than this many seconds late, the process must have been suspended."""
@@ -89,31 +89,31 @@ class _Peer:
     last_seen_at: float | None = None
     suspected: bool = True
     answers: bool = False
-    """Whether the peer answers queries, with or without a broker. Reads need only queries, and do not use the broker."""
+    """Whether the peer answers queries, with or without a broker. This is enough for reads, which do not use the broker."""
     answered_at: float | None = None
     """When ``answers`` was last confirmed."""
     heard: bool = False
-    """Whether the peer answers heartbeats. A node that is not a member answers only heartbeats."""
+    """Whether the peer answers heartbeats. A non-member answers heartbeats, but no other requests."""
     reason: str = "not reached yet"
     booted_ms: float | None = None
-    """The peer's wall time when this machine's monotonic clock read zero. Jumps of the local wall clock do not affect it."""
+    """The peer's wall time at the zero point of this machine's monotonic clock. Unaffected by local wall clock jumps."""
     round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=ROUND_TRIPS))
     pinged_at: float = -math.inf
     asked_at: Instant = _NEVER
-    """The same moment as ``pinged_at``, by the clocks that measure the age of a confirmation (B2)."""
+    """The time of the last ping, like ``pinged_at``, but read from the clocks used for the age of confirmations (B2)."""
     told: tuple[Levels, int] | None = None
-    """The levels and the version of the list of nodes in the latest heartbeat to this peer."""
+    """The levels and node list version that were last sent to this peer."""
     watched_until: float = -math.inf
     resting: bool = False
     """Whether the peer's next heartbeat waits for its turn in the rotation."""
     lost: frozenset[NodeId] = frozenset()
-    """The nodes that this peer reported as lost in its last ping."""
+    """The nodes reported as lost in this peer's last ping."""
     reported_at: float = -math.inf
     """When another node last reported this peer as lost."""
 
 
 class Heartbeats:
-    """Heartbeats to every peer. ``on_change`` is called when the suspected set changes, ``on_pong`` for every answer."""
+    """Sends heartbeats to all peers. Calls ``on_change`` when the set of suspects changes, and ``on_pong`` for every answer."""
 
     def __init__(
         self,
@@ -133,8 +133,8 @@ class Heartbeats:
         nodes: Nodes | None = None,
         since: Callable[[NodeId], int | Unset] = lambda peer: UNSET,
     ) -> None:
-        """``well`` returns whether the other components allow heartbeats to slow down. ``troubled`` returns the peers whose
-        recovery those components are waiting for."""
+        """The ``well`` callback returns whether other components allow heartbeats to slow down. The ``troubled`` callback
+        returns the peers that those components expect to recover."""
         self.since = since
         """Supplies ``Ping.since``. Used only once the cluster has a list of nodes, because earlier releases lack that field."""
         self.sent = 0
@@ -185,7 +185,7 @@ class Heartbeats:
 
     @property
     def neighbors(self) -> tuple[NodeId, ...]:
-        """The peers that always get heartbeats. In a large cluster, they are the next nodes by name that answer."""
+        """The peers that always get heartbeats. In a large cluster, these are the next responsive nodes in name order."""
         return tuple(islice((node for node in self._ring if self._table[node].heard), NEIGHBORS)) if self.large else self._ring
 
     @property
@@ -210,11 +210,11 @@ class Heartbeats:
         return min(self._table[node].round_trips_s, default=math.inf)
 
     def asked_at(self, node: NodeId) -> Instant:
-        """Returns when the latest heartbeat to ``node`` was sent. During ``on_pong``, that is the one being answered."""
+        """Returns when the latest heartbeat was sent to ``node``. Within ``on_pong``, this is the heartbeat just answered."""
         return self._table[node].asked_at
 
     def unheard_s(self, count: int, among: Container[NodeId]) -> float:
-        """Returns the seconds since ``count`` of these peers last answered queries, or 0 if that many are answering now."""
+        """Returns the seconds since at least ``count`` of the given peers were answering queries, or 0 if they still are."""
         now, peers = self._clock.now(), (peer for node, peer in self._table.items() if node in among)
         ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in peers)
         return max(ages[:count], default=0.0)
@@ -226,8 +226,8 @@ class Heartbeats:
         return frozenset(node for node, peer in peers if not peer.answers and (peer.answered_at or self._started_at) <= before)
 
     def wall_ms(self) -> int:
-        """Returns the median time of the members that have answered, or the earlier of the two middle values for an even
-        count. A single wrong clock, even one that jumps by a year, therefore has no effect."""
+        """Returns the median wall time of the members that have answered. With an even count, uses the earlier middle value. A
+        single wrong clock, even one that jumps by a year, therefore has no effect."""
         now_ms = 1000 * self._clock.now()
         others = (int(peer.booted_ms + now_ms) for peer in self._table.values() if peer.booted_ms is not None)
         times = sorted((self._clock.wall_ms(), *others))
@@ -249,7 +249,7 @@ class Heartbeats:
         )
 
     def ping(self, peer: NodeId) -> Ping:
-        """Builds the heartbeat for a peer: this node's own state, and what it has seen of that peer (R4)."""
+        """Builds the heartbeat for a peer. It contains this node's own state and this node's view of the peer (R4)."""
         epochs, gone = self._journal.epochs, self._journal.gone
         record = replace(epochs.member_record, state=MemberState.REJOINING, reason=gone) if gone else epochs.member_record
         return Ping(
@@ -285,27 +285,27 @@ class Heartbeats:
                 self._hurry[node].set()
 
     def reconsider(self) -> None:
-        """Pings the peers that were waiting for the rotation, and have since become neighbors or troubled."""
+        """Immediately pings any peer that has become a neighbor or troubled while waiting for its turn in the rotation."""
         for node in (*self.neighbors, *self._troubled()):
             if (peer := self._table.get(node)) is not None and peer.resting:
                 self._hurry[node].set()
 
     def check(self, node: NodeId) -> None:
-        """Pings ``node`` in a large cluster, unless that was done within the last heartbeat interval. A caller that waits for
-        the peer calls this repeatedly, and so learns of the peer's death as early as in a small cluster."""
+        """In a large cluster, pings ``node`` unless it was pinged within the last heartbeat interval. Call this repeatedly
+        while waiting for the peer, to detect its failure as quickly as in a small cluster."""
         if self.large and (peer := self._table.get(node)) and self._clock.now() - peer.pinged_at >= self._interval_s:
             self._limiter.expedite(node)
             self._hurry[node].set()
 
     def announce(self) -> None:
-        """Pings all peers of a large cluster once. An overloaded node loses peers all the time, so the rate is limited."""
+        """In a large cluster, pings all peers once. Rate-limited, because an overloaded node constantly loses contact."""
         if self.large and self._clock.now() - self._announced_at >= IDLE_SLOWER * self._interval_s:
             self._announced_at = self._clock.now()
             for hurry in self._hurry.values():
                 hurry.set()
 
     def on_ping(self, sender: NodeId, ping: Ping) -> None:
-        """Pings the nodes that the sender has lost since its previous ping."""
+        """Pings the nodes that the sender newly reports as lost."""
         if (reporter := self._table.get(sender)) is None:
             return
         before, reporter.lost = reporter.lost, frozenset(self._table.keys() & (ping.lost or ()))
@@ -334,7 +334,7 @@ class Heartbeats:
         if node in watched:
             return self._interval_s * max(1.0, len(watched) / FULL_RATE_PEERS)
         self._table[node].resting = True
-        return 2 * len(self._table) * self._turn_s  # the rotation comes first, unless a jump of the clock skips the peer's turn
+        return 2 * len(self._table) * self._turn_s  # a fallback, in case a clock jump skips the peer's turn in the rotation
 
     def _neighbor_pause_s(self, node: NodeId) -> float:
         if self._active_at is None or self._journal.sequence != self._sequence or self.suspected or not self._well():
@@ -374,7 +374,7 @@ class Heartbeats:
             except Exception as error:  # an internal error: whether the peer is alive is unknown
                 self._unheard(self._table[node], f"it could not be queried: {error!r}")
                 raise
-            if node not in self._table:  # the peer's answer carried a node list that removes the peer itself
+            if node not in self._table:  # the peer's answer carried a node list without that peer
                 return
             self._hurry[node].clear()
             self._idle.discard(node)
@@ -413,7 +413,7 @@ class Heartbeats:
             return
         if not peer.heard:
             for other in self._table.values():
-                other.lost -= {node}  # the next report of this peer's loss is news again
+                other.lost -= {node}  # treat the next report of this peer's loss as new
         peer.last_seen_at = self._clock.now()
         peer.answers = peer.heard = True
         peer.round_trips_s.append(peer.last_seen_at - began_at)
@@ -454,7 +454,7 @@ class Heartbeats:
         peer.answers = False
 
     def _lost(self) -> tuple[NodeId, ...]:
-        """Returns the value of ``Ping.lost``. Peers that were never reached are left out, so a start causes no checks."""
+        """Returns the value of ``Ping.lost``. Omits peers that were never reached, so that startup triggers no extra pings."""
         peers = self._table.items() if self.large else ()
         return tuple(node for node, peer in peers if not peer.heard and peer.last_seen_at is not None)
 

@@ -1,6 +1,6 @@
-"""Tracks which cluster this node belongs to, and which of its peers belong to another one (I1).
+"""Tracks this node's cluster, and detects peers that belong to a different cluster (I1).
 
-Every heartbeat names its sender's cluster. A journal that has no cluster yet permanently joins the first cluster it learns of.
+Every heartbeat names its sender's cluster. A journal without a cluster permanently joins the first cluster named by a peer.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ class ClusterIdentity:
         return cluster_id(self.founders) or self._wanted_id
 
     def conflicts(self, now: float) -> dict[NodeId, str]:
-        """The peers that belong to another cluster, with that cluster's ID."""
+        """Maps each peer from a different cluster to that cluster's ID."""
         return {peer: other for peer, (other, at) in sorted(self._conflicts.items()) if now - at < CONFLICT_S}
 
     async def compare(self, peer: NodeId, founders: Founders, now: float) -> bool:

@@ -30,7 +30,7 @@ class Locator:
         self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog, answer: Callable[[Locate], Awaitable[Locations]]
     ) -> None:
         self.answer = answer
-        """Answers a query from this node's own replicas."""
+        """A callback that answers a location query from this node's own replicas."""
         self.known = BoundedDict[RepoId, VoterSet](KNOWN_MAX)
         """The newest known voters of each repository. They may be outdated."""
         self.pins = Counter[RepoId]()
@@ -52,7 +52,7 @@ class Locator:
         return self.ranked(repository, nodes)[0]
 
     async def find(self, repository: RepoId, *, fresh: bool = False) -> Location:
-        """Returns a voter's answer, linearizable if ``fresh``. If none answers, raises ``ReadUnavailable``, never "absent"."""
+        """Returns a voter's answer, linearizable if ``fresh``. If no voter answers, raises ``ReadUnavailable``."""
         if found := await self.find_all((repository,), fresh=fresh):
             return found[repository]
         voters = self.known.get(repository)

@@ -24,11 +24,11 @@ HEDGE_S = 0.01
 """How long to wait for the first peers before querying the remaining peers. It is several times the usual response time."""
 
 LATE_MAX = 256
-"""How many queries may stay open after their read has finished. They stay open because cancelling closes the connection."""
+"""The maximum number of queries left running after their read has finished. Cancelling a query would close its connection."""
 
 
 class VotersChanged(ReadUnavailable):
-    """A voter answered for another voter set (P1). A newer set is stored in ``later``; an older set means the voter lags."""
+    """A voter answered for a different voter set (P1). If that set is newer, it is in ``later``. Otherwise the voter lags."""
 
     def __init__(self, later: Moved | None = None) -> None:
         super().__init__("the repository is moving to other nodes; try again")
@@ -113,7 +113,7 @@ class Majority:
         return [node for node in voters.others(self._me) if node not in silent]
 
     def _slow(self, voters: VoterSet) -> list[NodeId]:
-        """Returns the slow voters. They are queried as a last resort, in case other voters hang but are not suspected yet."""
+        """Returns the slow voters. They are queried as a last resort, in case another voter has hung undetected."""
         late = self._peers.late
         return [node for node in voters.others(self._me) if node in late]
 

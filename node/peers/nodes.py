@@ -38,7 +38,7 @@ class Nodes:
         self._config = config
         self._save = save
         self.outlasts_data = True
-        """Whether a copy of the list is kept outside the data directory."""
+        """Whether a copy of the node list is stored outside the data directory."""
         self._configured = {
             NodeId(each.id): NodeRecord(each.url, each.public_keys, each.retired_keys) for each in config.members
         }
@@ -60,7 +60,7 @@ class Nodes:
         self.others = tuple(node for node in self.members if node != self._config.me)
         merged = {node: _merged(record, self._configured.get(node)) for node, record in current.nodes.items()}
         self.records = self._vouched | self._configured | merged
-        """All nodes, including removed ones, with the addresses and keys that apply on this node."""
+        """All nodes, including removed ones, with their addresses and keys as used by this node."""
         self.urls = {node: self.records[node].url for node in self.members}
         self.public_keys = {node: record.public_keys for node, record in self.records.items() if record.public_keys}
         self.retired_keys = {node: record.retired_keys for node, record in self.records.items()}
@@ -74,7 +74,7 @@ class Nodes:
         self.regions = tuple(self._candidates)
         """The regions with an active node, the home region first."""
         self.copies = self._copies(self.home)
-        """How many voters a repository of the home region should have."""
+        """The target number of voters for a repository in the home region."""
 
     def quorum_rule(self, repository: RepoId) -> str:
         """Returns the quorum rule. Access rights need only a majority, so that one dead node cannot block revoking a token."""
@@ -111,8 +111,8 @@ class Nodes:
         return None if record is None else record.state
 
     def place(self, key: str, region: str = "") -> tuple[NodeId, ...]:
-        """Returns the nodes that should vote on the repositories with this placement id, best first. If the region has no
-        active node, the nodes are chosen from the home region."""
+        """Returns the target voters for this placement id, best first. If the region has no active node, the voters are chosen
+        from the home region."""
         region = region if region in self._candidates else self.home
         return place(key, self._candidates[region], max(self._copies(region), ACCESS_VOTERS * (key == REGISTER.key)))
 
@@ -136,7 +136,7 @@ class Nodes:
         self._subscribers.append(changed)
 
     async def adopt(self, decided: NodeList) -> None:
-        """Switch to a committed list, unless a later one is known."""
+        """Switches to a committed node list, unless a later list is already known."""
         async with self._adopting:
             if self.listed and not decided.supersedes(self.current):
                 return
@@ -164,7 +164,7 @@ class Nodes:
         return encode_nodes(self.current) if self._peer_versions.get(peer, 0) < self.version else b""
 
     async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> None:
-        # A peer that does not know this node needs this node's list, whatever the version of the peer's own list.
+        # If a peer does not know this node, send it the node list regardless of the peer's own list version.
         self._peer_versions[peer] = heartbeat.nodes_version if self._config.me in heartbeat.members else 0
         if heartbeat.nodes:
             try:

@@ -42,9 +42,9 @@ from node.protocol.messages import (
 from node.protocol.model.ids import NodeId, RepoId
 
 WAITING_MAX = 4096
-"""The maximum number of this node's requests that may await a reply. Further requests are not sent."""
+"""The maximum number of outgoing requests awaiting a reply. Further requests are not sent."""
 OWED_MAX = 1024
-"""The maximum number of peers' requests that may await this node's reply. Further requests are ignored."""
+"""The maximum number of incoming requests awaiting a reply from this node. Further requests are ignored."""
 OWED_S = 60.0
 """A request that is older than this will never be answered."""
 DOUBT_S = 0.15
@@ -52,7 +52,7 @@ DOUBT_S = 0.15
 POLL_S = 0.05
 """The interval between checks for overdue replies, while any reply is outstanding."""
 STOP_S = 3.0
-"""How long a stopping node continues to answer the requests that it has already received."""
+"""How long a node keeps answering already received requests during shutdown."""
 
 log = structlog.get_logger()
 
@@ -61,7 +61,7 @@ class MessageHandler(Protocol):
     """Handles incoming messages. ``service/cluster/peer_requests.py`` implements it."""
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """Handles a request. Unless it is a commit, it is answered through ``Outbox.reply`` once its effects are durable."""
+        """Handles a request. Except for commits, the answer is sent with ``Outbox.reply`` once the effects are durable."""
         ...
 
     def on_reply(self, sender: NodeId, message: TransportReply) -> None: ...
@@ -105,7 +105,7 @@ class Outbox:
         self._replies: dict[NodeId, list[TaggedMessage]] = {}
         self._waiting: dict[str, _Request] = {}
         self._owed: OrderedDict[tuple[NodeId, str], float] = OrderedDict()
-        """Requests of peers that are being handled, and when they arrived."""
+        """The incoming requests currently being handled, with their arrival times."""
         self.stopping = False
         self._settled = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
@@ -118,7 +118,7 @@ class Outbox:
         await self._router.start(self)
 
     async def stop(self) -> None:
-        """Ignore new requests, answer those that are being handled, disconnect."""
+        """Stops accepting requests, answers the requests in progress, and then disconnects."""
         self.stopping = True
         self._settled.clear()
         if self._owed:
@@ -177,7 +177,7 @@ class Outbox:
         boxes.setdefault(to, []).append(tagged)
 
     def _flush(self) -> None:
-        """Flushes all queues (M2). Calls no replica, so an unreachable peer is reported in the next loop iteration (M4)."""
+        """Flushes all queues (M2). Never calls a replica, so unreachable peers are reported in the next loop iteration (M4)."""
         requests, self._requests = self._requests, {}
         replies, self._replies = self._replies, {}
         for boxes in (requests, replies):
@@ -255,7 +255,7 @@ class Outbox:
             self._timer = asyncio.get_running_loop().call_later(POLL_S, self._check_overdue)
 
     def _check_overdue(self) -> None:
-        """Pings peers that are silent while a reply is due, and abandons overdue requests."""
+        """Pings peers whose replies are late, and abandons requests that have timed out."""
         self._timer, now = None, self._clock.now()
         for number, request in list(self._waiting.items()):
             if now >= request.deadline_at:

@@ -28,12 +28,12 @@ class OutpostView:
         self._peers = peers
         self._catalog = catalog
         self._away_at_ms: dict[NodeId, int] = {}
-        """When each peer was last considered cut off. Until the first check, all peers are considered cut off."""
+        """When each peer was last considered unreachable. Before the first check, all peers are considered unreachable."""
         self._first_ms = 0
 
     @property
     def outgoing_reports(self) -> tuple[OutpostReport, ...]:
-        """The reports to send in heartbeats, with the oldest unsent pushes first."""
+        """The outpost reports to send in heartbeats. The outposts with the oldest unsent pushes come first."""
         if not self.own:
             return ()
         return tuple(heapq.nsmallest(REPORTS_MAX, self.own.values(), key=lambda each: (not each.unsent, each.oldest_ms)))
@@ -55,8 +55,8 @@ class OutpostView:
         return away
 
     def in_use(self, home: RepoId, outpost: Outpost) -> bool:
-        """Whether clients should use the outpost. In ``cut-off`` mode, they use it while home's majority is unreachable, and
-        afterwards until the pushes from that period have reached home."""
+        """Whether clients should use the outpost. In ``cut-off`` mode, they use it while the home repository's majority is
+        unreachable, and afterwards until the pushes from that period have reached the home repository."""
         if outpost.state != "active" or outpost.writes == "always":
             return outpost.state == "active"
         voters = self._catalog.wanted(home)

@@ -46,7 +46,7 @@ class Isolation:
         return 0.0 if self.open else max(0.0, self._until - asyncio.get_running_loop().time())
 
     def begin(self, seconds: float) -> None:
-        """Cut this node off, for at most ``ISOLATION_S_MAX`` from now on. Calling it again replaces the end time."""
+        """Isolates this node for up to ``ISOLATION_S_MAX`` from now. A later call replaces the end time."""
         loop = asyncio.get_running_loop()
         wanted_s = min(seconds, ISOLATION_S_MAX)
         self._stop_timer()

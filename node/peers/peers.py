@@ -1,11 +1,11 @@
-"""The interface to the other nodes: queries them, and tracks which are worth waiting for and whose answers count.
+"""The interface to the other nodes. Sends queries, and tracks which peers to wait for and which answers to count.
 
 Every query from this node to another goes through here, and every protocol request through ``outbox``. So the circuit breakers
 and the retry budget count all of them. A query that a breaker does not admit fails at once, as if the connection had been
 refused. Message kinds outside ``GUARDED`` always pass. These are heartbeats, which detect recovery, and the queries that a node
 must make before it may serve requests.
 
-Two sets define which nodes to skip. The vote of a ``suspected`` node is not waited for; a ``silent`` node is not queried.
+Two sets define which nodes to skip. This node does not wait for a ``suspected`` node's vote, or query a ``silent`` node.
 """
 
 import asyncio
@@ -74,7 +74,7 @@ from node.protocol.unset import Unset
 
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, Download)
 QUICK = (Ping, Query, Transaction)
-"""The requests that a healthy peer answers at once. Only late answers to these requests mark a peer as slow."""
+"""Request types that are answered immediately by a healthy peer. Only these requests are used to detect slow peers."""
 IDENTITY_LEVEL = 3
 """The cluster level from which gitquorum releases check cluster IDs."""
 
@@ -82,7 +82,7 @@ log = structlog.get_logger()
 
 
 class Peers:
-    """The peers of one node. Also implements ``ports.Direct``, so callers need not know that requests are watched."""
+    """The peers of one node. Also implements ``ports.Direct``, so that request monitoring is transparent to callers."""
 
     def __init__(
         self,
@@ -155,7 +155,7 @@ class Peers:
         return frozenset(peer for peer in self.others if not nodes.region == nodes.region_of(peer) == nodes.home)
 
     def _troubled(self) -> frozenset[NodeId]:
-        """Returns the peers whose recovery only a heartbeat reveals. A node without a broker need not ask who has one."""
+        """Returns the peers to ping until they recover. Includes peers without a broker only if this node has a broker."""
         return self._breakers.troubled | (self.router.without_broker if self.transport.up else frozenset())
 
     def _urls(self) -> list[tuple[NodeId, str]]:
@@ -170,12 +170,12 @@ class Peers:
 
     @property
     def suspected(self) -> frozenset[NodeId]:
-        """The peers whose votes this node does not wait for (C8)."""
+        """The suspected peers. This node does not wait for their votes (C8)."""
         return self.heartbeats.suspected | self._breakers.open | self.router.unroutable
 
     @property
     def on_fallback(self) -> tuple[NodeId, ...]:
-        """Peers that get messages over HTTP, because they or this node have lost the broker."""
+        """The peers that are sent messages over HTTP, because either the peer or this node has lost its broker connection."""
         return tuple(sorted(self.router.without_broker - self.suspected))
 
     @property
@@ -203,7 +203,7 @@ class Peers:
         return self._budget.try_spend()
 
     def states(self) -> tuple[PeerState, ...]:
-        """Returns the peers' states for /health. This node may be skipping a peer even though its heartbeats are good."""
+        """Returns the peers' states for /health. A peer may be skipped even though it answers heartbeats."""
         return tuple(
             replace(peer, state="suspected", reason=self._breakers.reason(peer.node))
             if peer.node in self._breakers.open and peer.state == "alive"
@@ -212,7 +212,7 @@ class Peers:
         )
 
     def explain(self, refusal: str) -> str:
-        """If a refusal calls a peer unreachable although the peer still answers heartbeats, adds the real cause to the text."""
+        """Adds the real cause to a refusal message that describes a peer as unreachable while its heartbeats still succeed."""
         heartbeats = self.heartbeats
         for node in self.suspected.intersection(heartbeats.heard):
             if node in heartbeats.unanswering:
@@ -230,7 +230,7 @@ class Peers:
         if self.router.unroutable != unroutable:
             self._changed()
         if pong.outposts and (self.heartbeats.suspected or any(each.unsent for each in pong.outposts)):
-            self.heartbeats.watch(peer)  # the reports decide when clients return from an outpost to its home
+            self.heartbeats.watch(peer)  # the peer's reports determine when clients switch back from an outpost
         self.on_pong(peer, pong)
 
     def _changed(self) -> None:
@@ -247,7 +247,7 @@ class Peers:
                 log.info("transport changed", up=up, detail=self.transport.detail)
                 self._changed()
                 if up:
-                    self.heartbeats.announce()  # the answers tell which peers have a broker again
+                    self.heartbeats.announce()  # the answers show which peers have reconnected to the broker
                 was_up = up
             await self.transport.turned()
 

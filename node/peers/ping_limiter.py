@@ -17,11 +17,11 @@ LATE_S = 0.05
 """A timer that fires this late shows that the machine is overloaded."""
 BACKOFF_MAX = 8.0
 BACKOFF_STEP = 0.25
-"""Each late timer doubles the back-off, and each punctual one lowers it by this step."""
+"""Each late timer doubles the back-off. Each timer that fires on time lowers the back-off by this step."""
 
 
 class PingLimiter:
-    """A queue for the slots. A ping keeps its slot for at most ``hold_s``, so that dead peers cannot block the queue."""
+    """Limits concurrent pings. A ping occupies a slot for at most ``hold_s``, so that dead peers cannot block the queue."""
 
     def __init__(self, hold_s: float) -> None:
         self.backoff = 1.0
@@ -32,12 +32,12 @@ class PingLimiter:
         self._holders: dict[NodeId, asyncio.TimerHandle] = {}
 
     def on_timer(self, late_s: float) -> None:
-        """Adjusts the back-off to how late a timer has fired."""
+        """Adjusts the back-off according to a timer's delay."""
         wanted = 2 * self.backoff if late_s > LATE_S else self.backoff - BACKOFF_STEP
         self.backoff = min(max(wanted, 1.0), BACKOFF_MAX)
 
     def expedite(self, node: NodeId) -> None:
-        """Lets the next ping to ``node`` go without a slot."""
+        """Lets the next ping to ``node`` bypass the concurrency limit."""
         self._urgent.add(node)
         self._admit()
 

@@ -26,10 +26,10 @@ from node.protocol.messages import Commit, Pong, TransportReply
 from node.protocol.model.ids import NodeId
 
 HEDGE_S = 0.25
-"""How long the broker may be silent while a reply is due. A frozen broker delays a push by about this much."""
+"""How long to wait for a reply through the broker before resending over HTTP. A frozen broker delays a push by this much."""
 COPY_S = 1.0
-"""A silent broker gets copies of all requests for this long. After that it gets only one envelope per ``COPY_S``, because the
-broker delivers its whole backlog when it recovers."""
+"""For this long, an unresponsive broker is still sent copies of all requests. After that it is sent only one envelope per
+``COPY_S``, because the broker delivers its whole backlog when it recovers."""
 TRACKED_MAX = 4096
 """The router tracks the path of this many unanswered requests per peer. Replies to older requests take the default path."""
 
@@ -53,7 +53,7 @@ class _Route:
 
 
 class Router:
-    """The transports of one node. Without a ``fallback``, every message takes ``transport``."""
+    """Routes one node's messages. If ``fallback`` is not given, every message is sent through ``transport``."""
 
     def __init__(self, clock: Clock, peers: Iterable[NodeId], transport: Transport, fallback: Transport | None) -> None:
         self.has_fallback = fallback is not None
@@ -85,7 +85,7 @@ class Router:
 
     @property
     def unroutable(self) -> frozenset[NodeId]:
-        """The peers that are unreachable because this node has lost the broker and has no other path to them."""
+        """The peers that are unreachable because this node has lost its broker connection and has no fallback path to them."""
         if self._transport.up:
             return frozenset()
         return frozenset(peer for peer, route in self._routes.items() if not route.accepts_http)
@@ -187,7 +187,7 @@ class Router:
             self._mailbox.undeliverable(peer, str(error))
 
     def _returned(self, to: NodeId, reason: str, after_s: float) -> None:
-        """Handles messages that the broker returned because it has no queue for that peer."""
+        """Handles messages bounced by the broker because the peer has no queue."""
         if (route := self._routes.get(to)) is not None and route.accepts_http:
             self._divert(to, route)
         else:
@@ -196,7 +196,7 @@ class Router:
     # ------------------------------------------------------------ receiving
 
     def receive(self, path: int, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
-        """Delivers messages, except the second copy of a request that is still being handled."""
+        """Delivers messages, dropping duplicates of requests that are still being handled."""
         if sender not in self._routes:
             return
         route, fresh = self._routes[sender], []

@@ -1,4 +1,4 @@
-"""Combines concurrent reads' queries to the same peer into one request (M7).
+"""Combines the queries from concurrent reads into one request per peer (M7).
 
 A query is sent at once if no request is in flight. Otherwise it waits in a group until a request ends, or ``GATHER_S`` passes.
 Queries about the same repository become one message. No read joins a group that was already sent: the group's answer may be
@@ -26,7 +26,7 @@ class _Group:
         self.closed = asyncio.Event()
         self.answers: asyncio.Task[Answers]
         self.again: dict[Query, asyncio.Task[DirectReply]] = {}
-        """The queries that the peer left out of its answer. Each is resent once, however many reads are waiting for it."""
+        """The queries missing from the peer's answer. Each is resent only once, even if several reads are waiting for it."""
 
 
 class SharedQueries:

@@ -21,7 +21,7 @@ class Candidate(NamedTuple):
 
 
 def place(key: str, candidates: Iterable[Candidate], count: int) -> tuple[NodeId, ...]:
-    """Returns up to ``count`` nodes, best first. Each pick is the top-scoring node among the zones picked least so far."""
+    """Returns up to ``count`` nodes, best first. Each step picks the top-scoring node from the least-used zones."""
     ranked = sorted(candidates, key=lambda each: (-_score(key, each), each.node))
     zones: Counter[str] = Counter()
     chosen: list[NodeId] = []

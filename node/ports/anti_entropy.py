@@ -1,6 +1,6 @@
-"""The journal data that lets a node compare itself with its peers, at a cost that does not grow with idle repositories.
+"""Journal data for comparing a node with its peers. Idle repositories add nothing to the cost of a comparison.
 
-All of this data can be rebuilt. It is stored in the journal so that it is never newer than the changes that it summarizes.
+All of this data can be rebuilt. It is stored in the journal so that it can never be newer than the changes themselves.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,7 +20,7 @@ class Bookmark(NamedTuple):
 
 
 class Followed(Protocol):
-    """How far the journal of each peer was read. Every method may raise ``StorageError``."""
+    """Stores this node's read position in each peer's journal. Every method may raise ``StorageError``."""
 
     async def bookmark(self, peer: NodeId) -> Bookmark:
         """Returns the last saved bookmark, or an empty one if there is none or it is damaged."""
@@ -31,7 +31,7 @@ class Followed(Protocol):
         ...
 
     async def lacking(self, summaries: Sequence[Summary]) -> Sequence[Summary]:
-        """Returns the summaries whose position this journal has not reached. One query covers a whole page."""
+        """Returns the summaries that are ahead of this journal. One query covers a whole page."""
         ...
 
 
@@ -39,15 +39,15 @@ class Tree(Protocol):
     """The hash tree over all committed positions (``hash_tree.py``). Every method may raise ``StorageError``."""
 
     per_peer: bool
-    """Whether there is a separate tree for each peer, over the repositories that both nodes vote on. ``peer`` selects one."""
+    """Whether each peer has a separate tree, covering the repositories shared by both voters. ``peer`` selects the tree."""
 
     async def roots(self) -> Mapping[str, str]:
         """Returns the root of each peer's tree."""
         ...
 
     async def grow(self, limit: int) -> str | None:
-        """Adds at most ``limit`` changed repositories to the tree, and returns the root hash if none are left. After a rejoin,
-        or after damage, the tree is rebuilt from scratch."""
+        """Adds at most ``limit`` changed repositories to the tree. Returns the root hash if the tree is now up to date. After a
+        rejoin, or after damage, the tree is rebuilt from scratch."""
         ...
 
     async def subtrees(self, prefixes: Sequence[str], peer: str = "") -> Sequence[Subtree]:

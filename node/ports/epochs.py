@@ -1,4 +1,4 @@
-"""The epoch of a journal, and the epochs of other nodes that the journal stores (R4)."""
+"""A journal's own epoch, and its record of other nodes' epochs (R4)."""
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -25,7 +25,7 @@ class Epochs(Protocol):
 
     @property
     def incarnations(self) -> Incarnations:
-        """The newest incarnation that this node has granted to each other node."""
+        """The newest incarnation granted by this node to each other node."""
         ...
 
     @property
@@ -34,20 +34,20 @@ class Epochs(Protocol):
         ...
 
     async def found(self, founders: Sequence[str], at_ms: int) -> None:
-        """Turns a new journal into a member's journal."""
+        """Marks a new journal as belonging to a cluster member."""
         ...
 
     async def add_founders(self, founders: Sequence[str]) -> None:
-        """Merges the given founders into the record's ``founders``. No other write ever removes a founder."""
+        """Merges the given founders into the member record. Founders are never removed by any write."""
         ...
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        """Mark this journal as rejoining. An existing mark keeps its reason, but is written again, because a cancelled
-        ``clear_rejoining`` may still run."""
+        """Marks this journal as rejoining. An existing mark is rewritten with its original reason, because a cancelled
+        ``clear_rejoining`` call may still clear it."""
         ...
 
     async def keep_attempt(self, incarnation: int) -> None:
-        """Stores the incarnation that this rejoin attempt will request, so that the next attempt requests a higher one."""
+        """Stores the incarnation requested by this rejoin attempt, so that the next attempt requests a higher incarnation."""
         ...
 
     async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, at_ms: int) -> None:
@@ -56,7 +56,7 @@ class Epochs(Protocol):
         ...
 
     async def forget(self, repository: RepoId) -> None:
-        """Drops all rows of a repository whose record is unreadable, so that it can be relearned. The node must be fenced."""
+        """Drops all of a repository's rows, so that an unreadable record can be relearned. The node must be fenced."""
         ...
 
     async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
@@ -67,7 +67,7 @@ class Epochs(Protocol):
 
     async def records(self, after: str, limit: int, members: VoterSet) -> tuple[Sequence[HeldRecord], bool]:
         """Returns a page of acceptor records by repository, including promise-only records, and whether more pages follow.
-        ``members`` are the voters of a register that was never created."""
+        ``members`` is the default voter set for repositories that were never created."""
         ...
 
     async def records_of(self, repositories: Sequence[RepoId], members: VoterSet) -> Mapping[RepoId, HeldRecord | None]:
@@ -88,7 +88,7 @@ class Epochs(Protocol):
         ...
 
     def unrestored_page(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Returns the first of ``unrestored`` that sort after ``after``."""
+        """Returns the next page of ``unrestored``, starting after the key ``after``."""
         ...
 
     async def mark_restored(self, *repositories: RepoId) -> None: ...
@@ -101,7 +101,7 @@ class Origin:
     epoch: JournalEpoch
     """The epoch of the sender's journal."""
     incarnations: Incarnations = ()
-    """The newest incarnation that the sender has granted to each other node."""
+    """The newest incarnation granted by the sender to each other node."""
 
 
 class Origins(Protocol):

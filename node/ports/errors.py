@@ -46,7 +46,7 @@ from node.protocol.model.table import Unreadable
 
 
 class NodeError(Exception):
-    """The base class of all node errors. Each message is a short statement in lower case."""
+    """The base class of all node errors. Error messages are short and lower-case."""
 
 
 class TransportError(NodeError):
@@ -85,7 +85,7 @@ class UnsupportedEnvironment(StorageError):
 
 
 class MembersChanged(JournalRefused):
-    """The ``members`` setting does not list the nodes that the cluster was founded with."""
+    """The ``members`` setting does not list the cluster's founding nodes."""
 
     def __init__(self, configured: Sequence[str], actual: Sequence[str], source: str) -> None:
         super().__init__(
@@ -98,7 +98,7 @@ class DamagedPart(Enum):
     """The damaged part of a journal, which determines how the damage is repaired."""
 
     RECORD = "record"
-    """An acceptor record. This node no longer knows what it promised or voted for, so it must rejoin (R4)."""
+    """An acceptor record. This node has lost track of its promises and votes, so it must rejoin (R4)."""
     VALUE = "value"
     """A register's name, HEAD, voters, last deletion or marks. They are rebuilt from history."""
     REFS = "refs"
@@ -132,7 +132,7 @@ class JournalDamaged(JournalRefused):
 
 
 class DiskRefused(StorageError):
-    """The disk is full or failing. The node has made no promise that depends on the failed write."""
+    """The disk is full or failing. None of the node's promises depend on the failed write."""
 
 
 class DiskFull(DiskRefused):
@@ -140,7 +140,7 @@ class DiskFull(DiskRefused):
 
 
 class DiskFailed(DiskRefused):
-    """An I/O error. After a failed fsync, a later successful fsync proves nothing, as the kernel has marked the pages clean."""
+    """An I/O error. A failed fsync cannot be retried: the kernel has marked the pages clean, so a retry falsely succeeds."""
 
 
 class OutOfResources(DiskRefused):
@@ -177,7 +177,7 @@ class FileRefused(NodeError):
 
 
 class EditRefused(NodeError):
-    """A status or a release was not written. ``errors`` has GitHub's codes for the reason, because clients match on them."""
+    """A status or a release was not written. ``errors`` contains GitHub's error codes, which clients rely on."""
 
     def __init__(self, message: str, *errors: dict[str, str]) -> None:
         super().__init__(message)
@@ -185,7 +185,7 @@ class EditRefused(NodeError):
 
 
 class QuotaExceeded(NodeError):
-    """The write does not fit into a quota. The message names usage and limit."""
+    """The write would exceed a quota. The message states the usage and the limit."""
 
 
 class FileTooLarge(FileRefused):
@@ -202,7 +202,7 @@ class FetchFailed(NodeError):
     def __init__(self, said: str, answer: bytes = b"") -> None:
         super().__init__(said)
         self.answer = answer
-        """Git's whole response. It is set only if it explains the failure and none of it has been sent to the client yet."""
+        """Git's full response. Set only if the response explains the failure and nothing has been sent to the client yet."""
 
 
 class FetchRefused(FetchFailed):
@@ -221,11 +221,11 @@ class ShortOfMemory(Busy):
 
 
 class TooSlow(Busy):
-    """A client read its response so slowly that its slot went to another client."""
+    """A client read its response too slowly, so its slot was given to another client."""
 
 
 class AccessRefused(NodeError):
-    """The caller lacks permission, or this node cannot check permissions. ``decision`` has details that the caller may see."""
+    """The caller lacks permission, or this node cannot check permissions. ``decision`` is safe to show to the caller."""
 
     def __init__(self, decision: Decision) -> None:
         super().__init__(decision.reason)
@@ -241,7 +241,7 @@ class ReadRefused(NodeError):
 
 
 class RepositoryAbsent(ReadRefused):
-    """There is no such repository at the version read."""
+    """The repository does not exist at the version that was read."""
 
 
 class ReadUnavailable(ReadRefused):
@@ -258,11 +258,11 @@ class HistorySkipped(ReadUnavailable):
 
 
 class VersionNotReached(ReadUnavailable):
-    """The reader needs a version that this node has not reached and cannot catch up to in time."""
+    """The reader requires a newer version, and this node cannot catch up to that version in time."""
 
 
 class NotAVoter(ReadUnavailable):
-    """This node has no copy of the repository. ``voters`` is the newest voter set that it knows of."""
+    """This node has no copy of the repository. ``voters`` is the newest voter set known to this node."""
 
     def __init__(self, voters: VoterSet) -> None:
         super().__init__(f"this node does not store the repository; try again, or ask {', '.join(voters.nodes)}")
@@ -274,4 +274,4 @@ class NotAMember(ReadUnavailable):
 
 
 class RejoinRefused(NodeError):
-    """An operator asked for a rejoin that either is not allowed or requires ``--accept-loss``."""
+    """A manual rejoin was refused, because it is not allowed or requires ``--accept-loss``."""

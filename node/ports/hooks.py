@@ -16,7 +16,7 @@ class Reception:
     summary: str
     """A readable summary. It contains no part of the URL, and no part of the response except the status."""
     retry_after_s: float = 0.0
-    """How long the receiver asks the sender to wait before retrying."""
+    """The delay before a retry, as requested by the receiver."""
 
     @property
     def ok(self) -> bool:

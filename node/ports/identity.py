@@ -1,4 +1,4 @@
-"""The cluster data that a node stores outside its journal, and the means to contact a peer that no longer knows the node."""
+"""Cluster data stored outside the journal, and the interface for contacting a peer that has forgotten this node."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
@@ -12,7 +12,7 @@ from node.protocol.recovery.founding import Founders
 
 
 class FoundingRecord(msgspec.Struct, frozen=True):
-    """A node that has this record has belonged to a cluster, and must not found another one (I3)."""
+    """Proof that a node has belonged to a cluster. A node with this record must not found another cluster (I3)."""
 
     founders: Founders = ()
     """The cluster's founders. Empty after ``gitquorum node reset``: the node then joins the cluster of its peers."""

@@ -1,4 +1,4 @@
-"""Checks and repairs the journal: finds the rows on disk that differ from what was written, and restores them."""
+"""Checks and repairs the journal: finds corrupted rows on disk, and restores them."""
 
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
@@ -17,7 +17,7 @@ class NamedFiles(NamedTuple):
 
     listed: set[LargeFile]
     accepted: set[LargeFile]
-    """The large files that in-doubt changes refer to."""
+    """The large files referenced by in-doubt changes."""
 
 
 class JournalIntegrity(Protocol):
@@ -30,7 +30,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Every repository in the journal, in order, including deleted ones and those with only a promise."""
+        """Returns a sorted page of the journal's repositories, including deleted ones and those with only a promise."""
         ...
 
     async def marked(self, limit: int) -> Sequence[RepoId]:
@@ -38,7 +38,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def file_prefixes(self) -> set[str]:
-        """The first two digits of the names of all listed large files."""
+        """Returns the distinct two-digit name prefixes of all listed large files."""
         ...
 
     async def named_files(self, prefix: str) -> NamedFiles:
@@ -50,7 +50,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def committed(self, repository: RepoId) -> Position:
-        """Returns the committed position despite damage to other rows. A damaged acceptor record raises ``JournalDamaged``."""
+        """Returns the committed position, even if other rows are damaged. A bad acceptor record raises ``JournalDamaged``."""
         ...
 
     async def verify(self, repository: RepoId, since: int) -> tuple[Sequence[JournalDamaged], int | None]:
@@ -62,11 +62,11 @@ class JournalIntegrity(Protocol):
         ...
 
     async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Lists the repositories after ``after`` that have at least one block of uncompressed history, of any age (K7)."""
+        """Lists repositories with at least one block of uncompressed history of any age, starting after the given key (K7)."""
         ...
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
-        """Compresses one block of changes older than ``before_ms`` (K7). Returns bytes saved, or ``None`` if none is due."""
+        """Compresses one block of changes older than ``before_ms`` (K7). Returns bytes saved, or ``None`` if nothing is due."""
         ...
 
     async def erase_deleted(self) -> bool:
@@ -104,5 +104,5 @@ class JournalIntegrity(Protocol):
     async def drop_pack(self, sha256: Digest) -> None: ...
 
     async def clear_set_aside(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
-        """Undoes ``Journal.set_aside`` for the given reason. If another reason was stored since, keeps and returns it."""
+        """Undoes ``Journal.set_aside`` for the given reason. If another reason is now stored, keeps and returns that reason."""
         ...

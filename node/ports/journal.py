@@ -32,7 +32,7 @@ class Changed(NamedTuple):
 
 
 class Committed(NamedTuple):
-    """One row of history, without its change. ``name`` is the repository's current name."""
+    """One row of history, without the content of the change. ``name`` is the repository's current name."""
 
     repository: RepoId
     name: str
@@ -41,7 +41,7 @@ class Committed(NamedTuple):
 
 
 class Held(NamedTuple):
-    """A repository's row, for planning only, as no checksum is verified. Version 0 means that this node has no copy."""
+    """A repository's journal row, for planning only: its checksum is not verified. Version 0 means that there is no copy."""
 
     repository: RepoId
     position: Position
@@ -99,7 +99,7 @@ class TransactionRecord:
     phases_ms: Mapping[str, float] = field(default_factory=dict)
     """How long each phase took. The phases are named in ``replica/transactions/times.py``."""
     retry_of: TxnId | None = None
-    """The aborted transaction of which this transaction is a retry."""
+    """If this transaction is a retry, the ID of the aborted original."""
     settled_at_ms: int | None = None
     settled_by: str = ""
     """Which node settled the transaction and how, if the transaction was in doubt."""
@@ -122,12 +122,12 @@ class Journal(Protocol):
 
     @property
     def sequence(self) -> int:
-        """How many changes this journal has committed, over all repositories; never decreases."""
+        """The number of changes committed by this journal across all repositories. It never decreases."""
         ...
 
     @property
     def failed(self) -> str:
-        """Why the journal refuses all writes until the node is restarted, or an empty string if it accepts them."""
+        """Why the journal refuses all writes until the next restart. Empty while the journal accepts writes."""
         ...
 
     def fail(self, reason: str) -> None:
@@ -136,8 +136,8 @@ class Journal(Protocol):
 
     @property
     def gone(self) -> str:
-        """Why this journal can never be read again (its files were removed, renamed or replaced), or an empty string. Such a
-        journal has also ``failed`` permanently, and the node continues with another journal."""
+        """Why this journal is permanently unreadable (its files were removed, renamed or replaced), or an empty string. In that
+        case ``failed`` is also set permanently, and the node continues with another journal."""
         ...
 
     async def check_gone(self) -> None:
@@ -160,7 +160,7 @@ class Journal(Protocol):
 
     @property
     def damages(self) -> Sequence[JournalDamaged]:
-        """Damaged rows that reads have found and that are not repaired yet. The length of the list is bounded."""
+        """A bounded list of damaged rows that were found during reads and are not repaired yet."""
         ...
 
     def repaired(self, damage: JournalDamaged) -> None:
@@ -168,7 +168,7 @@ class Journal(Protocol):
         ...
 
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
-        """Loads a repository's record and value. ``members`` are the voters of a register that was never created."""
+        """Loads a repository's record and register. ``members`` is the default voter set for an uncreated repository."""
         ...
 
     def write(
@@ -184,17 +184,17 @@ class Journal(Protocol):
         of an accepted change, or the history row, refs and certificate of a commit. Writes are performed, and their futures
         resolved, in call order. A write is durable when its future has a result.
 
-        ``later`` is for a commit that is already in effect. Such a write waits for the next transaction (J1), survives a full
+        Set ``later`` for a commit that is already in effect. Such a write waits for the next transaction (J1), survives a full
         disk (J2), and is performed before history is read (J3)."""
         ...
 
     async def depart(self, repository: RepoId, moved: Moved) -> bool:
-        """Durably drops the repository, keeping only ``moved`` (whose voters exclude this node) and a promise above all earlier
+        """Durably drops the repository after it has moved to other nodes. Keeps only ``moved`` and a promise above all earlier
         voter sets (P7). Returns false, and drops nothing, if the journal has a later set. The replica must not be loaded."""
         ...
 
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
-        """Durably stores why this replica casts no votes. If a reason is already stored, keeps the one harder to clear."""
+        """Durably stores why this replica is set aside. If a reason is already stored, the harder-to-clear reason wins."""
         ...
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
@@ -224,7 +224,7 @@ class Journal(Protocol):
         ...
 
     async def skipped(self, repository: RepoId) -> range:
-        """Returns the versions that history may lack after snapshots (K10)."""
+        """Returns the range of versions that snapshots may have left out of history (K10)."""
         ...
 
     async def with_skipped(self, after: str, limit: int) -> Sequence[RepoId]:
@@ -232,11 +232,11 @@ class Journal(Protocol):
         ...
 
     async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
-        """Stores the newest skipped changes, which the caller has verified. Does nothing if newer ones were skipped since."""
+        """Stores the newest skipped changes, already verified by the caller. Does nothing if a later snapshot skipped more."""
         ...
 
     async def find(self, txn: TxnId, *, retries: bool = False) -> tuple[RepoId, HistoryEntry] | None:
-        """The committed change that contains this transaction. With ``retries``, its later tries (``txn.2``, …) match too."""
+        """Finds the committed change that contains this transaction. With ``retries``, also matches ``txn.2`` and so on."""
         ...
 
     async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
@@ -244,7 +244,7 @@ class Journal(Protocol):
         ...
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
-        """Returns existing repositories after ``after``, sorted by key, without their refs, packs, large files and locks."""
+        """Returns a page of existing repositories in key order, omitting their refs, packs, large files and locks."""
         ...
 
     async def sizes(self, repositories: Sequence[RepoId]) -> Mapping[RepoId, int]:
@@ -252,31 +252,31 @@ class Journal(Protocol):
         ...
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
-        """Existing repositories with a sequence below ``before``, the highest first."""
+        """Returns the existing repositories last changed before sequence number ``before``, most recent first."""
         ...
 
     async def recent(self, limit: int) -> Sequence[Committed]:
-        """The last changes of all repositories, the newest first."""
+        """Returns the most recent changes across all repositories, newest first."""
         ...
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
-        """Returns a page of positions of the repositories changed after ``since``, and the page's last sequence number."""
+        """Returns a page of summaries for repositories changed after ``since``, along with the page's last sequence number."""
         ...
 
     async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
-        """Like ``summaries``, with voters and departures."""
+        """Like ``summaries``, but also includes each repository's voters and any departure from this node."""
         ...
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:
-        """All rows after ``after``, sorted by key."""
+        """Returns a page of repository rows in key order, starting after the given key."""
         ...
 
     async def without_history(self, repositories: Sequence[RepoId]) -> Sequence[RepoId]:
-        """Those of ``repositories`` that have neither a committed change nor a tombstone on this node."""
+        """Returns the given repositories that have neither a committed change nor a tombstone on this node."""
         ...
 
     async def receive_list(self) -> IncomingList | None:
-        """Returns a place on disk for the long list of repositories in a snapshot, or ``None`` if the journal has no disk."""
+        """Returns on-disk storage for a snapshot's long repository list, or ``None`` if the journal is not on disk."""
         ...
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:
@@ -284,7 +284,7 @@ class Journal(Protocol):
         ...
 
     async def packs_in_use(self) -> set[str]:
-        """sha256 of every pack named by an accepted or committed change above the synced version (O4)."""
+        """Returns the SHA-256 of every pack used by an accepted or committed change that is not synced yet (O4)."""
         ...
 
     async def transaction(self, txn: TxnId) -> TransactionRecord | None: ...

@@ -8,7 +8,7 @@ from node.ports.errors import NodeError
 from node.protocol.model.lfs import LargeFile
 
 SYNC_BYTES = 64 * 1024**2
-"""A file is synced each time this many bytes are written. An upload runs at most this far ahead of a quorum's disks (L2)."""
+"""The number of bytes written between two syncs of a file. An upload is never further ahead of a quorum's disks (L2)."""
 
 
 class IncomingFile(Protocol):
@@ -42,7 +42,7 @@ class FileStore(Protocol):
         ...
 
     def kept(self, files: Collection[LargeFile]) -> AbstractContextManager[None]:
-        """Prevents the removal of files that ``lacking`` finds within this context, until the journal can list them."""
+        """Protects files from removal once ``lacking`` has found them in this context, so the journal has time to list them."""
         ...
 
     async def begin(self, file: LargeFile) -> IncomingFile: ...
@@ -52,14 +52,14 @@ class FileStore(Protocol):
         ...
 
     async def prefixes(self) -> set[str]:
-        """Returns the first two digits of the names of all files. Also removes the unfinished files of an earlier process."""
+        """Returns the distinct two-digit prefixes of all file names. Also removes unfinished files from earlier processes."""
         ...
 
     async def remove_others(
         self, prefix: str, named: Callable[[], Awaitable[Collection[str]]], older_s: float, *, rescue: bool
     ) -> tuple[int, int]:
-        """Removes files that have been absent from ``named`` for ``older_s``, or moves them aside if ``rescue`` is true. Calls
-        must not overlap. Returns how many files were removed, and how many unlisted files remain."""
+        """Removes files that have not been in the ``named`` set for ``older_s`` seconds. With ``rescue``, moves them aside
+        instead. Calls must not overlap. Returns how many files were removed, and how many unlisted files remain."""
         ...
 
     async def owner(self) -> str:
@@ -77,7 +77,7 @@ class Bucket(Protocol):
     problem: str
     """Why the bucket failed its last check, or an empty string."""
     verifies: bool
-    """Whether the bucket refuses bytes with a wrong checksum. Known after a check or a ``put``."""
+    """Whether the bucket rejects uploads with a wrong checksum. Valid only after ``check`` or ``put`` has run."""
 
     async def check(self) -> None:
         """Tests the bucket and its credentials, and updates ``problem``."""
@@ -101,7 +101,7 @@ class Bucket(Protocol):
 
 
 async def truncated_on_error(pieces: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
-    """Streams a large file. A failure truncates it, which the reader detects by the size. Damage is logged elsewhere."""
+    """Streams a large file, ending early on an error. The reader detects this from the size. Damage is logged elsewhere."""
     with suppress(NodeError):
         async with aclosing(pieces):
             async for piece in pieces:

@@ -1,4 +1,4 @@
-"""The files that keep a long list of repositories out of memory (N7). None of them has the only copy of anything."""
+"""Index files that let a long repository list stay on disk instead of in memory (N7). They contain only redundant data."""
 
 from collections.abc import Mapping, Sequence
 from typing import Protocol
@@ -9,7 +9,7 @@ from node.protocol.model.refs import Ref, RefTable
 
 
 class IndexFile(Protocol):
-    """The terms of one version of the list, and the blobs of its entries. Every method may raise ``ListUnreadable``.
+    """The index terms and entry blobs of one version of the repository list. Every method may raise ``ListUnreadable``.
 
     ``terms`` and ``blob`` block briefly, and may be called on the event loop: each reads a few adjacent pages of a local file.
     """
@@ -27,7 +27,7 @@ class IndexFile(Protocol):
     def blob(self, oid: Oid) -> bytes | None: ...
 
     async def save(self, changes: Changes, blobs: Mapping[Oid, bytes], position: Position | None) -> None:
-        """Writes all three atomically. A crash may undo the latest saves."""
+        """Writes the changes, the blobs and the position atomically. A crash may undo the latest saves."""
 
     async def check(self) -> None:
         """Reads all terms, and compares them with their checksum."""
@@ -40,16 +40,16 @@ class IndexFolder(Protocol):
         """Returns the newest complete file, if there is one."""
 
     async def create(self) -> IndexFile:
-        """Returns a new, empty file, and deletes all others. A deleted file that is still open remains readable."""
+        """Returns a new, empty index file, and deletes all other index files. A deleted file stays readable while open."""
 
     async def close(self) -> None: ...
 
 
 class IncomingList(Protocol):
-    """The list's tags in a snapshot that is being received."""
+    """The tags of the repository list in an incoming snapshot."""
 
     async def add(self, tags: Sequence[tuple[RefName, Oid, Oid | None]]) -> None:
         """Raises ``ValueError`` for an invalid or repeated tag, and ``ListUnreadable``."""
 
     def with_rest(self, resident: Mapping[RefName, Ref]) -> RefTable:
-        """Returns the snapshot's refs, given those outside the list."""
+        """Returns all of the snapshot's refs, by combining the list's tags with the ``resident`` refs."""

@@ -28,12 +28,12 @@ INDEX_OVER_PACKS = f"objects/pack/{PART_INDEX}"
 
 @dataclass(frozen=True, slots=True)
 class Suspicion:
-    """Files of a repository that another program touched, or that were never checked."""
+    """A repository's files that were modified by another program or were never checked."""
 
     first: bool
     """Whether this process is seeing the repository for the first time. If so, none of its files has been checked yet."""
     files: Mapping[str, int] = field(default_factory=dict)
-    """A signature of each file's state, by its path in the repository."""
+    """Maps each file's path within the repository to a signature of the file's state."""
     compared: int = field(default=0, compare=False)
     """Number of files that were compared."""
 
@@ -75,7 +75,7 @@ class IntegrityChecker(Protocol):
         ...
 
     async def intact_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-        """Returns the given small packs whose checksums are correct. ``verify_pack`` gives details on the damaged ones."""
+        """Returns those of the given small packs that match their checksums. Use ``verify_pack`` for details on the rest."""
         ...
 
     async def verify_index(self, name: str) -> Finding | None:

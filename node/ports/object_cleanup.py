@@ -1,4 +1,4 @@
-"""Removes or sets aside the files and folders that the journal does not refer to."""
+"""Removes or moves aside files and folders that are not recorded in the journal."""
 
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from typing import Protocol
@@ -16,8 +16,8 @@ class Cleanup(Protocol):
         ...
 
     async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
-        """Removes stale ``*.lock`` and ``tmp_*`` files from a repository. After startup, it removes only files that are older
-        than this process. Returns the number removed of each kind."""
+        """Removes stale ``*.lock`` and ``tmp_*`` files from a repository. After startup, removes only files that are older than
+        this process. Returns how many files of each kind were removed."""
         ...
 
     def folders(self) -> AsyncGenerator[str, None]:
@@ -33,8 +33,8 @@ class Cleanup(Protocol):
         ...
 
     async def rescue(self, register: Register, label: str) -> str:
-        """Takes a repository out of service, keeping all its objects, and its refs under ``refs/rescued/{label}/``. Returns its
-        new path, or an empty string if there is no repository."""
+        """Takes a repository out of service. Preserves all its objects, and saves its refs under ``refs/rescued/{label}/``.
+        Returns the new path, or an empty string if there is no repository."""
         ...
 
     async def keep_aside(self, name: str) -> str:
@@ -42,5 +42,5 @@ class Cleanup(Protocol):
         ...
 
     async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
-        """Saves a copy of the folder if it contains a pack that is not ``listed``, once per label. Returns the copy's path."""
+        """Copies the folder, at most once per label, if it contains a pack missing from ``listed``. Returns the copy's path."""
         ...

@@ -21,7 +21,7 @@ class ObjectReader(Protocol):
         ...
 
     async def open_pack(self, name: str, pack: PackRef, index: bool, offset: int) -> AsyncIterator[bytes] | None:
-        """Streams a pack or its index from the stage or from repository ``name``. Returns ``None`` if neither has it."""
+        """Streams a pack or its index from the staging area or from repository ``name``. Returns ``None`` if not found."""
         ...
 
     def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
@@ -41,7 +41,7 @@ class ObjectReader(Protocol):
     def pack_between(
         self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
     ) -> AsyncGenerator[bytes, None]:
-        """Packs the objects reachable from ``tips`` but not ``known``, using both repositories. Raises like ``export``."""
+        """Packs the objects reachable from ``tips`` but not from ``known``, using both repositories. Raises like ``export``."""
         ...
 
     async def contains(self, first: str, second: str, commit: Oid, ancestor: Oid) -> bool:
@@ -55,7 +55,7 @@ class ObjectReader(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Export:
-    """A download: a file's bytes, a commit as a patch, or its tree as an archive whose paths begin with ``prefix``."""
+    """A download: a file's content, a commit as a patch, or a commit's tree as an archive with paths under ``prefix``."""
 
     form: Literal["blob", "patch", "tar", "tar.gz", "zip"]
     oid: str
@@ -83,4 +83,4 @@ class RemoteArchive:
 
     request: bytes
     version: int
-    """The repository's version, which matters because the request names refs."""
+    """The repository's version. The request uses ref names, so its result depends on the version."""

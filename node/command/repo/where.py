@@ -25,7 +25,7 @@ def where(url: NodeUrl, name: RepoName, output: Output, by_id: ById = False) -> 
 
 
 def _where_by_id(url: str, repository: str, output: Output) -> None:
-    """Shows cluster admins where a repository is, by its ID. It works in any state and without a majority."""
+    """Shows a cluster admin which nodes store the repository with this ID. Works in any state, even without a majority."""
     found = stored(url, repository)
     voters = (node if node in found.answering else f"{node} (unreachable)" for node in found.voters)
     lines = [f"{found.reference}: {', '.join(voters)}"]

@@ -1,4 +1,4 @@
-"""Lists the hooks and clients that need the new key after a rotation, and explains what each has to do."""
+"""Lists the hooks and clients that need the new key after a rotation, with instructions for updating them."""
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
@@ -66,7 +66,7 @@ def _clients(url: str, field: str) -> list[str]:
 
 
 def _hooks(url: str, key: bytes) -> list[dict[str, str]]:
-    """Derives the hooks' secrets locally, so that no node has to send them. Skips Slack hooks and chosen secrets."""
+    """Derives hook secrets locally, so that no node has to send them. Skips Slack hooks and hooks with a custom secret."""
     answer = get(url, "/hooks")
     if not answer.ok:
         raise refuse(answer, "hooks cannot be listed")

@@ -1,4 +1,4 @@
-"""Finds everything that holds the shared keys: folders on this machine, and the nodes on other machines.
+"""Finds all copies of the shared keys: in folders on this machine, and on the nodes of other machines.
 
 A folder is read and written directly, so its node may be down. Other nodes are queried (``crypto/key_exchange.py``). Their
 names and public keys come from a node on this machine, which confirms them with a majority. Secrets are never sent on the basis
@@ -41,11 +41,11 @@ class Holder:
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """The holders of the keys. Those on this machine come first."""
+    """The nodes and folders that store the shared keys, starting with the local ones."""
 
     holders: Sequence[Holder]
     silent: Mapping[str, str] = field(default_factory=dict)
-    """The members whose keys are not known, with the reason."""
+    """Maps each member whose keys could not be read to the reason."""
     urls: Sequence[str] = ()
     """The addresses of the nodes on this machine."""
     layout: Literal["nodes", "compose", "helm"] = "nodes"
@@ -84,7 +84,7 @@ def _of_nodes(home: Home) -> Survey:
         except KeyRefused as refused:
             reason = f"not asked, because {place.id} cannot confirm who is a member: {refused}"
             continue
-        if own.key_file != state_of(config.private_key):  # a staging copy of the folder must not change production
+        if own.key_file != state_of(config.private_key):  # never change production from a staging copy
             reason = f"left alone, because this folder is only a copy of the one that {place.id} runs from"
             return Survey(list(here.values()), dict.fromkeys(sorted(members), reason), urls)
         others = {node: address for node, address in own.members.items() if node not in here}
@@ -109,7 +109,7 @@ def _here(name: str, files: KeyFiles) -> Holder:
 
 @dataclass(frozen=True, slots=True)
 class _Caller:
-    """The local node whose identity this command uses to send requests."""
+    """The local node on whose behalf this command sends requests."""
 
     node: str
     key: Ed25519PrivateKey

@@ -1,4 +1,4 @@
-"""Derives the progress of a rotation from the keys that the nodes have.
+"""Derives the progress of a key rotation from each node's current keys.
 
 Each node goes from (old) to (old, new) to (new). Keys that do not fit this sequence are a conflict: an operator must choose.
 """

@@ -39,7 +39,7 @@ CopyFrom = Annotated[str | None, typer.Option(metavar="NODE", help="Copy this no
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """The step that the command line asks for."""
+    """The rotation step selected on the command line."""
 
     home: Home
     output: Output
@@ -125,13 +125,13 @@ class Rotation:
         if progress.lacking:
             raise CommandError(f"the new {self._title} is missing on {', '.join(progress.lacking)}; run: {self._command}")
         nodes = [node for node in progress.holdings if node not in progress.finished]
-        if self._kind == "ca":  # local commands trust the node's ca.pem, so the old CA must stay listed until no node uses it
+        if self._kind == "ca":  # local commands trust the node's ca.pem, so list the old CA for as long as any node uses it
             self._require_done(self._write(progress.keys, nodes, switch=True), again)
             time.sleep(POLL_S)
         self._apply(progress.keys[1:], nodes, f"the old {self._title} is dropped", again)
 
     def replace(self, confirm: Callable[[str], bool]) -> None:
-        """Gives every node a new key, with no period in which both keys are valid."""
+        """Replaces the key on every node immediately, with no period in which both the old and the new key are valid."""
         has_one = any(each.keys or each.damage for each in self._progress.holdings.values())
         if has_one and not confirm(f"Replace the {self._title}? {followers.LOCKED_OUT[self._kind]}"):
             raise CommandError(f"the {self._title} is unchanged")
@@ -166,7 +166,7 @@ class Rotation:
         return f"{self._command} --copy-from {quote(source)}"
 
     def _apply(self, keys: Keys, nodes: Collection[str], done: str, again: str) -> None:
-        """Applies the keys. The affected hooks and clients are listed first, as a new CA briefly breaks our own requests."""
+        """Writes the keys. Queries the affected hooks and clients first, as a new CA briefly breaks this command's requests."""
         files = [each.files.path(self._kind) for each in self._holders if each.files]
         fields, lines = followers.describe(self._kind, keys, self._survey, files)
         failed = {**self._survey.silent, **self._write(keys, nodes)}

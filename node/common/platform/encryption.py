@@ -24,7 +24,7 @@ def encrypted(folder: Path, devices: Path = DEVICES) -> bool | None:
 
 
 def _is_crypt(device: Path) -> bool:
-    """Whether the device or all its underlying devices are encrypted. LVM and RAID can be above or below dm-crypt."""
+    """Whether the device, or every device beneath it, is encrypted. LVM and RAID may be layered above or below dm-crypt."""
     with suppress(FileNotFoundError):
         if (device / "dm" / "uuid").read_text().startswith("CRYPT-"):
             return True

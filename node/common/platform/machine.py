@@ -1,4 +1,4 @@
-"""Samples this machine's load and setup in a thread, so that callers can read them without waiting.
+"""Samples this machine's load and setup in a thread, so that callers can read the values without waiting.
 
 psutil reads ``/proc``. That is quick, but the event loop must never wait for a file system. So a worker thread takes a sample
 every ``INTERVAL_S``, and callers get the last one, with the time at which it was taken.
@@ -32,11 +32,11 @@ class Sample:
     encrypted: bool | None = None
     """Whether ``data_dir`` lies on an encrypted disk; ``None`` if that cannot be determined."""
     pre_receive: str = ""
-    """The SHA-256 of the program that validates pushes, or the error from reading it. Empty if no program is configured."""
+    """The SHA-256 of the pre-receive program, or an error message if it is unreadable. Empty if no program is configured."""
 
 
 class Sampler:
-    """Takes samples between ``start`` and ``stop``; ``last`` never waits and never fails."""
+    """Takes samples between ``start`` and ``stop``. Reading ``last`` never blocks or fails."""
 
     def __init__(self, config: Config, interval_s: float = INTERVAL_S) -> None:
         self._config = config
@@ -45,7 +45,7 @@ class Sampler:
         self.last = Sample(0.0, 0.0, datetime.now(UTC))
 
     async def start(self) -> None:
-        """Take the first sample, then go on in the background."""
+        """Takes the first sample, and then continues sampling in the background."""
         if self._task is not None:
             return
         self.last = await asyncio.to_thread(read_sample, self._config)

@@ -1,1 +1,1 @@
-"""Handles text from users: reads the files that they save, and escapes text that is shown on a terminal."""
+"""Handles text from users: reads user-edited files, and escapes text for display on a terminal."""

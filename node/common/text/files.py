@@ -72,7 +72,7 @@ def decode(content: bytes, name: Path | str, *, errors: str = "strict") -> str:
         line = content[: error.start].decode(encoding, "replace").count("\n") + 1
         raise InvalidFile(f"{name}, line {line}: not valid {encoding.upper()}; save the file as UTF-8") from None
     text = text.replace("\r\n", "\n").replace("\r", "\n")
-    return re.sub("(?m)^\ufeff+", "", text)  # concatenated files, such as certificate chains, have several marks
+    return re.sub("(?m)^\ufeff+", "", text)  # concatenated files, such as certificate chains, have several BOMs
 
 
 def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

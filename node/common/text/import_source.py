@@ -1,5 +1,5 @@
-"""Records a repository's import source in the ``Idempotency-Key`` of the request that creates it. Nodes of every version store
-that key in their history. The key contains only a digest of the source's address, because the address may be private."""
+"""Records a repository's import source in the ``Idempotency-Key`` of the creation request. Nodes of every version store that
+key in their history. The key contains only a digest of the source's address, because the address may be private."""
 
 import re
 import secrets

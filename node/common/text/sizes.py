@@ -1,4 +1,4 @@
-"""Sizes as people read them."""
+"""Formats sizes in human-readable units."""
 
 
 def size_text(size_bytes: int) -> str:

@@ -13,7 +13,7 @@ from node.protocol.repack import index_entry_bytes
 from node.replica.parts import Environment
 
 UNCOVERED_MAX = 0.1
-"""The maximum share of objects that may be newer than the bitmap."""
+"""The maximum fraction of a repository's objects that may be missing from its bitmap."""
 AGAIN_S = 3600.0
 """The delay before a retry after a failure."""
 FAILED_MAX = 1024
@@ -35,7 +35,7 @@ class Bitmaps:
         return bool(self._making)
 
     async def due(self, register: Register) -> bool:
-        """Whether the bitmap is missing, names a replaced pack, or covers too few objects. Raises ``NodeError``."""
+        """Whether the bitmap is missing, refers to a replaced pack, or covers too few objects. Raises ``NodeError``."""
         least = self._env.config.bitmap_objects * index_entry_bytes(register.object_format)
         total = sum(each.pack.index_size_bytes for each in register.packs.values())
         if not (repacker := self._store.repacker) or not least or total < least or not register.refs:
@@ -53,7 +53,7 @@ class Bitmaps:
             limit.reschedule(0)
 
     async def make(self, register: Register, within_s: float | None) -> bool:
-        """Builds the bitmap. The caller must keep the synced packs. Never raises; returns false if interrupted or timed out."""
+        """Builds the bitmap. Synced packs must stay in place meanwhile. Never raises. Returns false if stopped or timed out."""
         began_at = self._env.clock.now()
         assert self._store.repacker is not None
         try:

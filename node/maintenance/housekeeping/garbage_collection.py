@@ -5,11 +5,11 @@ The mark freezes the roots. Later pushes resend any other objects they need, so 
 From level 3 on, a large repository is swept in pieces. Each piece is verified, and then listed like a pushed pack:
 
 1. A large pack without garbage is listed again as it is.
-2. The other marked packs are rewritten in groups, without the objects that are already in a pack from after the mark.
-3. The last group's pack has all retained objects that are still lacking, and replaces all marked packs.
+2. The other marked packs are rewritten in groups, omitting objects that are already in a pack added after the mark.
+3. The last group's pack contains all remaining retained objects, and replaces all marked packs.
 
-No pack is removed before step 3, so every listed object always has the objects that it links to. The list of packs is the only
-record of progress, so any node can continue an interrupted sweep.
+No pack is removed before step 3, so the links between listed objects are never broken. The list of packs is the only record of
+progress, so any node can continue an interrupted sweep.
 """
 
 from collections.abc import Sequence
@@ -38,7 +38,7 @@ FREED_BYTES_MIN = 1024**2
 PIECES_LEVEL = 3
 """Below this cluster level, a peer may be unable to verify a piece."""
 REUSED_SHARE_MIN = 1 / 8
-"""A pack below this share of a piece is always rewritten, because combining small packs makes them smaller."""
+"""A pack smaller than this fraction of a sweep piece is always rewritten, because small packs compress better when combined."""
 
 log = structlog.get_logger()
 
@@ -110,7 +110,7 @@ class GarbageCollector:
         log.info("packs swept", repository=register.repository, count=count, bytes=size, bytes_before=size_before, ms=took_ms)
 
     async def _reuse_packs(self, register: Register, roots: set[Oid]) -> Register:
-        """Lists the large packs without garbage again. The smallest pack is skipped, because a sweep must replace one."""
+        """Reuses large packs that contain no garbage. Skips the smallest pack, since a sweep must replace at least one."""
         repacker = self._replacing.repacker
         for pack in sorted(_marked(register), key=size_of)[:0:-1]:
             if size_of(pack) < repack.PIECE_BYTES * REUSED_SHARE_MIN:
@@ -122,14 +122,14 @@ class GarbageCollector:
         return register
 
     async def _rewrite(self, register: Register, group: Sequence[PackRef], roots: set[Oid]) -> Register:
-        """Stores the retained objects that only this group of packs has."""
+        """Stores the retained objects that exist only in this group of packs."""
         packs = register.needs(0).packs
         build = partial(self._replacing.repacker.sweep, register.name, packs, roots, set(packs).difference(group))
         piece = await self._replacing.make(ChangeKind.SWEEP, register, group, build)
         return register if is_empty(piece) else await self._store_piece(register, piece, roots)
 
     async def _store_piece(self, register: Register, piece: PackRef, roots: set[Oid]) -> Register:
-        """Verifies and commits a staged piece. Returns the repository's new value."""
+        """Verifies and commits a staged piece of a sweep. Returns the repository's updated register."""
         check = partial(self._replacing.repacker.check_piece, register.name, piece, register.needs(0).packs, roots)
         await self._replacing.make(ChangeKind.SWEEP, register, (), check)
         await self._replacing.propose(ChangeKind.SWEEP, register, piece, register.marked_packs, part="piece")
@@ -156,12 +156,12 @@ class GarbageCollector:
 
 
 def _marked(register: Register) -> list[PackRef]:
-    """Returns the packs that wait for the sweep, oldest first."""
+    """Returns the packs marked for sweeping, oldest first."""
     return [pack for pack in register.needs(0).packs if register.packs[pack.name].version < register.marked]
 
 
 def _stored(register: Register) -> tuple[PackRef, ...]:
-    """Returns the packs that were added since the mark. The sweep does not remove them."""
+    """Returns the packs added after the garbage collection mark. The sweep does not remove these packs."""
     return register.needs(register.marked).packs
 
 

@@ -1,7 +1,7 @@
-"""Finds the roots of a sweep: every value that a ref had between a given version and the mark, and the objects stored without a
-ref in that period. All objects reachable from the roots are retained (K3).
+"""Finds the roots of a sweep: all ref values from a given version up to the garbage collection mark, plus the objects stored
+without a ref in that period. All objects reachable from the roots are retained (K3).
 
-Roots depend only on history, so all nodes find the same roots. Functions raise ``StorageError``, including for skipped history.
+Roots depend only on history, so all nodes find the same roots. Functions raise ``StorageError``, even for a gap in history.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ STORED_PREFIX = "object "
 
 
 async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register: Register) -> int:
-    """Returns the version that was current ``sweep_days`` ago, or the oldest version that the last sweep kept if that is later.
+    """Returns the later of two versions: the one current ``sweep_days`` ago, and the oldest one retained by the last sweep.
 
     Timestamps need not be in order: the search only ever advances to a version that a majority has confirmed as old. Raises
     ``ReadUnavailable`` if no majority reports the time.
@@ -41,14 +41,14 @@ async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register
 
 
 async def kept_by_mark(journal: Journal, register: Register) -> int:
-    """Returns the oldest version that the last mark keeps. Without a mark, returns the version that created the repository."""
+    """Returns the oldest version protected by the latest GC mark, or the repository's creation version if there is no mark."""
     if not register.marked:
         return register.deleted_at_version + 1
     return (await _page(journal, register, register.marked - 1, 1))[0].change.requests[0].keeps_from
 
 
 async def roots_of(journal: Journal, register: Register, first: int, last: int) -> set[Oid]:
-    """Returns every value that a ref had in versions ``first`` to ``last``. ``register`` is at version ``last`` or later."""
+    """Returns all ref values in versions ``first`` to ``last``. ``register`` must be at version ``last`` or later."""
     roots: set[Oid] = set()
     at_last: dict[RefName, Oid] = {}
     """For each ref that has moved since version ``last``, its value at that version."""
@@ -73,7 +73,7 @@ async def roots_of(journal: Journal, register: Register, first: int, last: int) 
 
 
 async def _page(journal: Journal, register: Register, since: int, limit: int) -> list[HistoryEntry]:
-    """Returns at least one change. Gaps are not allowed, because the sweep would delete the objects of a missing change."""
+    """Returns a non-empty page of history. A gap is an error, because the sweep would delete a missing change's objects."""
     entries = list(await journal.history(register.repository, since, limit))
     if not entries or [entry.change.base.version for entry in entries] != list(range(since, since + len(entries))):
         raise StorageError(f"this node lacks the history after version {since}")

@@ -1,4 +1,4 @@
-"""Compresses old history (K7) in the background, one block at a time. Each node does this for itself."""
+"""Compresses old history (K7) in the background, one block at a time. Each node compresses its own journal independently."""
 
 import asyncio
 
@@ -15,10 +15,10 @@ from node.replica.transactions.report import Report
 
 DAY_S = 86_400.0
 PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 3600.0
-"""Bounds on the pause before each round. Within these bounds, the pause is ``history_days``."""
+"""The pause before each round is ``history_days``, clamped to these bounds."""
 KEYS_PAGE = 256
 REST = 4
-"""After each block, the node pauses for the time that the block took, multiplied by this factor."""
+"""After compressing a block, the node pauses for this multiple of the compression time."""
 
 log = structlog.get_logger()
 

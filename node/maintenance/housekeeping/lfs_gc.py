@@ -1,4 +1,4 @@
-"""Drops the large files that no pointer refers to any more, as part of a sweep (L5).
+"""Drops large files that are no longer referenced by any LFS pointer, as part of a sweep (L5).
 
 It runs after a quorum has checked the swept pack, and before that pack is proposed. So if this node dies, the node that takes
 over redoes both the drop and the sweep. The retained objects are those in the swept pack and in the packs added after the mark.
@@ -17,7 +17,7 @@ from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
 from node.protocol.model.register import Register
 
 PAUSE_S = 2.0
-"""The pause between two drops. Each drop forces the pushes in progress to be revalidated."""
+"""The pause between two batches of dropped files. Each batch forces running pushes to be revalidated."""
 TRIES = 20
 """The maximum number of attempts to drop files. An attempt fails if a push arrives between finding and dropping the files."""
 
@@ -25,7 +25,7 @@ log = structlog.get_logger()
 
 
 async def drop_files(journal: Journal, replacing: PackReplacement, marked: Register, swept: PackRef) -> None:
-    """Drops unreferenced files, except those added after the oldest version that the sweep keeps. Raises ``NodeError``."""
+    """Drops unreferenced large files, unless they are newer than the oldest retained version. Raises ``NodeError``."""
     if not marked.files:
         return
     register, keeps_from = await replacing.newest_on_disk(marked), await kept_by_mark(journal, marked)

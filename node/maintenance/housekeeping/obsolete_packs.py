@@ -19,7 +19,7 @@ from node.replica.registry import Registry
 from node.replica.transactions.report import Report
 
 PAGES_S = 5.0
-"""How long a git process of the web UI may run. The web UI, which is a separate process, kills git after this time."""
+"""The time limit for git processes started by the web UI. The web UI runs in a separate process and enforces this limit."""
 
 BITMAP_LATER_S = 2.0
 SWEPT_MAX = 4096
@@ -44,16 +44,16 @@ class ObsoletePackRemoval:
         self.bitmaps = Bitmaps(env, storage.store)
         self._keep_s = env.config.replaced_packs_keep_s
         self._swept_go_at = BoundedDict[RepoId, float](SWEPT_MAX)
-        """When each repository's swept packs must be deleted (K3). A bitmap that is still being built by then is abandoned."""
+        """The deadline for deleting each repository's swept packs (K3). A bitmap build is abandoned at this deadline."""
 
     async def has_unlisted(self, register: Register) -> bool:
-        """Whether the folder has packs that ``register`` does not list. No replica is loaded for this."""
+        """Whether the repository's folder contains packs that are not listed in ``register``. Does not load the replica."""
         files = await self._obsolete_packs.survey(register.name)
         return any(name not in register.packs for name in (*files.shown, *files.hidden_s))
 
     async def round(self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False) -> float | None:
-        """Renews the bitmap, and advances each obsolete pack by one step. Returns the seconds until there is more to do. Raises
-        ``NodeError``. ``urgent`` reports a sweep, even one during this call. Swept packs do not wait for a new bitmap."""
+        """Renews the bitmap, and advances each obsolete pack by one step. Returns the seconds until the next round. Raises
+        ``NodeError``. ``urgent`` is true after a sweep, even one during this call. Swept packs do not wait for a bitmap."""
         replica = await self._registry.get(repository)
         if not await replica.write_out(patient=True):  # otherwise a repack still being written would be overlooked
             raise RemovalDeferred("the repository's latest changes are not written to disk yet")
@@ -68,7 +68,7 @@ class ObsoletePackRemoval:
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
         if bitmap_due := await self.bitmaps.due(
             register
-        ):  # renew the bitmap first, because the old one is removed together with the obsolete packs that it covers (K5)
+        ):  # renew the bitmap first, because removing obsolete packs also removes the bitmap that covers them (K5)
             await self._durable(register)
             if not (urgent() or delete or self.bitmaps.busy):
                 bitmap_due = not await self.bitmaps.make(register, self._time_for_bitmap_s(repository, hidden_s.values()))
@@ -90,7 +90,7 @@ class ObsoletePackRemoval:
         return min(left_s, self._keep_s - max(hidden_s, default=0.0) + BITMAP_LATER_S) if left_s > 0 else None
 
     def _needed(self, register: Register) -> set[str] | None:
-        """Returns the packs that must stay at this moment, or ``None`` if that is not known."""
+        """Returns the packs that must not be removed right now, or ``None`` if that set is unknown."""
         replica = self._registry.at_hand(register.repository)
         if replica is None or replica.aside or self._storage.journal.failed:
             return None
@@ -115,7 +115,7 @@ class ObsoletePackRemoval:
             await self._obsolete_packs.outlast_gits(register.name)
             await self._registry.get(register.repository)
             count, freed = await self._obsolete_packs.remove(register, hide, delete, lambda: self._needed(register))
-        except DiskFailed as error:  # this fsync may have consumed an error that a push's fsync should have received
+        except DiskFailed as error:  # this fsync may have consumed an error meant for a push's fsync
             self._storage.journal.fail(f"{register.name} could not be made durable: {error}")
             raise
         if count:

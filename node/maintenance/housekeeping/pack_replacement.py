@@ -30,7 +30,7 @@ from node.replica.transfer.distribute import Distributor
 T = TypeVar("T")
 
 BEHIND_S = 5.0
-"""How long a node waits for the packs that it needs to read."""
+"""How long a node waits for missing packs to arrive before reading them."""
 
 log = structlog.get_logger()
 
@@ -50,7 +50,7 @@ class _Making:
     register: Register
     replaces: frozenset[str]
     marked: int
-    """The version of the mark that the sweep belongs to, or 0 for a repack."""
+    """For a sweep, the version of its garbage collection mark. For a repack, 0."""
     limit: asyncio.Timeout
     why_ended: str = ""
 
@@ -80,8 +80,8 @@ class PackReplacement:
     async def make(
         self, kind: ChangeKind, register: Register, packs: Sequence[PackRef], checked: Callable[[], Awaitable[T]]
     ) -> T:
-        """Runs ``checked`` to build or verify a replacement for ``packs``, once ``register`` is on disk. A failure starts a
-        search for damage. Calls must not overlap (K8)."""
+        """Waits until ``register`` is on disk, and then calls the ``checked`` callback to build or verify a replacement for
+        ``packs``. A failure triggers a check for damage. Calls must not overlap (K8)."""
         marked = register.marked if kind is ChangeKind.SWEEP else 0
         if self._storage.store.free_bytes() - sum(map(size_of, packs)) < self._env.config.free_bytes_min:
             raise DiskFull("there is not enough free disk space")
@@ -126,13 +126,13 @@ class PackReplacement:
         checked: Callable[[], Awaitable[None]] | None = None,
         part: Literal["piece", "rest"] | Unset = UNSET,
     ) -> None:
-        """Proposes a pack that was built from ``register``. Calls ``checked`` once a quorum has verified the pack. A sweep's
-        piece is added by an update that replaces nothing. See ``Stage.part``."""
+        """Proposes a pack that was built from ``register``. Calls ``checked`` once a quorum has verified the pack. A piece of a
+        sweep is proposed as an ordinary update, and replaces no packs. See ``Stage.part``."""
         version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
         store, needs = self._storage.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
         parent = register.repository if part and pack.name in register.packs else ""  # the peers link their own copies
         try:
-            await store.missing(needs)  # keeps the pack staged, however long the peers take, despite other writes
+            await store.missing(needs)  # pins the staged pack, so that other writes cannot evict it while peers verify
             current = (await self._registry.get(register.repository)).register  # the voters may have changed meanwhile (P15)
             if problem := await self._distributor.on_peers(
                 current, (pack,), lambda _: None, replaces=replaces, version=version, marked=marked, parent=parent, part=part
@@ -171,7 +171,7 @@ class PackReplacement:
             raise NotReplaced(f"{outcome.kind.value}: {outcome.reason}")
 
     async def check(self, sender: str, message: Stage, check: Callable[[Register, Stage], Awaitable[None]]) -> str:
-        """Verifies a peer's staged pack. Returns why it must not be proposed, or an empty string. Never raises."""
+        """Verifies a peer's staged pack. Returns the reason for rejecting the pack, or an empty string. Never raises."""
         making = self._making_in(message.repository)
         if making and message.marked >= making.marked and not making.replaces.isdisjoint(message.replaces):
             making.interrupt(f"{sender} finished first")  # otherwise the check would wait for an unneeded pack
@@ -194,11 +194,11 @@ class PackReplacement:
         return ""
 
     async def newest_on_disk(self, register: Register) -> Register:
-        """Waits until the repository's newest value is on disk, and returns it."""
+        """Waits until the repository's newest version is on disk, and returns the register at that version."""
         return await self._on_disk_at(register, (await self._registry.get(register.repository)).register.position.version)
 
     async def _on_disk_at(self, register: Register, version: int) -> Register:
-        """Waits until ``version`` or a later one is on disk, and returns the value on disk."""
+        """Waits until ``version`` or a later version is on disk, and returns the on-disk register."""
         replica = await self._registry.get(register.repository)
         if not await replica.wait_applied(version, BEHIND_S) or not await replica.write_out(version, BEHIND_S) or replica.aside:
             raise NotReplaced(str(replica.aside or f"version {version} is not on this node's disk yet"))

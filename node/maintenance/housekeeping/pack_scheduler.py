@@ -34,15 +34,15 @@ from node.replica.transactions.report import Report
 TICK_S = 0.25
 """The scheduling interval while work is planned or repositories change."""
 GIVE_WAY_S_MAX = 10.0
-"""The maximum time that a repack waits for queued pushes. After that, piled-up packs slow pushes more than a repack does."""
+"""The maximum time that a repack yields to queued pushes. Beyond that, the growing number of packs costs more than a repack."""
 REPACK_BYTES_PER_S = 2e6
-"""The repack speed that other nodes assume when they decide how long to wait."""
+"""The assumed repack speed, used to estimate how long to wait for another node's repack."""
 REPACK_BYTES = 2 * 1024**3
-"""A repack up to this size is always allowed, or a low ``pack_bytes_max`` would leave too many packs to sweep or fork."""
+"""Repacks up to this size are always allowed, so that a low ``pack_bytes_max`` cannot leave too many packs to sweep or fork."""
 RETRY_S, RETRY_S_MAX = 5.0, 3600.0
 ROUND_AGAIN_S = 60.0
 ROUNDS_MAX = 16
-"""The maximum number of repositories whose obsolete packs are removed at once. These rounds mostly wait for git."""
+"""The maximum number of repositories that undergo obsolete pack removal at once. The removal mostly waits for git."""
 PLANS_MAX = 16_384
 RESUMED_MAX = 256
 
@@ -95,7 +95,7 @@ class PackScheduler:
         self._sweeps = BoundedDict[RepoId, _Plan](PLANS_MAX)
         """The planned sweeps of marked repositories."""
         self._suggested = BoundedDict[RepoId, _Plan](PLANS_MAX)
-        """Candidates for garbage collection. A thorough scrub suggests thousands, so they wait until nothing else is due."""
+        """Candidates for garbage collection. These have the lowest priority, because a thorough scrub can suggest thousands."""
         self._swept: set[RepoId] = set()
         """Swept repositories whose small packs may still be in the journal's files."""
         self._obsolete_at = BoundedDict[RepoId, float](PLANS_MAX)
@@ -124,7 +124,7 @@ class PackScheduler:
                 self._begin(self._removal)
 
     async def _resume(self, removal: ObsoletePackRemoval) -> None:
-        """Resumes sweeps and the deletion of their old packs after a restart, even if no client uses the repository (K3)."""
+        """After a restart, resumes interrupted sweeps and the deletion of swept packs, even in idle repositories (K3)."""
         marked: Sequence[RepoId] = ()
         with suppress(NodeError):  # the scrub reports damage, and also visits these repositories
             marked = await self._storage.journal.integrity.marked(RESUMED_MAX)
@@ -139,7 +139,7 @@ class PackScheduler:
                     self._storage.dirty.checked(register)
 
     async def _began_sweep(self, register: Register) -> bool:
-        """Whether this node wrote the mark. The other nodes leave the sweep to that node for a long time."""
+        """Whether this node wrote the garbage collection mark. If so, other nodes wait a long time before sweeping."""
         with suppress(NodeError):  # a snapshot may have skipped the mark (K10)
             entries = await self._storage.journal.history(register.repository, register.marked - 1, 1)
             return any(entry.change.requests[0].node == self._env.config.me for entry in entries)
@@ -193,7 +193,7 @@ class PackScheduler:
                 self._suggested[repository] = _Plan(now, quiet=False)
 
     async def _renew_copies(self) -> None:
-        with suppress(TransportError):  # the next connection to the broker renews the copies
+        with suppress(TransportError):  # the copies are renewed on the next broker connection
             await self._cluster.peers.transport.renew_copies(empty=False)
 
     def _patience_s(self, repository: RepoId, size: int) -> float:
@@ -248,7 +248,7 @@ class PackScheduler:
             done = True
         except Interrupted as why:
             log.info("packing called off", repository=repository, reason=str(why))
-            plan.pause_s = RETRY_S  # a faster peer backs off if its packs are refused, so this node gets a turn
+            plan.pause_s = RETRY_S  # retry later: if the faster peer's packs are refused, that peer backs off
         except NodeError as error:
             if joins:
                 log.info("packs not joined", repository=repository, reason=str(error))
@@ -289,5 +289,5 @@ def _first(due_at: float, *kinds: BoundedDict[RepoId, _Plan]) -> tuple[BoundedDi
 
 
 def _repackable(register: Register) -> list[PackRef]:
-    """Returns the packs that may be repacked: all except those that wait for a sweep (K3)."""
+    """Returns the packs that may be repacked. Packs marked for a sweep are excluded (K3)."""
     return [each.pack for each in register.packs.values() if each.version > register.marked]

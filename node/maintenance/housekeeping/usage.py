@@ -1,4 +1,4 @@
-"""Counts this node's repositories and their bytes, slowly and in the background. Keeps the totals and the largest entries.
+"""Counts this node's repositories and their sizes, slowly and in the background. Stores the totals and the largest entries.
 
 A count starts only when the figures are requested and the last count is old.
 """
@@ -22,7 +22,7 @@ LARGEST = 20
 
 REST_TIMES = 100
 REST_S_MIN, REST_S_MAX = 10.0, 3600.0
-"""Bounds on how long a count stays valid. Within the bounds, it is valid for ``REST_TIMES`` times as long as it took."""
+"""A count stays valid for ``REST_TIMES`` times its own duration, clamped to these bounds."""
 
 log = structlog.get_logger()
 

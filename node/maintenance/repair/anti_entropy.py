@@ -1,4 +1,4 @@
-"""Anti-entropy (R3): two nodes compare everything they store, at a cost that does not grow with idle repositories.
+"""Anti-entropy (R3): two nodes compare all their stored data. Idle repositories add nothing to the cost.
 
 The node keeps a hash tree over all positions (``protocol.hash_tree``) in its journal, and updates it once a second. Each
 heartbeat carries the latest root, without waiting for an update. If the roots are equal, the comparison is done. Otherwise the
@@ -41,7 +41,7 @@ QUESTIONS_MAX = 1000
 """The maximum number of queries per comparison. The next comparison finds the remaining differences."""
 
 NOTHING_SHARED = "0:"
-"""The root hash that is sent for an empty tree. An empty string cannot be used, as it means that the tree is not ready."""
+"""The root hash sent for an empty tree. The empty string is reserved for a tree that is not ready."""
 
 T = TypeVar("T")
 

@@ -1,4 +1,4 @@
-"""Downloads the history that snapshots have skipped (K10), in the background, one repository at a time.
+"""Downloads the history skipped by snapshots (K10). Runs in the background, one repository at a time.
 
 It starts at the newest version and works backwards, because each stored change's base is used to verify the previous change.
 """
@@ -25,7 +25,7 @@ CHECKED_AT_ONCE = 8
 LOGGED_MAX = 10
 """The maximum number of failures that one round logs."""
 PAUSE_S, PAUSE_S_MAX = 1.0, 30.0
-"""The pause after a round with a failed download. The pause doubles, but its cap is low as the history is under-replicated."""
+"""The pause after a failed download round. It doubles up to a low cap, because the missing history is under-replicated."""
 
 log = structlog.get_logger()
 
@@ -42,7 +42,7 @@ class Backfill:
 
     @property
     def complete(self) -> bool:
-        """Whether this node has the full history of all its repositories. Until then, the node does not count as a copy."""
+        """Whether this node has the full history of all its repositories. If not, it does not count as a complete copy."""
         return self._complete and self._registry.open and not (self._storage.skipped.is_set() or self._storage.fence.restoring)
 
     def enter(self) -> None:
@@ -72,7 +72,7 @@ class Backfill:
         return False
 
     async def _round(self) -> bool:
-        """Backfills every repository, and returns whether none needs a retry."""
+        """Backfills every repository. Returns false if any repository needs a retry."""
         failed, after = 0, ""
         while self._registry.open and (page := await self._storage.journal.with_skipped(after, KEYS_PAGE)):
             for repository in page:
@@ -131,8 +131,8 @@ async def fill(env: Environment, storage: Storage, cluster: ClusterView, reposit
 async def _download(
     signer: Signer, cluster: ClusterView, repository: RepoId, last: Position, count: int, voters: VoterSet
 ) -> tuple[list[HistoryEntry], VoterSet]:
-    """Downloads up to ``count`` changes, including at least the one that leads to ``last``. ``voters`` is the voter set in
-    force at ``last``. Also returns the voters that were in force before these changes."""
+    """Downloads up to ``count`` changes, including at least the change that produced position ``last``. ``voters`` is the voter
+    set at that position. Also returns the voter set from before these changes."""
     failures = []
     for peer in history_sources(cluster, repository):
         try:
@@ -145,7 +145,7 @@ async def _download(
 
 
 async def _certified(signer: Signer, entries: list[HistoryEntry], voters: VoterSet) -> VoterSet:
-    """Verifies the certificates (P12). The chain already proves the changes, but audits rely on the certificates."""
+    """Verifies the certificates (P12). The digest chain already authenticates the changes, but audits need the certificates."""
     for number, entry in enumerate(reversed(entries), 1):
         voters = entry.change.voters_before(voters)
         if entry.certificate is not None and (reason := entry.certificate.flaw(voters, signer.verify_history)):

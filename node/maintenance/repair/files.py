@@ -36,11 +36,11 @@ from node.replica.registry import Registry
 T = TypeVar("T")
 
 DOWNLOADS_MAX = 8
-"""The maximum number of packs of one repository that are downloaded at once."""
+"""The maximum number of concurrent pack downloads per repository."""
 
 
 class FileRepair:
-    """Repairs the damage that a check of the files has found."""
+    """Repairs the damage found by a check of the repository's files."""
 
     def __init__(self, config: Config, storage: Storage, peers: Peers, registry: Registry, checker: ReplicaChecker) -> None:
         self._config, self._storage, self._peers = config, storage, peers
@@ -93,7 +93,7 @@ class FileRepair:
             raise
 
     async def _download_packs(self, repository: RepoId, packs: Sequence[PackRef], actions: list[str]) -> None:
-        """Downloads a few packs at a time, and stops at the first pack that no peer has."""
+        """Downloads a few packs at a time. Stops as soon as a pack is unavailable from every peer."""
         register = (await self._registry.get(repository)).disk_register
         small = {pack.sha256: pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX}
         if len(small) > DOWNLOADS_MAX:
@@ -112,8 +112,8 @@ class FileRepair:
 
     @asynccontextmanager
     async def _undeleted(self, register: Register) -> AsyncIterator[Register]:
-        """Yields the on-disk register, and pauses changes meanwhile. Only the packs that it lists may be restored. If a
-        deleted or swept pack came back, only this node would accept a push that depends on it (K3). Raises ``Unrepaired``."""
+        """Yields the on-disk register, and pauses changes meanwhile. Only packs listed in it may be restored (K3): with a
+        deleted or swept pack restored, this node alone would accept pushes that depend on the pack. Raises ``Unrepaired``."""
         async with self._checker.paused(register.repository) as now:
             if now.deleted_at_version != register.deleted_at_version:
                 raise Unrepaired(f"{register.name} was deleted during the repair")

@@ -77,7 +77,7 @@ class JournalRepair:
             raise Unrepaired(str(error)) from error
 
     async def _repair_history(self, repository: RepoId, versions: set[int], actions: list[str]) -> None:
-        """Repairs from the newest version down. Fetches adjacent versions together, as a damaged block holds hundreds (K7)."""
+        """Repairs history, newest first. Adjacent versions are fetched together, as one damaged block affects hundreds (K7)."""
         left = sorted(versions)
         while left:
             count = sum(version == left[-1] - number for number, version in enumerate(reversed(left[-HISTORY_PAGE:])))
@@ -88,7 +88,7 @@ class JournalRepair:
             del left[-len(entries) :]
 
     async def _entries(self, repository: RepoId, last: Position, count: int) -> list[HistoryEntry]:
-        """Fetches up to ``count`` committed changes from a peer, including at least the one that leads to ``last``."""
+        """Fetches up to ``count`` committed changes from a peer, including at least the change that produced ``last``."""
         in_force = await voters_at(self._storage.journal, self._cluster, repository, last.version)
         for peer in history_sources(self._cluster, repository):
             with suppress(TransportError, HistoryRefused):
@@ -124,7 +124,7 @@ class JournalRepair:
         return register
 
     async def _repair_small(self, repository: RepoId, actions: list[str]) -> None:
-        """Repairs the journal's damaged small packs. A pack is dropped if the repository has it, and downloaded otherwise."""
+        """Repairs damaged small packs in the journal: drops those already in the repository, and downloads the rest."""
         journal, store = self._storage.journal, self._storage.store
         register = (await journal.load(repository, self._env.config.voters)).register
         for pack in await journal.integrity.waited_for(repository):

@@ -32,7 +32,7 @@ GRACE_S = 0.3
 
 QUERY_TIMEOUT_S = 5.0
 PAGE_TIMEOUT_S = 30.0
-"""How long to wait for a page of repositories to catch up. The wait stops a lagging node from fetching everything at once."""
+"""How long to wait for a page of repositories to catch up. Waiting prevents a lagging node from fetching everything at once."""
 
 LATE_MAX = 1024
 
@@ -52,9 +52,9 @@ class _Seen:
     keep_at: float = 0.0
     following: bool = False
     ahead: tuple[int, float] | None = None
-    """A sequence number in the peer's journal that this node has not reached yet, and when this node learned of it."""
+    """A sequence number that the peer announced but this node has not reached yet, and the time of the announcement."""
     missed: dict[RepoId, Summary] = field(default_factory=dict)
-    """Summaries whose repository could not be read on this node. They are retried at every heartbeat."""
+    """The summaries of repositories that were unreadable on this node. They are retried at every heartbeat."""
 
 
 class LagDetector:
@@ -75,21 +75,21 @@ class LagDetector:
 
     @property
     def behind_s(self) -> float:
-        """Seconds since this node learned that it may lack a change. Ignores silent peers, as others have their changes."""
+        """Seconds since this node learned of a possibly missed change. Ignores silent peers: other peers have their changes."""
         now, answering = self._clock.now(), self._peers.others - self._peers.silent
         self._forget_caught_up()
         unread = [seen.ahead for peer, seen in self._seen.items() if seen.ahead and peer in answering]
         return now - min((since for _, since in (*unread, *self._late.values())), default=now)
 
     def stale_s(self, regions: Collection[str]) -> float:
-        """Returns how old this node's copies may be. A partitioned node cannot know what it lacks. So the result is at least
-        the time since the node last reached a majority of the home region, and since it last reached each of ``regions``."""
+        """Returns how stale this node's copies may be. A partitioned node cannot detect missed changes, so the result is at
+        least the longest time without contact, over the home region's majority and each of the ``regions``."""
         peers = self._peers
         unheard = (peers.heartbeats.unheard_s(1, peers.nodes.members_of(region)) for region in regions)
         return max(self.behind_s, peers.without_home_s, *unheard)
 
     def since(self, peer: NodeId) -> int | Unset:
-        """Returns the sequence number for the next heartbeat. It stays valid, as only the reply starts ``_follow``."""
+        """Returns the sequence number to send in the next heartbeat. It cannot change until the reply starts ``_follow``."""
         seen = self._seen.get(peer)
         return UNSET if seen is None or seen.kept is None or seen.following else seen.sequence
 
@@ -127,7 +127,7 @@ class LagDetector:
             log.debug("the bookmark is kept later", peer=peer, error=str(error))
 
     async def _follow(self, peer: NodeId, seen: _Seen, announced: int, page: SummaryPage | None) -> None:
-        """Reads up to ``announced``. Later changes wait for the next heartbeat, so more pushes do not cause more queries."""
+        """Reads summaries up to ``announced``. Later changes wait for the next heartbeat, which bounds the query rate."""
         try:
             if seen.kept is None:
                 bookmark = await self._followed.bookmark(peer)
@@ -150,10 +150,10 @@ class LagDetector:
         finally:
             seen.following = False
             if seen.ahead or seen.missed:
-                self._peers.heartbeats.watch(peer)  # only the next heartbeat continues the work
+                self._peers.heartbeats.watch(peer)  # the work resumes only with the next heartbeat
 
     async def _lacking(self, summaries: Sequence[Summary]) -> list[Summary]:
-        """Returns the summaries that are ahead of this node. A replica in memory is more current than the journal."""
+        """Returns the summaries that are ahead of this node. Checks loaded replicas too, as the journal may lag behind them."""
         behind, unknown = [], []
         for summary in summaries:
             if (replica := self._registry.peek(summary.repository)) is None:

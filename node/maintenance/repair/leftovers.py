@@ -1,4 +1,4 @@
-"""Scans all folders for the scrub, to find leftovers that startup misses because the journal does not refer to them.
+"""Scans all folders during a scrub, to find leftovers. Startup misses these because they are not recorded in the journal.
 
 Unfinished files of an earlier process are removed. A folder that belongs to no repository is moved aside and kept: a crash
 never leaves such a folder, so a person must have put it there.
@@ -37,7 +37,7 @@ async def _scan_folder(config: Config, storage: Storage, catalog: Catalog, regis
             log.info("leftovers removed", repository=name, swept=dict(removed))
         return
     try:
-        replica = await registry.get(key)  # loading deletes the folder of a repository that has moved
+        replica = await registry.get(key)  # if the repository has moved away, loading it deletes its folder
     except RepositoryAbsent:
         if catalog.get(key) is None:
             await keep_aside(storage.store, name)

@@ -1,4 +1,4 @@
-"""Ensures that this node's disk has exactly the large files that its journal lists (L1, L6).
+"""Keeps the large files on this node's disk in sync with the list in its journal (L1, L6).
 
     compare  compares journal and disk: queues missing files, removes unreferenced ones
     fetch    downloads the queued files
@@ -27,7 +27,7 @@ from node.replica.transfer.file_copies import FileCopies
 
 POLL_S = 60.0
 REST_SHARE = 20
-"""After a check, the reconciler pauses for the time that the check took, multiplied by this factor."""
+"""After a check, the reconciler pauses for this multiple of the check's duration."""
 FETCHES_AT_ONCE, FETCHES_PAGE = 4, 1000
 RETRY_S, RETRY_S_MAX = 1.0, 30.0
 NAMED_MAX = 20
@@ -49,7 +49,7 @@ class LfsReconciler:
         self._beyond = 0
         """The number of missing files that did not fit into ``wanted``."""
         self._ours = False
-        """Whether this journal owns the folder. If not, the folder may hold the last copy of a file that the journal lost."""
+        """Whether this journal owns the folder. If not, an unlisted file in the folder may be the last remaining copy."""
         self._trusted = True
         """Whether the last check found no damage. A damaged row could belong to any file, whatever its prefix."""
         self._any = asyncio.Event()
@@ -58,7 +58,7 @@ class LfsReconciler:
 
     @property
     def missing(self) -> int | None:
-        """The number of listed files not on this disk, including those being fetched (L6). ``None`` until they are counted."""
+        """The number of listed files missing from this disk, including running downloads (L6). ``None`` until counted."""
         return len(self._copies.wanted) + self._beyond if self._compared else None
 
     def enter(self) -> None:
@@ -77,7 +77,7 @@ class LfsReconciler:
             began_at = clock.now()
             try:
                 pause_s, self._trusted = await self._compare_once(), True
-            except NodeError as error:  # the scrub reports a damaged journal, and /health a failed disk
+            except NodeError as error:  # reported elsewhere: journal damage by the scrub, disk failure by /health
                 log.info("large files not looked at", reason=str(error))
                 pause_s, self._trusted = POLL_S, False
             await asyncio.sleep(REST_SHARE * (clock.now() - began_at))

@@ -1,4 +1,4 @@
-"""Handles damage that requests run into. The repository is checked and repaired while the request waits.
+"""Handles damage encountered during a request. The repository is checked and repaired while the request waits.
 
     before git reads a repository  ensure_intact()  compares the stat of its files; checks those that another program changed
     git, or a read, failed         failed()         does the same, then checks packs named in the error, then everything
@@ -40,11 +40,11 @@ HEAL_S = 5.0
 """How long a request waits for a repair."""
 
 ROUTINE_S = 3.0
-"""How long a request waits for the first check of a repository in which no file is suspect. That check reads every ref, which
-can take longer than ``HEAL_S``. The request then proceeds while the check continues, and git reports any file that it lacks."""
+"""How long a request waits for a repository's first check if no file is suspect. That check reads every ref, which can take
+longer than ``HEAL_S``. The request then proceeds while the check continues, and git itself reports any missing file."""
 
 DOUBT_S = 1.0
-"""How long a client waits for a check that it triggered, either by repeating a request or by asking for a missing object."""
+"""How long a client waits for a check after triggering it with a repeated request or a request for a missing object."""
 
 LATELY_S = 1.0
 FILES_PER_S = 2000.0
@@ -54,13 +54,13 @@ push, and ``index-pack`` verifies what it reads. ``upload-pack`` verifies nothin
 GROWTH = 2
 DISK_PAUSE_S, DISK_PAUSE_S_MAX = 10.0, 600.0
 CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX = 60.0, 6 * 3600.0
-"""Bounds on the pause after a full check that found no damage. They are higher for symptoms that a client can cause."""
+"""Bounds on the pause after a full check that found no damage. These higher bounds apply to symptoms that clients can cause."""
 
 CHECKS_MAX = 64
 """The maximum number of waiting or running full checks per kind of symptom. Only one check of each kind runs at a time."""
 
 REPOSITORIES_MAX = 4096
-"""The maximum number of repositories whose last check is remembered."""
+"""The maximum number of repositories in the cache of recent checks."""
 
 _PACK = re.compile(f"pack-{OID_PATTERN}")
 _DISK = re.compile(
@@ -85,7 +85,7 @@ class Pauses:
         self._longest_s = longest_s
         self.turn = asyncio.Semaphore(1)
         self._next = BoundedDict[RepoId, tuple[float, float]](REPOSITORIES_MAX)
-        """For each repository, when the next check is allowed and how long the current pause is."""
+        """For each repository, the earliest time for the next check, and the length of the current pause."""
 
     def over(self, repository: RepoId) -> bool:
         return self._clock.now() >= self._next.get(repository, (0.0, 0.0))[0]
@@ -126,10 +126,10 @@ class ReadRepair:
         self._disk = Pauses(clock, DISK_PAUSE_S, DISK_PAUSE_S_MAX)
         self._client = Pauses(clock, CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX)
         self._fresh_to = BoundedDict[RepoId, float](REPOSITORIES_MAX)
-        """The time until which each repository's last comparison is recent enough for a push."""
+        """For each repository, the time until which pushes may reuse the last file comparison."""
 
     async def run(self) -> None:
-        """Checks the signs of damage that other components report. Runs until cancelled."""
+        """Investigates signs of damage reported by other components. Runs until cancelled."""
         while True:
             self.doubt(*await self._storage.damage_signs.pop())
 
@@ -152,8 +152,8 @@ class ReadRepair:
                 await self._ensure_intact(register, fresh_to)
 
     async def failed(self, register: Register, said: str, repairs: int | None = None) -> bool:
-        """Called when git, or a read by this node, failed or found an object absent. ``said`` is the error text. ``repairs`` is
-        the ``repair_number`` from before the read began, because another request may have repaired the damage since.
+        """Called when git or this node failed to read the repository, or could not find an object. ``said`` is the error text.
+        ``repairs`` is the ``repair_number`` from before the read, as another request may have repaired the damage since.
 
         Returns true if the caller should retry. That is the case after a repair, and after a disk error if nothing is wrong any
         more (a push may have written the file meanwhile). Raises the same errors as ``ensure_intact``."""
@@ -197,7 +197,7 @@ class ReadRepair:
         return self._scrub.repair_number(repository)
 
     async def wait_in_service(self, repository: RepoId) -> bool:
-        """Waits for the repair of a set-aside replica, and returns whether one was running. Raises like ``ensure_intact``."""
+        """Waits for a set-aside replica to be repaired. Returns whether a repair was running. Raises like ``ensure_intact``."""
         replica = self._registry.peek(repository)
         if replica is not None and not replica.aside:
             return False
@@ -243,7 +243,7 @@ class ReadRepair:
             return comparisons.last
 
     async def _touched(self, register: Register, suspicion: Suspicion) -> str:
-        """Checks the files that another program changed, and marks the undamaged files as trusted."""
+        """Checks files that were modified by another program, and marks the undamaged ones as trusted."""
         if suspicion.files:
             files = sorted(suspicion.files)
             log.warning("files changed by others", repository=register.repository, files=files[:5], count=len(files))
@@ -295,7 +295,7 @@ class ReadRepair:
 
 
 async def _logging_errors(repository: RepoId, check: Coroutine[Any, Any, str]) -> str | None:
-    """Logs the check's errors, as the request may have ended. After an internal error, git may still serve the request."""
+    """Logs errors from the check, since the request may have ended. An internal error here does not fail the request."""
     try:
         return await check
     except Exception as error:

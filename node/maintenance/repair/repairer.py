@@ -46,16 +46,16 @@ from node.replica.registry import Registry
 from node.replica.snapshots import NoSnapshot, snapshot_pages
 
 ROUNDS = 3
-"""Repair takes several rounds, as it can reveal more damage: a missing repository must be recreated to check its packs."""
+"""A repair can reveal more damage, so it runs in rounds. For example, packs can be checked only after their folder exists."""
 
 BREAK_OFF_S = 30.0
 """How long to wait for an aborted repair to end. An aborted repair only has to wait for a running git check."""
 SHOWN_MAX = 5
 REPORTED_MAX = 20
-"""The maximum number of lines in a report. A missing folder may have had thousands of packs."""
+"""The maximum number of lines in a report. Without a limit, a missing folder could produce a line for thousands of packs."""
 
 REPAIR_NUMBERS_MAX = 4096
-"""The maximum number of repositories whose last repair is remembered."""
+"""The maximum number of repositories in the cache of recent repairs."""
 AMNESIA = frozenset({DamagedPart.RECORD, DamagedPart.DATABASE})
 
 log = structlog.get_logger()
@@ -70,7 +70,7 @@ class RepairReport:
     found: tuple[str, ...]
     actions: tuple[str, ...]
     problem: str
-    """Why the damage is not repaired, or an empty string if it is."""
+    """Why the damage could not be repaired. Empty after a successful repair."""
     found_at_ms: int
     ended_at_ms: int
 
@@ -108,8 +108,8 @@ class Repair:
         self._count = 0
 
     async def break_off(self) -> None:
-        """Aborts all repairs, because none may write while the node rejoins (R4). Writes that the journal has accepted are
-        written before the rejoin mark. All work on repository files has ended when this returns."""
+        """Aborts all repairs, because repairs must not write during a rejoin (R4). Writes already queued in the journal
+        complete before the rejoin mark is written. When this method returns, all work on repository files has ended."""
         under_way = list(self._under_way.values())
         for running in under_way:
             running.limit.reschedule(0.0)
@@ -295,15 +295,15 @@ class Repair:
         replica = self._registry.peek(repository)
         if replica is not None:
             replica.set_aside(aside)
-        with suppress(JournalDamaged):  # on failure, the next reader finds the damaged row by itself
+        with suppress(JournalDamaged):  # if this fails, the next read detects the damaged row again
             await self._storage.journal.set_aside(repository, aside)
             # Nothing is learned or applied during the repair. A replica that was loaded a moment ago is set aside too.
             await self._registry.reload(repository, f"this replica is set aside: {aside}")
 
     async def _reinstate(self, repository: RepoId, actions: list[str], known: SetAside | None, *, files: bool = True) -> None:
-        """Syncs the files (if ``files``), and returns the replica to service, where it also fetches the changes that it missed.
-        A replica set aside by an internal error returns only on request, as ``known`` indicates. That is safe: the replica is
-        reloaded from the journal, as after a crash, and every promise that it made to another node was written first."""
+        """Syncs the files if ``files`` is true, and returns the replica to service. The replica then fetches any missed
+        changes. After an internal error, a replica returns only on request (``known`` has that cause). This is safe: the
+        replica is reloaded from the journal, as after a crash, and all its promises were written before being sent."""
         journal = self._storage.journal
         loaded = await journal.load(repository, self._env.config.voters)
         if files:

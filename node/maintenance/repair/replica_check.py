@@ -21,7 +21,7 @@ from node.replica.registry import Registry
 PACKS_PAGE = 64
 
 PAUSED_REFS_MAX = 10_000
-"""A repository with more refs is first compared without pausing its writes, because a long pause fails requests."""
+"""Above this number of refs, a repository is first compared without pausing writes, because requests fail in a long pause."""
 
 QUIET_TRIES = 20
 QUIET_PAUSE_S = 0.25
@@ -65,7 +65,7 @@ class ReplicaChecker:
         self.pace = Pace(env.config.scrub_bytes_per_s, env.clock)
 
     async def damages(self, repository: RepoId) -> list[JournalDamaged]:
-        """Returns the journal's damaged rows, whose content differs from what was written."""
+        """Returns the journal rows whose content has changed since they were written."""
         found: list[JournalDamaged] = []
         since: int | None = 0
         while since is not None:
@@ -105,9 +105,9 @@ class ReplicaChecker:
         return [*found, *broken]
 
     async def quick_check(self, repository: RepoId, packs: Collection[str] | None, *, lengths: bool = True) -> list[Finding]:
-        """A faster ``findings`` for a waiting request, without a rate limit. It checks the refs, that every pack exists at full
-        length, and the content of the packs in ``packs`` (``None`` for all). It does not have git check for missing objects,
-        because an unchanged pack still has all its objects. If ``lengths`` is false, it skips all packs outside ``packs``.
+        """A faster version of ``findings`` for a waiting request, without a rate limit. Checks the refs, the presence and size
+        of every pack, and the content of the given ``packs`` (``None`` for all). Git's check for missing objects is skipped,
+        because an unchanged pack still has all its objects. If ``lengths`` is false, only the given ``packs`` are checked.
         Raises the same errors as ``findings``."""
         register, found = await self._compared_refs(repository)
         if not register.exists or any(finding.part == "repository" for finding in found):
@@ -129,8 +129,8 @@ class ReplicaChecker:
         raise NotChecked(f"{repository} is still being written to disk; try again")
 
     async def _refs(self, repository: RepoId) -> tuple[Register, Sequence[Finding]]:
-        """Returns a consistent snapshot of the on-disk value and the refs that differ from it. An unloaded replica cannot
-        change, so it is not loaded. Loading replicas during a full pass would evict the ones that clients use."""
+        """Returns a consistent snapshot of the on-disk register, and the refs that differ from it. An unloaded replica cannot
+        change, so it stays unloaded. Loading replicas during a full pass would evict the replicas in active use."""
         if self._registry.peek(repository) is None:
             loaded = await self._storage.journal.load(repository, self._config.voters)
             if loaded.aside or loaded.synced >= loaded.register.position.version:
@@ -160,7 +160,7 @@ class ReplicaChecker:
     async def _broken(
         self, register: Register, spend: Spend, named: Collection[str] | None = None, *, lengths: bool = True
     ) -> list[Finding]:
-        """Returns the damaged packs. If ``named`` is given, other packs are skipped; ``lengths`` still checks their size."""
+        """Returns the damaged packs. ``named`` limits the check to those packs; ``lengths`` adds a size check of the rest."""
         store, broken = self._storage.store, list[Finding]()
         self._storage.dirty.checked(register)
         listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]
@@ -179,7 +179,7 @@ class ReplicaChecker:
         return [finding for finding in broken if finding.pack is None or finding.pack.name in now.packs]  # skip replaced packs
 
     async def _verify_small(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
-        """Verifies all tiny packs in one job. Returns the packs that still need a separate check, which costs seven jobs."""
+        """Verifies all tiny packs in one job. Returns the packs that still need an individual check, at seven jobs per pack."""
         small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX]
         whole = await self._storage.store.checker.intact_packs(register.name, small) if small else frozenset()
         if whole:

@@ -1,4 +1,4 @@
-"""The scrub (R3): checks everything that this node stores from time to time, at a bounded rate, and repairs what is damaged.
+"""The scrub (R3): periodically checks all of this node's data at a bounded rate, and repairs any damage.
 
 A pass checks all repositories in key order (``replica_check.py``), then all folders (``leftovers.py``). A *thorough* pass also
 runs git's check on every repository, and SQLite's check on the journal's file. The first pass, one pass a week, and every pass
@@ -52,7 +52,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class RepairPlan:
-    """What is damaged in one repository, and what a repair would do."""
+    """The damage in one repository, and the planned repair."""
 
     found: tuple[str, ...]
     would: str
@@ -73,7 +73,7 @@ class ScrubState:
     bytes_read: int
     """The bytes read from packs in this pass."""
     skipped: int
-    """The number of repositories skipped in this pass, because they never stopped changing or git could not check them."""
+    """The number of repositories skipped in this pass, because they kept changing or because git could not check them."""
     begun_at_ms: int
     ended_at_ms: int
     """When the last full pass ended, or 0 if no full pass has ended since the node started."""
@@ -111,7 +111,7 @@ class Scrub:
         """When the scrub last checked a repository or finished a pass. A whole pass may take a week."""
         self._wanted: set[RepoId] = set()
         self._opened = False
-        """Whether the node has begun to serve since the list of set-aside replicas was last read."""
+        """Whether the node has entered service since the scrub last read the list of set-aside replicas."""
         self._all_wanted = False
         self._thorough_at = float("-inf")
         self._passed = (0, 0)
@@ -122,7 +122,7 @@ class Scrub:
         """Allows only one check or repair at a time for each repository."""
         self._denied: dict[RepoId, str] = {}
         self._again: dict[RepoId, tuple[float, float]] = {}
-        """For each repository whose check or repair failed, the time of the next attempt and the pause after that attempt."""
+        """For each repository with a failed check or repair, the time of the next attempt and the pause to follow it."""
 
     def state(self) -> ScrubState:
         return replace(self._state, bytes_read=self._checker.pace.bytes, reports=tuple(self._reports))
@@ -137,16 +137,16 @@ class Scrub:
         return f"{report.repository or 'the journal'} repaired at {at}: {', '.join(report.found)[:SHOWN_CHARS_MAX]}"
 
     def enter(self) -> None:
-        """Records that the node has begun to serve. Polling could miss a short rejoin during which replicas were set aside."""
+        """Records that the node has entered service. Polling could miss a short rejoin that set some replicas aside."""
         self._opened = True
         self._wake.set()
 
     async def leave(self, reason: str) -> None:
-        """Aborts running repairs, because this node is about to relearn its data. A check ends by itself."""
+        """Aborts running repairs, because this node is about to relearn its data. Running checks stop on their own."""
         await self._repair.break_off()
 
     def begin(self, repository: RepoId | None) -> int:
-        """Schedules a check of one or all repositories. Returns the number of the next pass, which runs all such checks."""
+        """Schedules a check of one repository or all. Returns the number of the next pass, which runs all scheduled checks."""
         if repository is None:
             self._all_wanted, self._thorough_at = True, float("-inf")
         else:
@@ -173,7 +173,7 @@ class Scrub:
     # ------------------------------------------------------------ for requests that wait (``read_repair``)
 
     async def repair_findings(self, repository: RepoId, findings: Sequence[Finding]) -> RepairReport:
-        """Repairs damage that another component found. The damage is counted and retried like the scrub's own findings."""
+        """Repairs damage found by another component. Counting and retries work as for damage found by the scrub itself."""
         report = await self._repair.run(repository, (), findings)
         self._note(repository, report)
         return report
@@ -250,8 +250,8 @@ class Scrub:
             log.error("scrub interrupted", error=str(error))
 
     async def _resume_repairs(self) -> None:
-        """Once the node serves its repositories, resumes the repairs that a shutdown interrupted, and repairs damage found
-        during startup or a rejoin. If the journal cannot be read, this is retried shortly."""
+        """Resumes interrupted repairs once the node is in service, and repairs any damage found during startup or a rejoin. If
+        the journal cannot be read, tries again shortly."""
         self._opened = False
         try:
             now = self._env.clock.now()
@@ -264,14 +264,14 @@ class Scrub:
 
     @property
     def _has_unlocated_damage(self) -> bool:
-        """Whether damage was reported that is not tied to a repository. If so, all repositories are checked."""
+        """Whether any reported damage cannot be attributed to a repository. If so, all repositories are checked."""
         return any(damage.repository is None for damage in self._storage.journal.damages)
 
     def _waits(self, repository: RepoId) -> bool:
         return repository in self._again and self._again[repository][0] > self._env.clock.now()
 
     def _due(self) -> list[RepoId]:
-        """Repositories whose next try is due, except those that are being checked."""
+        """Returns the repositories that are due for a retry and are not currently being checked."""
         met = {damage.repository for damage in self._storage.journal.damages if damage.repository is not None}
         due = {each for each in met | self._again.keys() if not self._waits(each)}
         if self._has_unlocated_damage:
@@ -388,7 +388,7 @@ class Scrub:
     async def _one(
         self, repository: RepoId, causes: Sequence[Cause] = (Cause.DAMAGED,), *, fsck: bool = True
     ) -> RepairReport | None:
-        """Checks and repairs a repository. An intact replica that was set aside for one of ``causes`` returns to service."""
+        """Checks and repairs a repository. Returns an intact replica to service if it was set aside for one of ``causes``."""
         damages = await self._checker.damages(repository)
         findings = [] if damages else await self._checker.findings(repository, fsck=fsck)
         if not damages and not findings:
@@ -426,7 +426,7 @@ class Scrub:
         self._later(repository)
 
     def _later(self, repository: RepoId, longest_s: float = RETRY_S_MAX) -> None:
-        """Schedules a retry. A retry that is already scheduled is not moved, even if a request has since attempted a repair."""
+        """Schedules a retry. An existing retry keeps its time, even if a request has triggered another repair attempt since."""
         if not self._waits(repository):
             _, wait_s = self._again.get(repository, (0.0, RETRY_S))
             self._again[repository] = (self._env.clock.now() + wait_s, min(wait_s * 2, longest_s))

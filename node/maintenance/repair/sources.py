@@ -43,7 +43,7 @@ def history_sources(cluster: ClusterView, repository: RepoId) -> list[NodeId]:
 
 
 async def voters_at(journal: Journal, cluster: ClusterView, repository: RepoId, version: int) -> VoterSet:
-    """Returns the voters in force at ``version``, to verify certificates (P12). The history after it must be intact."""
+    """Returns the voters at ``version``, for verifying certificates (P12). All later history must be intact."""
     try:
         current = (await journal.load(repository, cluster.nodes.founders)).register.voters
     except JournalDamaged:
@@ -58,7 +58,7 @@ async def voters_at(journal: Journal, cluster: ClusterView, repository: RepoId, 
 
 
 async def _voters_of_peers(cluster: ClusterView, repository: RepoId) -> VoterSet:
-    """Asks the peers who the voters are. With an outdated answer a repair may drop certificates, but never drops a change."""
+    """Asks the peers for the voter set. With an outdated answer, a repair may lose certificates, but it loses no history."""
     for peer in history_sources(cluster, repository) if cluster.nodes.listed else ():
         with suppress(TransportError):
             if voters := (await cluster.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)).in_force:

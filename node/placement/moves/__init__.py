@@ -1,1 +1,1 @@
-"""Moves repositories to the voters and read replicas that placement has chosen."""
+"""Moves repositories to their target voters and read replicas."""

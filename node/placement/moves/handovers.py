@@ -27,7 +27,7 @@ REQUEST_TIMEOUT_S = ANSWER_S + 10.0
 NEAR, ROUNDS_MAX = 8, 8
 """The handover is proposed once a new voter is fewer than ``NEAR`` changes behind, or after ``ROUNDS_MAX`` attempts."""
 KEEP_S = 5.0
-"""How long a copy is kept after it was used for a handover. Any handover that relies on it is proposed within this time."""
+"""How long a copy is kept after being prepared for a handover. The handover must be proposed within this time."""
 
 log = structlog.get_logger()
 
@@ -37,7 +37,7 @@ class NotMoved(NodeError):
 
 
 class Handovers:
-    """Carries out this node's handovers, and deletes its replaced copies. Methods raise ``NodeError``."""
+    """Performs this node's handovers, and deletes the copies that it no longer needs. Methods raise ``NodeError``."""
 
     def __init__(
         self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity, registry: Registry
@@ -47,7 +47,7 @@ class Handovers:
         self._reader = Reader(env, cluster)
 
     async def current(self, repository: RepoId) -> ReplicaHost:
-        """Returns the replica after it has learned the current voters, which may all differ from the voters it knew before."""
+        """Returns the replica, after updating its voter set. All of the previously known voters may have been replaced."""
         replica = await self._registry.get(repository)
         try:
             await self._reader.linearizable(replica)

@@ -21,14 +21,14 @@ from node.replica.transfer.moves import Incoming
 AT_ONCE = 2
 WAITING_MAX = 128
 ANSWER_S = 2.0
-"""The maximum time before the sender gets an answer. The sender then repeats its request."""
+"""The maximum time to delay the answer to a copy request. If the copy is unfinished, the sender repeats the request."""
 STALL_S = 120.0
 """A copy job that makes no progress for this long releases its slot."""
 POLL_S, POLL_S_MAX = 0.02, 2.0
 
 
 class IncomingCopies:
-    """Receives copies. ``copy_marks`` fetches the webhook marks from the given nodes, and returns whether any answered."""
+    """Receives copies. The ``copy_marks`` callback fetches webhook marks, and returns whether any given node answered."""
 
     def __init__(
         self,

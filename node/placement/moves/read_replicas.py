@@ -28,13 +28,13 @@ class ReadReplicas:
         self, config: Config, cluster: ClusterView, transfers: Transfers, registry: Registry, copies: IncomingCopies
     ) -> None:
         self.uncreated = BoundedDict[RepoId, None](UNCREATED_MAX)
-        """Listed repositories that do not exist on their voters yet. They cannot be copied until a peer announces them."""
+        """Listed repositories that do not exist on their voters yet. Copying starts when a peer announces the repository."""
         self._config, self._cluster, self._transfers = config, cluster, transfers
         self._registry = registry
         self._copies = copies
 
     def defers(self, replica: ReplicaHost) -> bool:
-        """Whether to leave the copying of this announced repository to the rebalancer, which rate-limits initial copies."""
+        """Whether the rebalancer should copy this announced repository instead. The rebalancer rate-limits initial copies."""
         if (
             replica.voter.abstains is None
             or replica.has_copy
@@ -67,8 +67,8 @@ class ReadReplicas:
         await self.compare([Held(repository, state.committed, state.voters, found.exists)])  # announcements were deferred
 
     async def compare(self, copies: Sequence[Held]) -> bool:
-        """Catches up on changes that no summary has announced. A peer omits a repository from its summaries if it does not know
-        that this node keeps a copy. Returns whether a voter has answered for each of the copies."""
+        """Catches up on unannounced changes. A peer announces a repository's changes only if it knows about this node's copy.
+        Returns whether a voter has answered for each of the copies."""
         found = await self._cluster.locator.find_all([each.repository for each in copies])
         for each in copies:
             if (location := found.get(each.repository)) and location.position.version > each.position.version:

@@ -1,4 +1,4 @@
-"""Moves repositories to the voters that placement has chosen, adds and drops read replicas, and counts the remaining work.
+"""Moves repositories to their target voters, adds and drops read replicas, and counts the remaining work.
 
 A pass over the journal finds the work. It runs when the list, the live nodes or any voters have changed. The first live voter
 moves a repository, and the other voters step in after a timeout. Two nodes may safely try the same move, because a handover
@@ -38,13 +38,13 @@ QUEUE_MAX = 4096
 """The maximum number of jobs that one pass queues. The next pass finds the rest."""
 PASS_S, IDLE_PASS_S = 1.0, 3600.0
 REST_SHARE = 20
-"""After a pass, the rebalancer pauses for the time that the pass spent on the event loop, multiplied by this factor."""
+"""After a pass, the rebalancer pauses for this multiple of the event loop time used by the pass."""
 UNPACED_S = 0.5
-"""A pass that has found no work after this much time rests after every page, so that a long list does not slow clients."""
+"""If a pass finds no work within this time, it starts pausing after each page, so that a long list does not slow clients."""
 BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
-"""While clients are writing, the pause after an optional move is the move's duration times this factor, up to this maximum."""
+"""While clients are writing, the pause after an optional move is this multiple of the move's duration, up to this cap."""
 STEP_IN_S, OPTIONAL_STEP_IN_S = 60.0, 600.0
-"""How long a voter waits before taking over a move from a higher-ranked voter, since that voter may only be pausing."""
+"""How long a voter waits before taking over a move. The higher-ranked voter may merely be pausing between moves."""
 RETRY_S, RETRY_S_MAX = 1.0, 60.0
 COPIES_MIN = 3
 """The minimum size of a voter set while a node is marked as gone. The ``replicas`` setting overrides this minimum."""
@@ -83,12 +83,12 @@ class _View:
         self._home_of = cluster.catalog.home_of
 
     def least(self, repository: RepoId, wanted: int) -> int:
-        """Returns how many voters the repository needs. A gone node lowers that number only if enough voters remain."""
+        """Returns how many voters the repository needs. Nodes marked as gone lower the number only if enough voters remain."""
         floor = COPIES_MIN if repository == REGISTER.key else self._replicas or COPIES_MIN
         return max(1, wanted, min(floor, wanted + self._gone[self._home_of(repository)]))
 
     def are_at_risk(self, voters: VoterSet) -> bool:
-        """Whether these voters are too few, or one of them is leaving or has left."""
+        """Whether there are too few voters, or any voter is leaving or has left the cluster."""
         active = sum(self.states.get(node) == "active" for node in voters.nodes)
         return active < max(len(voters.nodes), self._copies)
 
@@ -100,7 +100,7 @@ class _View:
 
 @dataclass(slots=True)
 class _Tally:
-    """What one pass has found."""
+    """The results of one pass."""
 
     counts: Counter[str] = field(default_factory=Counter)
     incoming: Counter[NodeId] = field(default_factory=Counter)
@@ -113,7 +113,7 @@ class _Tally:
 
 
 class Rebalancer:
-    """Moves this node's repositories to the voters that placement has chosen."""
+    """Moves this node's repositories to their target voters."""
 
     def __init__(
         self,
@@ -172,7 +172,7 @@ class Rebalancer:
     # ------------------------------------------------------------ finding work
 
     async def _pass(self) -> float:
-        """Scans for work, then pauses. Returns when the next pass must run at the latest."""
+        """Scans for work, then pauses. Returns the deadline for the next pass."""
         view, tally, busy_s = _View(self._env.config, self._cluster), _Tally(), 0.0
         restoring, comparing, compared = self._storage.fence.restoring, self._env.clock.now() >= self._compare_at, True
         if comparing:
@@ -209,13 +209,13 @@ class Rebalancer:
         return 0.0 if restoring else tally.again_at
 
     async def _pages(self, view: _View) -> AsyncIterator[list[Held]]:
-        """Yields this node's copies and its missing read replicas. Also yields listed repositories that name this node as a
-        first voter but do not exist here yet: they may still be created, so they too must be moved off a leaving node.
+        """Yields this node's copies and its missing read replicas. Also yields listed but not yet created repositories that
+        have this node as a first voter. Those may still be created, so they too must be moved off a leaving node.
 
         Only a cluster with several regions reads the whole list, because any repository may need a read replica here."""
         journal, catalog, me = self._storage.journal, self._cluster.catalog, self._env.config.me
         after, one_region = "", len(self._cluster.nodes.regions) == 1
-        if one_region:  # before the copies, so that a repository that is created meanwhile is not missed
+        if one_region:  # list these before the copies, so as not to miss a repository created in between
             async for first, ids in catalog.by_first_voters(lambda each: me in each.nodes and view.are_at_risk(each)):
                 yield [Held(repository, ORIGIN, first, False) for repository in await journal.without_history(ids)]
         while True:
@@ -321,7 +321,7 @@ class Rebalancer:
                 await asyncio.sleep(min(clock.now() - began_at, PASS_S))
 
     async def _do(self, job: _Job) -> None:
-        """Runs one job. The action is decided again first, because the pass that queued the job may be out of date."""
+        """Runs one job. First recomputes the action, because the situation may have changed since the job was queued."""
         repository = job.repository
         replica = await self._registry.get(repository)
         if replica.votes:
